@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::{TestDatabase, mysql_folder};
-use trine_tests::mariadb::{NodeSession, scenario_on};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::sql::SecretsFile;
-use trine_tests::{Options, Scenario, on_both, scenario, wait_for, wait_until};
+use trine_tests::{Options, Scenario, on_both, scenario, scenario_on, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -189,29 +189,37 @@ fn postgres_a_damaged_page_is_found() {
         let (primary, standby) = (status.primary.clone().unwrap(), status.standbys()[0].clone());
         let leads = s.cluster.sql(&primary, "app")?;
         // Autovacuum could write whole pages to the log after the checkpoint. They would repair the damage.
-        leads.rows(
-            "create table public.t with (autovacuum_enabled = off) as \
-             select i, repeat('x', 100) as x from generate_series(1, 60000) i",
-        )?;
+        for table in ["t", "of_app"] {
+            leads.rows(&format!(
+                "create table public.{table} with (autovacuum_enabled = off) as \
+                 select i, repeat('x', 100) as x from generate_series(1, 60000) i"
+            ))?;
+        }
+        // The tables of `app` are read in another way than those of other roles.
+        leads.rows("alter table public.of_app owner to app")?;
         is_equal(s)?;
         leads.rows("checkpoint")?;
         let redo = leads.value("select redo_lsn::text from pg_control_checkpoint()")?;
-        let path = leads.value("select pg_relation_filepath('public.t')")?;
         let reads = s.cluster.sql(&standby, "app")?;
         wait_until("the standby to begin its next start after that", SOON, || {
             reads.rows("checkpoint")?;
             let begins = format!("select 1 from pg_control_checkpoint() where redo_lsn >= '{redo}'");
             Ok(!reads.rows(&begins)?.is_empty())
         })?;
-        let file = s.cluster.node(&standby).data().join(path);
-        OpenOptions::new().write(true).open(&file)?.write_all_at(b"!", 8192 * 700 + 5000)?;
+        for table in ["t", "of_app"] {
+            let path = leads.value(&format!("select pg_relation_filepath('public.{table}')"))?;
+            let file = s.cluster.node(&standby).data().join(path);
+            OpenOptions::new().write(true).open(&file)?.write_all_at(b"!", 8192 * 700 + 5000)?;
+        }
         let ended = s.cluster.database(&standby)?;
         s.cluster.signal(ended, rustix::process::Signal::KILL)?;
         wait_until("the database to be back", SOON, || {
             Ok(s.cluster.database(&standby).is_ok_and(|d| d != ended))
         })?;
         s.cluster.wait_healthy()?;
-        is_told(s, "table public.t in app", &standby)?;
+        is_told(s, "table public.of_app in app", &standby)?;
+        let (_, said, _) = text(&s.cluster.trine(&["verify"])?);
+        ensure!(said.lines().any(|l| l.contains("public.t in app") && l.contains("differs on")), "{said}");
         s.cluster.trine_ok(&["node", "rebuild", &standby])?;
         is_equal(s)
     });

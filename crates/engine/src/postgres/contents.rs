@@ -1,7 +1,17 @@
 //! Reads the content of this node's copy, for a comparison with the copies of the other nodes.
 //!
-//! The copies are equal page by page. Tables are therefore read by pages. Everything else (definitions,
-//! functions, roles) is read from the tables of the system catalog, in each database.
+//! The copies are equal page by page. Definitions, functions and roles are read from the tables of the system
+//! catalog, in each database.
+//!
+//! A superuser must never `select` from a user's table. The planner runs the functions in the expressions of
+//! the table's indexes, statistics and constraints, and the owner can replace the table by a view at any
+//! moment. `set role` is no protection, because such a function can undo it. So there are three ways to read:
+//!
+//! | tables | login | statement |
+//! |---|---|---|
+//! | of the system catalog | `trine` | `select`, by pages |
+//! | of `app` | `app` | `select`, by pages |
+//! | all others | `trine` | `copy`, which uses no planner and refuses views, but reads only whole tables |
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,12 +19,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Row};
 use trine_platform::BoxStream;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Postgres;
 use super::session::PgSession;
@@ -24,6 +36,12 @@ use crate::{EngineError, PeerRequest, Role, Verification};
 const ACTION: &str = "read the data for the comparison";
 /// The number of pages that are read at once: 4 MiB.
 const PAGES_PER_READ: u32 = 512;
+/// The size of the largest table that is read as a whole, in bytes.
+const MAX_WHOLE_BYTES: u64 = 256 << 20;
+/// The rows of a table that is read as a whole are summed up in this many entries.
+const WHOLE_ENTRIES: u64 = 1 << 16;
+/// The schema of the system catalog. Only a superuser can change what it contains.
+const CATALOG: &str = "pg_catalog";
 /// How often a statement is tried again. A standby cancels a statement that blocks the replay of the log.
 const MAX_RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -43,38 +61,88 @@ const SESSION_SETTINGS: &str = "set datestyle = 'ISO, YMD'; set timezone = 'UTC'
 const DATABASES: &str =
     "select datname::text from pg_database where datallowconn and not datistemplate order by 1";
 
-/// The tables to compare. Tables that all databases share are read in only one database.
+/// The tables to compare. Tables that all databases share are read in only one database. The last column
+/// says whether `app` owns the table, and can read all of its rows.
 const TABLES: &str = "select n.nspname::text, c.relname::text, \
-    (pg_relation_size(c.oid) / current_setting('block_size')::bigint)::bigint, pg_relation_size(c.oid) \
+    (pg_relation_size(c.oid) / current_setting('block_size')::bigint)::bigint, pg_table_size(c.oid), \
+    pg_get_userbyid(c.relowner) = 'app' and not c.relforcerowsecurity \
+    and has_schema_privilege(c.relowner, n.oid, 'usage') \
+    and has_table_privilege(c.relowner, c.oid, 'select') \
     from pg_class c join pg_namespace n on n.oid = c.relnamespace \
     where c.relkind in ('r', 'm') and c.relpersistence = 'p' and c.relispopulated \
     and (not c.relisshared or current_database() = 'postgres') order by 1, 2";
 
-/// A range of pages of a table: from `from` up to, but not including, `to`.
+/// A table, or a part of it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct PageRange {
+pub(super) struct TablePart {
     database: String,
     schema: String,
     table: String,
-    from: u32,
-    to: u32,
+    extent: Extent,
 }
 
-impl PageRange {
-    /// The query for one hash per page. The owner of a table can decide what a row becomes when it is cast to
-    /// text, but not what it becomes when it is shown. The query therefore casts no row, and all its
-    /// functions come from the system catalog.
-    fn statement(&self) -> String {
-        let (from, to) = (self.from, self.to);
-        format!(
-            "select split_part(substr(t.ctid::text, 2), ',', 1)::bigint, \
-             bit_xor(hashtextextended(textin(record_out(t.*)) collate \"C\", hashtextextended(t.ctid::text \
-             collate \"C\", 0))) from only {}.{} t where t.ctid >= '({from},0)'::tid and \
-             t.ctid < '({to},0)'::tid group by 1",
-            quoted(&self.schema),
-            quoted(&self.table)
-        )
+/// The rows that belong to a part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Extent {
+    /// The pages from `from` up to, but not including, `to`.
+    Pages { from: u32, to: u32 },
+    /// The whole table, which has this size.
+    Whole { bytes: u64 },
+}
+
+/// The role with which a session logs in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Login {
+    Superuser,
+    App,
+}
+
+impl TablePart {
+    /// The role that can safely read this part.
+    fn login(&self) -> Login {
+        match self.extent {
+            Extent::Pages { .. } if self.schema != CATALOG => Login::App,
+            _ => Login::Superuser,
+        }
     }
+
+    async fn read(&self, client: &Client) -> Result<Content, tokio_postgres::Error> {
+        let name = format!("{}.{}", quoted(&self.schema), quoted(&self.table));
+        let mut content = Content::default();
+        // The entries 0 and 1 have a meaning of their own.
+        match self.extent {
+            Extent::Pages { from, to } => {
+                content.bytes = u64::from(to.saturating_sub(from)) * 8192;
+                for row in client.query(&page_hashes(&name, from, to), &[]).await? {
+                    let (page, hash): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
+                    content.add(page.cast_unsigned().saturating_add(2), hash.cast_unsigned());
+                }
+            }
+            Extent::Whole { bytes } => {
+                content.bytes = bytes;
+                // With this encoding, texts are not converted. Each message contains one row.
+                let statement = format!("copy {name} to stdout (encoding 'SQL_ASCII')");
+                let mut rows = std::pin::pin!(client.copy_out(&statement).await?);
+                while let Some(row) = rows.try_next().await? {
+                    let hash = xxh3_64(&row);
+                    content.add(2 + hash % WHOLE_ENTRIES, hash);
+                }
+            }
+        }
+        Ok(content)
+    }
+}
+
+/// The query for one hash per page. The owner of a table can decide what a row becomes when it is cast to
+/// text, but not what it becomes when it is shown. The query therefore casts no row.
+fn page_hashes(table: &str, from: u32, to: u32) -> String {
+    format!(
+        "select split_part(substr(t.ctid::text, 2), ',', 1)::bigint, \
+         bit_xor(hashtextextended(textin(record_out(t.*)) collate \"C\", hashtextextended(t.ctid::text \
+         collate \"C\", 0))) from only {table} t where t.ctid >= '({from},0)'::tid and \
+         t.ctid < '({to},0)'::tid group by 1"
+    )
 }
 
 fn quoted(name: &str) -> String {
@@ -87,10 +155,11 @@ pub(super) struct PgContentReader {
     sockets: PathBuf,
     port: u16,
     password: String,
+    app_password: String,
     /// The session in the database `postgres`.
     session: PgSession,
     /// The session in the database that is being read.
-    current: Option<(String, PgSession)>,
+    current: Option<(String, Login, PgSession)>,
 }
 
 impl Postgres {
@@ -130,7 +199,8 @@ impl Postgres {
         let (sockets, port) = (self.paths.sockets.clone(), self.config.port);
         let password = self.config.superuser_password.clone();
         let session = PgSession::open(&sockets, port, &password, "postgres").await?;
-        Ok(PgContentReader { sockets, port, password, session, current: None })
+        let app_password = self.config.app_password.clone();
+        Ok(PgContentReader { sockets, port, password, app_password, session, current: None })
     }
 }
 
@@ -143,44 +213,48 @@ impl PgContentReader {
         row.try_get(0).map_err(EngineError::sql(ACTION))
     }
 
-    async fn session_in(&mut self, database: &str) -> Result<&PgSession, EngineError> {
-        let there =
-            self.current.take().filter(|(name, session)| name == database && !session.client.is_closed());
-        let session = match there {
-            Some((_, session)) => session,
-            None => {
-                let session = PgSession::open(&self.sockets, self.port, &self.password, database).await?;
+    async fn session_in(&mut self, database: &str, login: Login) -> Result<&PgSession, EngineError> {
+        let session = match self.current.take() {
+            Some((name, role, session))
+                if name == database && role == login && !session.client.is_closed() =>
+            {
+                session
+            }
+            _ => {
+                let account = match login {
+                    Login::Superuser => ("trine", self.password.as_str()),
+                    Login::App => ("app", self.app_password.as_str()),
+                };
+                let session = PgSession::login(&self.sockets, self.port, account, database).await?;
                 session.run(ACTION, SESSION_SETTINGS).await?;
                 session
             }
         };
-        Ok(&self.current.insert((database.to_owned(), session)).1)
+        Ok(&self.current.insert((database.to_owned(), login, session)).2)
     }
 
-    async fn query(&mut self, database: &str, statement: &str) -> Result<Vec<Row>, EngineError> {
+    async fn list_tables(&mut self, database: &str) -> Result<Vec<Row>, EngineError> {
         let mut tries = 0;
         loop {
-            let session = self.session_in(database).await?;
-            match session.client.query(statement, &[]).await {
-                Err(e) if is_transient(e.code()) && tries < MAX_RETRIES => {
-                    tries += 1;
-                    sleep(RETRY_DELAY).await;
-                }
+            let session = self.session_in(database, Login::Superuser).await?;
+            match session.client.query(TABLES, &[]).await {
+                Err(e) if is_transient(e.code()) && tries < MAX_RETRIES => tries += 1,
                 answer => return answer.map_err(EngineError::sql(ACTION)),
             }
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn read(&mut self, part: &PageRange) -> Result<Content, EngineError> {
-        let mut content =
-            Content { bytes: u64::from(part.to.saturating_sub(part.from)) * 8192, ..Content::default() };
-        for row in self.query(&part.database, &part.statement()).await? {
-            let page: i64 = row.try_get(0).map_err(EngineError::sql(ACTION))?;
-            let hash: i64 = row.try_get(1).map_err(EngineError::sql(ACTION))?;
-            // The entries 0 and 1 have a meaning of their own.
-            content.add(page.cast_unsigned().saturating_add(2), hash.cast_unsigned());
+    async fn read(&mut self, part: &TablePart) -> Result<Content, EngineError> {
+        let mut tries = 0;
+        loop {
+            let session = self.session_in(&part.database, part.login()).await?;
+            match part.read(&session.client).await {
+                Err(e) if is_transient(e.code()) && tries < MAX_RETRIES => tries += 1,
+                answer => return answer.map_err(EngineError::sql(ACTION)),
+            }
+            sleep(RETRY_DELAY).await;
         }
-        Ok(content)
     }
 }
 
@@ -202,7 +276,7 @@ fn is_missing(code: &SqlState) -> bool {
 
 #[async_trait]
 impl Reader for PgContentReader {
-    type Part = PageRange;
+    type Part = TablePart;
 
     async fn version(&mut self) -> Result<String, EngineError> {
         self.query_one("select current_setting('server_version')").await
@@ -236,32 +310,48 @@ impl Reader for PgContentReader {
         Ok(Content::default())
     }
 
-    async fn tables(&mut self) -> Result<Vec<ComparedTable<PageRange>>, EngineError> {
+    async fn tables(&mut self) -> Result<Vec<ComparedTable<TablePart>>, EngineError> {
         let mut tables = Vec::new();
         let databases = self.session.client.query(DATABASES, &[]).await.map_err(EngineError::sql(ACTION))?;
         for database in databases.iter().filter_map(|row| row.try_get::<_, String>(0).ok()) {
-            let table = |row: &Row| -> Result<ComparedTable<PageRange>, tokio_postgres::Error> {
+            let rows = self.list_tables(&database).await?;
+            let is_of_app = |row: &Row| row.try_get(4).unwrap_or(false);
+            // Users may have changed the password of `app`.
+            let has_login =
+                rows.iter().any(is_of_app) && self.session_in(&database, Login::App).await.is_ok();
+            let table = |row: &Row| -> Result<Option<ComparedTable<TablePart>>, tokio_postgres::Error> {
                 let (schema, table): (String, String) = (row.try_get(0)?, row.try_get(1)?);
                 let pages = u32::try_from(row.try_get::<_, i64>(2)?).unwrap_or(u32::MAX);
-                let bytes = row.try_get::<_, i64>(3)?.cast_unsigned();
+                let (bytes, extent) = if schema == CATALOG || (has_login && is_of_app(row)) {
+                    (u64::from(pages) * 8192, Extent::Pages { from: 0, to: pages })
+                } else {
+                    let bytes = row.try_get::<_, i64>(3)?.cast_unsigned();
+                    (bytes, Extent::Whole { bytes })
+                };
                 let name = format!("{schema}.{table} in {database}");
-                Ok(ComparedTable {
-                    name,
-                    bytes,
-                    whole: PageRange { database: database.clone(), schema, table, from: 0, to: pages },
-                })
+                let whole = TablePart { database: database.clone(), schema, table, extent };
+                Ok((pages > 0).then_some(ComparedTable { name, bytes, whole }))
             };
-            let rows = self.query(&database, TABLES).await?;
-            let found: Result<Vec<_>, _> = rows.iter().map(table).collect();
-            tables.extend(found.map_err(EngineError::sql(ACTION))?.into_iter().filter(|t| t.whole.to > 0));
+            for row in &rows {
+                tables.extend(table(row).map_err(EngineError::sql(ACTION))?);
+            }
         }
         Ok(tables)
     }
 
-    async fn read_first(&mut self, part: PageRange) -> Result<PartRead<PageRange>, EngineError> {
-        let end = part.to;
-        let part = PageRange { to: end.min(part.from.saturating_add(PAGES_PER_READ)), ..part };
-        let rest = (part.to < end).then(|| PageRange { from: part.to, to: end, ..part.clone() });
+    async fn read_first(&mut self, mut part: TablePart) -> Result<PartRead<TablePart>, EngineError> {
+        let rest = match part.extent {
+            Extent::Pages { from, to: end } => {
+                let to = end.min(from.saturating_add(PAGES_PER_READ));
+                part.extent = Extent::Pages { from, to };
+                (to < end).then(|| TablePart { extent: Extent::Pages { from: to, to: end }, ..part.clone() })
+            }
+            Extent::Whole { bytes } if bytes > MAX_WHOLE_BYTES => {
+                let why = "it is large, and the role app can't read it as its owner";
+                return Ok(PartRead::NotRead(why.to_owned()));
+            }
+            Extent::Whole { .. } => None,
+        };
         match self.read(&part).await {
             Ok(content) => Ok(PartRead::Read { part, content, rest }),
             Err(e) => match sql_state(&e) {
@@ -272,7 +362,7 @@ impl Reader for PgContentReader {
         }
     }
 
-    async fn rows(&mut self, part: &PageRange) -> Result<Content, EngineError> {
+    async fn rows(&mut self, part: &TablePart) -> Result<Content, EngineError> {
         match self.read(part).await {
             // The table is missing or damaged.
             Err(e) if sql_state(&e).is_some_and(|c| is_missing(c) || c.code().starts_with("XX")) => {

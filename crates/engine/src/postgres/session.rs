@@ -25,10 +25,12 @@ impl Drop for PgSession {
 }
 
 /// Options that override the settings of the user, the database and the role: the agent's statements have no
-/// time limit, and its commits obey the sync rule.
+/// time limit, and its commits obey the sync rule. The owner of a database can't give the session another
+/// role, and no policy of row security runs in it.
 const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
     -c synchronous_commit=on -c default_transaction_read_only=off -c client_min_messages=warning \
-    -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c row_security=on";
+    -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c role=none \
+    -c row_security=off";
 
 /// How long connecting may take. A database that has not let the agent in by then counts as not answering.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
