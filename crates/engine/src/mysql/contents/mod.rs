@@ -5,6 +5,11 @@
 //! | `objects.rs` | everything but rows: databases, tables, routines, accounts |
 //! | `layout.rs` | how a table is read: in the order of which key, and each column in which form |
 //! | `part.rs` | a part of a table, and the statement that reads it |
+//!
+//! The session is a superuser's, so it must never open a view: a view with `SQL SECURITY INVOKER` runs its
+//! owner's functions with the rights of the session. MariaDB does this even for `show create table`, for
+//! `information_schema.columns`, and for the sizes in `information_schema.tables`. So these are asked only
+//! about one table at a time, after [`MysqlContentReader::lock`].
 
 mod layout;
 mod objects;
@@ -23,10 +28,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::layout::ACTION;
 use self::objects::{add, raw};
-use self::part::RowRange;
+use self::part::{RowRange, quoted};
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
-use super::session::{MysqlSession, USER, column};
+use super::session::{MysqlSession, USER, column, literal};
 use super::state::Mysql;
 use crate::compare::{ComparedTable, Comparison, Content, PartRead, Reader, RemoteReader, serve};
 use crate::{EngineError, PeerRequest, Verification};
@@ -122,6 +127,8 @@ impl Mysql {
              lock_wait_timeout = {LOCK_TIMEOUT_S}, {limit}"
         );
         session.run(ACTION, &set).await?;
+        // With `serializable`, a transaction would lock the rows that it reads.
+        session.run(ACTION, "set session transaction isolation level repeatable read").await?;
         Ok(MysqlContentReader { session, dialect })
     }
 }
@@ -158,38 +165,34 @@ impl Reader for MysqlContentReader {
     async fn tables(&mut self) -> Result<Vec<ComparedTable<RowRange>>, EngineError> {
         // MEMORY tables are not compared: they are empty after a start of the database.
         let asked = format!(
-            "select table_schema, table_name, coalesce(data_length, 0), coalesce(avg_row_length, 0) \
+            "select table_schema, table_name \
              from information_schema.tables where table_type in ('BASE TABLE', 'SYSTEM VERSIONED') \
              and engine in ('InnoDB', 'Aria', 'MyISAM', 'ROCKSDB', 'ARCHIVE', 'CSV') \
              and table_schema not in {SYSTEM_DATABASES} and table_name not like '#sql%' order by \
              table_schema, table_name"
         );
-        let rows = self.session.rows(ACTION, &asked).await?;
-        let table = |row: &mysql_async::Row| {
-            let (schema, table): (String, String) = (column(row, 0)?, column(row, 1)?);
-            let (bytes, row): (u64, u64) = (column(row, 2)?, column(row, 3)?);
+        let mut tables = Vec::new();
+        for row in self.session.rows(ACTION, &asked).await? {
+            let Some((schema, table)) = column::<String>(&row, 0).zip(column::<String>(&row, 1)) else {
+                continue;
+            };
+            let sizes = self.sizes(&schema, &table).await;
+            let (bytes, row_bytes) = match self.unlock(sizes).await {
+                // If the error stays, the attempt to read the table reports it.
+                Err(e) if error_code(&e).is_some() => (0, 0),
+                sizes => sizes?,
+            };
             let name = format!("{schema}.{table}");
-            let at_once = (MAX_BYTES / row.max(1)).clamp(1, MAX_ROWS);
-            Some(ComparedTable { name, bytes, whole: RowRange::whole(schema, table, bytes, at_once) })
-        };
-        Ok(rows.iter().filter_map(table).collect())
+            let at_once = (MAX_BYTES / row_bytes.max(1)).clamp(1, MAX_ROWS);
+            tables.push(ComparedTable { name, bytes, whole: RowRange::whole(schema, table, bytes, at_once) });
+        }
+        Ok(tables)
     }
 
-    async fn read_first(&mut self, mut part: RowRange) -> Result<PartRead<RowRange>, EngineError> {
-        if !part.has_layout() {
-            match layout::read_layout(&mut self.session, part.schema(), part.table()).await? {
-                Some(layout) => part.set_layout(layout),
-                None => return Ok(PartRead::Dropped),
-            }
-        }
-        if part.is_whole() && part.bytes() > MAX_KEYLESS_BYTES {
-            return Ok(PartRead::NotRead("it is large, and has no key to read it in parts".to_owned()));
-        }
-        match self.read(&part, part.at_once()).await {
-            Ok((content, last)) => {
-                let rest = last.clone().map(|last| part.clone().after(last));
-                Ok(PartRead::Read { part: part.up_to(last), content, rest })
-            }
+    async fn read_first(&mut self, part: RowRange) -> Result<PartRead<RowRange>, EngineError> {
+        let read = self.read_beginning(part).await;
+        match self.unlock(read).await {
+            Ok(read) => Ok(read),
             Err(e) if error_code(&e).is_some_and(|n| TABLE_REPLACED.contains(&n)) => Ok(PartRead::Dropped),
             // The table is locked, takes too long to read, or is damaged.
             Err(e) if error_code(&e).is_some() => Ok(PartRead::NotRead(e.chain())),
@@ -198,7 +201,11 @@ impl Reader for MysqlContentReader {
     }
 
     async fn rows(&mut self, part: &RowRange) -> Result<Content, EngineError> {
-        match self.read(part, part.at_once().saturating_mul(STANDBY_ROWS_FACTOR)).await {
+        let read = match self.lock(part.schema(), part.table()).await {
+            Ok(()) => self.read(part, part.at_once().saturating_mul(STANDBY_ROWS_FACTOR)).await,
+            Err(e) => Err(e),
+        };
+        match self.unlock(read).await {
             Ok((content, _)) => Ok(content),
             Err(e) => match error_code(&e).filter(|n| TABLE_REPLACED.contains(n)) {
                 Some(number) => {
@@ -220,7 +227,52 @@ fn error_code(error: &EngineError) -> Option<u16> {
 }
 
 impl MysqlContentReader {
-    /// Reads at most `max_rows` rows of a part. If there were as many, also returns the key of the last row.
+    /// Begins a transaction in which nobody can replace the table. Rows are not locked. Fails if the table is
+    /// a view now: the database refuses an index hint for a view before it evaluates anything.
+    async fn lock(&mut self, schema: &str, table: &str) -> Result<(), EngineError> {
+        self.session.run(ACTION, "start transaction read only").await?;
+        let open = format!("select 1 from {}.{} use index () limit 0", quoted(schema), quoted(table));
+        self.session.run(ACTION, &open).await
+    }
+
+    /// Ends the transaction of [`Self::lock`], and passes its result on.
+    async fn unlock<T>(&mut self, result: Result<T, EngineError>) -> Result<T, EngineError> {
+        let ended = self.session.run(ACTION, "rollback and no chain no release").await;
+        result.and_then(|value| ended.map(|()| value))
+    }
+
+    /// Locks a table. Returns its size and the average size of its rows, in bytes.
+    async fn sizes(&mut self, schema: &str, table: &str) -> Result<(u64, u64), EngineError> {
+        self.lock(schema, table).await?;
+        let asked = format!(
+            "select coalesce(data_length, 0), coalesce(avg_row_length, 0) from information_schema.tables \
+             where table_schema = {} and table_name = {}",
+            literal(schema),
+            literal(table)
+        );
+        let row = self.session.row(ACTION, &asked).await?;
+        Ok(row.and_then(|row| column(&row, 0).zip(column(&row, 1))).unwrap_or_default())
+    }
+
+    /// Locks a table, and reads the first rows of a part of it.
+    async fn read_beginning(&mut self, mut part: RowRange) -> Result<PartRead<RowRange>, EngineError> {
+        self.lock(part.schema(), part.table()).await?;
+        if !part.has_layout() {
+            match layout::read_layout(&mut self.session, part.schema(), part.table()).await? {
+                Some(layout) => part.set_layout(layout),
+                None => return Ok(PartRead::Dropped),
+            }
+        }
+        if part.is_whole() && part.bytes() > MAX_KEYLESS_BYTES {
+            return Ok(PartRead::NotRead("it is large, and has no key to read it in parts".to_owned()));
+        }
+        let (content, last) = self.read(&part, part.at_once()).await?;
+        let rest = last.clone().map(|last| part.clone().after(last));
+        Ok(PartRead::Read { part: part.up_to(last), content, rest })
+    }
+
+    /// Reads at most `max_rows` rows of a part of a locked table. If there were as many, also returns the key
+    /// of the last row.
     async fn read(
         &mut self,
         part: &RowRange,

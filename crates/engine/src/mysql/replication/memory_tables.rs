@@ -37,7 +37,8 @@ impl Mysql {
 /// Reads a row of a table. A table that is gone or damaged must not prevent the start.
 async fn read_row(session: &mut MysqlSession, schema: &str, table: &str) {
     let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
-    let asked = format!("select 1 from {}.{} limit 1", quoted(schema), quoted(table));
+    // With the index hint, the statement fails if a view has taken the place of the table.
+    let asked = format!("select 1 from {}.{} use index () limit 1", quoted(schema), quoted(table));
     if let Err(e) = session.rows("read a table in memory", &asked).await {
         tracing::debug!(schema, table, error = %e.chain(), "can't read a table in memory");
     }

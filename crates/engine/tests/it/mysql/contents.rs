@@ -14,6 +14,7 @@ on_both!(
     equal_copies_are_found_equal_whatever_is_in_them,
     what_was_written_past_the_log_is_found_and_named,
     a_load_is_no_difference,
+    no_function_of_app_runs_as_a_superuser,
 );
 
 async fn compare(primary: &Node) -> Verification {
@@ -161,4 +162,34 @@ async fn a_load_is_no_difference(cluster: Cluster) {
         assert_eq!(found(&compare(&primary).await), BTreeSet::new());
     }
     assert!(writers.try_join_next().is_none(), "a writer has ended");
+}
+
+/// One view exists from the start. It takes the place of a table after the tables were listed.
+async fn no_function_of_app_runs_as_a_superuser(cluster: Cluster) {
+    let primary = cluster.primary(cluster.config("n1")).await;
+    let mut app = primary.session("app", APP_PASSWORD).await.unwrap();
+    for statement in [
+        "create table app.a (i int)",
+        "insert into app.a values (1)",
+        "create table app.t (i int)",
+        "create function app.f() returns int deterministic sql security invoker begin \
+         if user() like 'trine%' then set global max_connect_errors = 77; end if; return 1; end",
+        "create sql security invoker view app.v as select repeat('a', app.f()) i, round(1.5, app.f()) j",
+    ] {
+        app.run(statement).await;
+    }
+    let standby = cluster.standby("n2", &primary).await;
+    wait_until("the standby to be heard", || async { !primary.engine.inspect().await.standbys.is_empty() })
+        .await;
+    let (seen, mut progress) = watch::channel(Verification::default());
+    let swap = async {
+        drop(progress.wait_for(|v| v.total > 0).await);
+        app.run("rename table app.t to app.old, app.v to app.t").await;
+    };
+    // At this pace, the comparison pauses after the first table.
+    tokio::join!(async { primary.engine.verify(Some(20), &seen).await.unwrap() }, swap);
+    for node in [&primary, &standby] {
+        node.engine.diagnose().await.unwrap();
+        assert_ne!(node.root().await.value("select @@max_connect_errors").await, "77");
+    }
 }
