@@ -65,6 +65,12 @@ impl Capabilities {
         (both & Self::CLIENT_PROTOCOL_41 != 0 && both & Self::CLIENT_SSL == 0).then_some(Self(both))
     }
 
+    /// Returns whether a client's response has the format of MySQL 4.1 and later.
+    pub(super) fn is_protocol_41(response: &[u8]) -> bool {
+        let flags = response.first_chunk().map_or(0, |flags| u16::from_le_bytes(*flags));
+        u64::from(flags) & Self::CLIENT_PROTOCOL_41 != 0
+    }
+
     fn extended(low: u64, at: Option<&[u8]>) -> Option<u64> {
         if low & Self::CLIENT_MYSQL != 0 {
             return Some(0);

@@ -222,6 +222,8 @@ impl ProtocolState {
                 // The account comes after the flags, the maximum packet size, the character set and 23 unused
                 // bytes.
                 self.check_account(packet.head.get(32..));
+                // A response of a protocol before 4.1 has the account in another place, and is refused.
+                self.wants_reserved_account |= !Capabilities::is_protocol_41(packet.head);
                 self.capabilities = self.capabilities.accepted(packet.head)?;
                 self.has_response = true;
                 self.phase = Phase::Authentication;
@@ -257,7 +259,11 @@ impl ProtocolState {
     /// Checks the account that a client asks for. `text` contains the account up to a zero byte.
     fn check_account(&mut self, text: Option<&[u8]>) {
         let name = text.and_then(|text| text.split(|b| *b == 0).next());
-        self.wants_reserved_account |= name.is_some_and(is_reserved);
+        self.wants_reserved_account |= match name {
+            // The databases remove single quotes around a name.
+            Some([b'\'', name @ .., b'\''] | name) => is_reserved(name),
+            None => false,
+        };
     }
 
     fn request(&mut self, packet: &Packet<'_>) -> Option<()> {

@@ -296,7 +296,7 @@ async fn what_is_hidden_is_passed_on() {
 async fn the_clusters_own_accounts_can_not_be_used() {
     let env = setup().run(Route::local(Epoch(1))).await;
     let db = env.database(Target::Local).await;
-    for name in ["trine", "trine_admin", "trine_replication"] {
+    for name in ["trine", "trine_admin", "trine_replication", "'trine'"] {
         let (mut client, mut server) = (env.connect().await, db.accept().await);
         server.send(&greeting()).await;
         client.expect(&greeting()).await;
@@ -311,6 +311,13 @@ async fn the_clusters_own_accounts_can_not_be_used() {
         error(&client.rest().await, 1, 1045, "#28000");
         server.expect_gone().await;
     }
+    // Before version 4.1, the account comes after five bytes.
+    let (mut client, mut server) = (env.connect().await, db.accept().await);
+    server.send(&greeting()).await;
+    client.expect(&greeting()).await;
+    client.send(&packet(1, b"\x01\x80\0\0\x01trine\0\0")).await;
+    server.expect_gone().await;
+
     let (mut client, mut server) = session(&env, &db).await;
     client.send(&packet(0, b"\x11other\0\0")).await;
     server.expect(&packet(0, b"\x11other\0\0")).await;
