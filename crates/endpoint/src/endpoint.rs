@@ -16,6 +16,7 @@ use trine_platform::{BoxFuture, Clock, MoveToRuntime, PendingConnections, RateLi
 use crate::conn::EndpointListener;
 use crate::counters::{BusySessions, CountGuard, Counters};
 use crate::keyed_counter::KeyedCounter;
+use crate::login_queue::LoginQueues;
 use crate::session;
 use crate::session_monitor::StopSignal;
 use crate::shared::{EndpointContext, StartingConnection};
@@ -63,6 +64,7 @@ impl Endpoint {
             stop: StopSignal::default(),
             starting: PendingConnections::default(),
             logins: PendingConnections::default(),
+            login_queues: LoginQueues::default(),
             loads: KeyedCounter::default(),
             clients: KeyedCounter::default(),
             proxy_error_log: RateLimitedLog::new(Duration::from_secs(10)),

@@ -2,11 +2,12 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::{Ordering::Relaxed, Ordering::SeqCst, fence};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tracing::debug;
 use trine_protocol::Moment;
@@ -14,7 +15,7 @@ use trine_protocol::Moment;
 use crate::counters::{BusySession, HeldSession};
 use crate::keyed_counter::KeyedCount;
 use crate::shared::EndpointContext;
-use crate::{Backend, Conn, Route, Target};
+use crate::{Backend, Conn, Route, Target, WireProtocol};
 
 /// A waiting client is read until it has sent this many bytes, its startup packet included.
 const MAX_BUFFERED: usize = 16 * 1024;
@@ -29,6 +30,8 @@ pub(crate) struct DatabaseConnection {
     pub(crate) target: Target,
     pub(crate) busy: BusySession,
     pub(crate) load: KeyedCount<Target>,
+    /// The client's turn to log in. `None`: the protocol is unknown.
+    pub(crate) turn: Option<OwnedSemaphorePermit>,
 }
 
 /// Why no database was reached.
@@ -38,6 +41,8 @@ pub(crate) enum HoldError {
     ClientGone,
     /// The hold limit has passed. The text says why there was no database.
     Expired(String),
+    /// Other clients of the same address take too long to log in.
+    TooManyLogins,
     /// The endpoint is stopping.
     Stopped,
 }
@@ -46,6 +51,7 @@ pub(crate) enum HoldError {
 pub(crate) struct WaitingClient<'a> {
     pub(crate) shared: &'a EndpointContext,
     pub(crate) client: &'a mut Conn,
+    pub(crate) from: IpAddr,
     /// The bytes that the client has sent: its startup packet, and possibly more.
     pub(crate) received: &'a mut Vec<u8>,
     pub(crate) routes: &'a mut watch::Receiver<Route>,
@@ -102,6 +108,13 @@ impl WaitingClient<'_> {
 
     async fn dial(&mut self, route: &Route, target: &Target) -> Result<DialOutcome, HoldError> {
         let shared = self.shared;
+        let turn = match shared.wire {
+            WireProtocol::Raw => None,
+            WireProtocol::Postgres | WireProtocol::MySql => match self.wait_for_turn().await? {
+                None => return Ok(DialOutcome::Outdated),
+                turn => turn,
+            },
+        };
         // The session is counted before the route is checked again. A switchover first pauses the endpoint
         // and then reads the count. So either the count includes this session, or this session sees the
         // pause.
@@ -128,7 +141,14 @@ impl WaitingClient<'_> {
             }
             Ok(Ok(backend)) => {
                 let (route, target) = (route.clone(), target.clone());
-                DialOutcome::Connected(Box::new(DatabaseConnection { backend, route, target, busy, load }))
+                DialOutcome::Connected(Box::new(DatabaseConnection {
+                    backend,
+                    route,
+                    target,
+                    busy,
+                    load,
+                    turn,
+                }))
             }
             Ok(Err(e)) => DialOutcome::Failed(e),
             Err(_) => DialOutcome::Failed(io::Error::new(
@@ -136,6 +156,25 @@ impl WaitingClient<'_> {
                 format!("no answer within {} ms", shared.limits.dial_timeout.as_millis()),
             )),
         })
+    }
+
+    /// Waits until the client's address may begin another login. `None`: there is a newer route.
+    ///
+    /// A client that waits for a route has no turn, so any number of clients can wait for a failover.
+    async fn wait_for_turn(&mut self) -> Result<Option<OwnedSemaphorePermit>, HoldError> {
+        let shared = self.shared;
+        let queue = shared.login_queues.of(self.from, shared.limits.max_logins_per_address);
+        let pending = shared.add_login(self.from);
+        let mut routes = self.routes.clone();
+        tokio::select! {
+            biased;
+            () = shared.stop.wait() => Err(HoldError::Stopped),
+            () = pending.evicted() => Err(HoldError::TooManyLogins),
+            turn = queue.acquire_owned() => turn.map(Some).map_err(|_| HoldError::Stopped),
+            () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => Err(HoldError::ClientGone),
+            changed = routes.changed() => changed.map(|()| None).map_err(|_| HoldError::Stopped),
+            () = tokio::time::sleep(shared.limits.login_timeout) => Err(HoldError::TooManyLogins),
+        }
     }
 
     /// Waits until the route changes, but no longer than `most` and the client's deadline.

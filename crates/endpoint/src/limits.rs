@@ -20,6 +20,9 @@ pub struct EndpointLimits {
     /// How long a client may take to log in to the database. In an unknown protocol there is no limit,
     /// because such a client may be silent for a long time.
     pub login_timeout: Duration,
+    /// The maximum number of clients of one address that log in at a time. Further clients wait for their
+    /// turn, for at most [`Self::login_timeout`]. In an unknown protocol there is no limit.
+    pub max_logins_per_address: usize,
     /// How long one attempt to reach a database may take. Then the endpoint tries the next target, or the
     /// newest route.
     pub dial_timeout: Duration,
@@ -45,6 +48,7 @@ impl Default for EndpointLimits {
             hold_timeout: Duration::from_secs(30),
             startup_timeout: Duration::from_secs(10),
             login_timeout: Duration::from_secs(30),
+            max_logins_per_address: 16,
             dial_timeout: Duration::from_secs(2),
             half_closed_timeout: Duration::from_secs(30),
             termination_timeout: Duration::from_secs(1),

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::AsyncWrite;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use trine_platform::PendingConnection;
@@ -79,6 +80,7 @@ pub(crate) struct Relay<'a> {
 /// bytes.
 struct PendingLogin {
     _pending: PendingConnection,
+    _turn: Option<OwnedSemaphorePermit>,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     deadline: Option<Pin<Box<Sleep>>>,
     log: SessionLog,
@@ -153,12 +155,13 @@ impl<'a> Relay<'a> {
     pub(crate) fn require_login(
         &mut self,
         pending: PendingConnection,
+        turn: Option<OwnedSemaphorePermit>,
         limit: Option<Duration>,
         log: SessionLog,
     ) {
         let deadline = limit.map(|limit| Box::pin(tokio::time::sleep(limit)));
-        self.login =
-            Some(PendingLogin { evicted: Box::pin(pending.evicted()), _pending: pending, deadline, log });
+        let evicted = Box::pin(pending.evicted());
+        self.login = Some(PendingLogin { evicted, _pending: pending, _turn: turn, deadline, log });
     }
 
     fn has_logged_in(&self) -> bool {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::{debug, info};
+use trine_platform::PendingConnection;
 
 use crate::conn::{PrefixedStream, accept_tls, begins_tls};
 use crate::counters::CountGuard;
@@ -44,7 +45,7 @@ pub(crate) async fn serve(
     let opened = match shared.wire {
         // MySQL servers send the first bytes. In an unknown protocol, either side may do so.
         WireProtocol::Raw if shared.limits.require_tls => {
-            match begin_tls(shared, Vec::new(), conn, from).await {
+            match begin_tls(shared, Vec::new(), conn, from, &starting.pending).await {
                 Some(conn) => Ok((conn, StartupRequest::Session(Vec::new()))),
                 None => return,
             }
@@ -125,8 +126,15 @@ fn refusal(shared: &EndpointContext, client: &Conn, received: &[u8]) -> Option<T
 }
 
 /// Performs the TLS handshake with a client whose protocol has no request for TLS. `hello` contains the bytes
-/// that the client has already sent. `None`: the handshake has failed or the endpoint is stopping.
-async fn begin_tls(shared: &EndpointContext, hello: Vec<u8>, client: Conn, from: SocketAddr) -> Option<Conn> {
+/// that the client has already sent. `None`: the handshake has failed, another client needs the place of
+/// `pending`, or the endpoint is stopping.
+async fn begin_tls(
+    shared: &EndpointContext,
+    hello: Vec<u8>,
+    client: Conn,
+    from: SocketAddr,
+    pending: &PendingConnection,
+) -> Option<Conn> {
     let accepted = accept_tls(PrefixedStream::new(hello, client), shared.tls.as_ref()?);
     let error = tokio::select! {
         accepted = timeout(shared.limits.startup_timeout, accepted) => match accepted {
@@ -134,6 +142,10 @@ async fn begin_tls(shared: &EndpointContext, hello: Vec<u8>, client: Conn, from:
             Ok(Err(e)) => e,
             Err(late) => late.into(),
         },
+        () = pending.evicted() => {
+            shared.counters.refused.fetch_add(1, Relaxed);
+            return None;
+        }
         () = shared.stop.wait() => return None,
     };
     shared.counters.bad_startups.fetch_add(1, Relaxed);
@@ -149,6 +161,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         let mut waiting = WaitingClient {
             shared,
             client: &mut client,
+            from: from.ip(),
             received: &mut received,
             routes: &mut routes,
             deadline,
@@ -166,6 +179,13 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 send_termination(shared, &mut client, &endpoint_stopped()).await;
                 return;
             }
+            Err(HoldError::TooManyLogins) => {
+                shared.counters.refused.fetch_add(1, Relaxed);
+                debug!(endpoint = %shared.kind, %from, "refused: too many logins from this address");
+                let message = "trine: too many connections from this address have not logged in".to_owned();
+                let refusal = TerminationMessage { message, hint: None, ..too_many_connections(shared) };
+                return send_termination(shared, &mut client, &refusal).await;
+            }
             Err(HoldError::Expired(why)) => {
                 shared.counters.hold_expired.fetch_add(1, Relaxed);
                 debug!(endpoint = %shared.kind, %from, why, "the client waited too long for a database");
@@ -174,17 +194,19 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             }
         };
         failed = waiting.failed;
+        let login = shared.add_login(from.ip());
         let is_raw = shared.wire == WireProtocol::Raw;
         let may_begin_tls = is_raw && shared.tls.is_some() && !client.is_encrypted();
         if may_begin_tls && begins_tls(&received) {
             drop(connection);
-            let Some(encrypted) = begin_tls(shared, std::mem::take(&mut received), client, from).await else {
+            let hello = std::mem::take(&mut received);
+            let Some(encrypted) = begin_tls(shared, hello, client, from, &login).await else {
                 return;
             };
             (client, failure) = (encrypted, None);
             continue;
         }
-        let DatabaseConnection { backend, route, target, busy, load } = connection;
+        let DatabaseConnection { backend, route, target, busy, load, turn } = connection;
         let mut server = backend.conn;
         let log = SessionLog { endpoint: shared.kind, client: from, database: target.clone() };
         let mut session_monitor = RouteMonitor {
@@ -199,7 +221,6 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             // The client has sent bytes before the server's greeting. They are read after the greeting.
             client = Conn::Boxed(Box::new(PrefixedStream::new(std::mem::take(&mut received), client)));
         }
-        let login = shared.logins.add(from.ip(), usize::MAX);
         let outcome = match &shared.tls {
             Some(tls) if shared.wire == WireProtocol::MySql => {
                 let mysql_login = MySqlLogin { shared, from, session_monitor: &mut session_monitor, tls };
@@ -225,13 +246,16 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 if may_begin_tls {
                     relay.offer_tls();
                 }
-                relay.require_login(login, limit, log.clone());
+                relay.require_login(login, turn, limit, log.clone());
                 let ended = relay.run(&mut session_monitor).await;
                 if ended == SessionEnd::BeginsTls {
                     let hello = relay.take_client_hello();
                     drop(relay);
                     // The database has received no bytes yet. The endpoint opens a new connection to it.
-                    let Some(encrypted) = begin_tls(shared, hello, client, from).await else { return };
+                    let login = shared.add_login(from.ip());
+                    let Some(encrypted) = begin_tls(shared, hello, client, from, &login).await else {
+                        return;
+                    };
                     (client, failure) = (encrypted, None);
                     continue;
                 }

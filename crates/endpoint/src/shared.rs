@@ -9,6 +9,7 @@ use trine_platform::{Clock, PendingConnection, PendingConnections, RateLimitedLo
 
 use crate::counters::{BusySessions, CountGuard, Counters};
 use crate::keyed_counter::KeyedCounter;
+use crate::login_queue::LoginQueues;
 use crate::session_monitor::StopSignal;
 use crate::{Dialer, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
 
@@ -28,6 +29,8 @@ pub(crate) struct EndpointContext {
     pub(crate) starting: PendingConnections,
     /// Sessions whose clients have not logged in yet.
     pub(crate) logins: PendingConnections,
+    /// Limits the logins of each client address.
+    pub(crate) login_queues: LoginQueues,
     /// The number of sessions of each target.
     pub(crate) loads: KeyedCounter<Target>,
     /// The number of sessions of each client address.
@@ -48,6 +51,12 @@ impl EndpointContext {
     /// the oldest one from the address with the most of them is closed. So many are not real clients.
     pub(crate) fn add_starting(&self, from: IpAddr) -> PendingConnection {
         self.starting.add(from, EndpointLimits::MAX_STARTING)
+    }
+
+    /// Registers a session whose client has not logged in. [`EndpointLimits::max_connections`] limits their
+    /// number: only then is one of them closed to make room.
+    pub(crate) fn add_login(&self, from: IpAddr) -> PendingConnection {
+        self.logins.add(from, usize::MAX)
     }
 
     /// The order in which to try a route's targets. Targets with the fewest sessions come first, equal

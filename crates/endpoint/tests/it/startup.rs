@@ -112,6 +112,51 @@ async fn a_client_has_to_log_in_in_time() {
     known.expect(b"Z\0\0\0\x05I").await;
 }
 
+#[tokio::test]
+async fn the_clients_of_one_address_take_turns_to_log_in_after_a_failover() {
+    let limits = EndpointLimits { max_logins_per_address: 2, ..Setup::default().limits };
+    let env = Setup { limits, ..Setup::default() }.run(Route::hold(Epoch(1), "x")).await;
+    let db = env.database(Target::Local).await;
+    let (mut clients, mut servers) = (Vec::new(), Vec::new());
+    for _ in 0..6 {
+        clients.push(env.client().await);
+    }
+    env.until(|c| c.open == 6).await;
+    env.routes.send_replace(Route::local(Epoch(2)));
+    for _ in 0..3 {
+        let logins = [db.begin().await, db.begin().await];
+        env.busy(servers.len() + 2).await;
+        for mut server in logins {
+            server.send(&logged_in()).await;
+            servers.push(server);
+        }
+    }
+    for client in &mut clients {
+        client.expect(&logged_in()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_gets_no_turn_is_told_why() {
+    let login_timeout = Duration::from_millis(30);
+    let limits = EndpointLimits { max_logins_per_address: 0, login_timeout, ..Setup::default().limits };
+    let env = Setup { limits, ..Setup::default() }.run(Route::local(Epoch(1))).await;
+    let text = env.client().await.expect_fatal("53300").await;
+    assert!(text.contains("from this address"), "{text}");
+}
+
+#[tokio::test]
+async fn unfinished_tls_handshakes_make_room() {
+    let limits = EndpointLimits { require_tls: true, ..Setup::default().limits };
+    let setup = Setup { tls: Some(certificate().0), limits, wire: WireProtocol::Raw, ..Setup::default() };
+    let env = setup.run(Route::local(Epoch(1))).await;
+    let mut silent = Vec::new();
+    for _ in 0..260 {
+        silent.push(env.connect().await);
+    }
+    env.until(|c| c.refused > 0).await;
+}
+
 /// In an unknown protocol, a client may be silent for any time, unless another client needs its place.
 #[tokio::test]
 async fn a_client_that_has_said_nothing_makes_room() {
