@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use trine_engine::{Inspection, Role};
+use trine_engine::{Finding, Inspection, Role, Severity};
 use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{NodeName, NodeProblem, ProblemKind};
 
@@ -41,6 +41,30 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         Some(NodeProblem { kind, other: None, text: strip_os_error_codes(text?) })
     };
     all.into_iter().filter_map(problem).collect()
+}
+
+/// A finding of `trine doctor` about the problems that this node reports. Leaves out what the findings in
+/// `found` say already.
+pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding> {
+    use ProblemKind::{CopiesDiffer, MemberLists, Notifications};
+    let seen = node.inspection.borrow().clone();
+    let reconciler = node.reconciler.borrow().clone();
+    let is_new = |problem: &NodeProblem| {
+        // These kinds have findings of their own.
+        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications)
+            && !found.iter().any(|finding| finding.places.contains(&problem.text))
+    };
+    let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
+    let places: Vec<String> = problems.map(|problem| problem.text).collect();
+    (!places.is_empty()).then(|| Finding {
+        severity: Severity::Warning,
+        what: "the agent reports a problem".to_owned(),
+        places,
+        more: 0,
+        why: "While it lasts, the node may be unable to serve clients, or to take over in a failover."
+            .to_owned(),
+        remedy: "see `trine status`, `trine events` and the node's log/agent.log.".to_owned(),
+    })
 }
 
 /// All problems that this node knows: its own, and those between this node and others.

@@ -57,3 +57,16 @@ async fn an_alarm_of_the_database_is_recorded_once() {
     let recorded = state.events.iter().filter(|e| e.text == "n1: a page is damaged");
     assert_eq!(recorded.count(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn doctor_names_the_problems_that_the_agent_knows() {
+    let t = crate::testing::TestNode::new("n1").await;
+    assert_eq!(super::problem_finding(&t.node, &[]), None);
+    t.node.reconciler.send_modify(|state| state.problem = Some("no start".into()));
+    t.node.inspection.send_modify(|seen| {
+        (seen.alarm, seen.unwell) = (Some("commits wait".into()), Some("no answer".into()));
+    });
+    let found = super::problem_finding(&t.node, &[]).unwrap();
+    assert_eq!(found.places, ["no start", "commits wait", "no answer"]);
+    assert_eq!(super::problem_finding(&t.node, &[found]), None, "nothing is said twice");
+}

@@ -103,6 +103,11 @@ impl Postgres {
         self.paths.dir.join("unarchived")
     }
 
+    /// The names of the files that this node has not archived since it was the primary.
+    pub(super) fn unarchived_files(&self) -> Result<BTreeSet<String>, EngineError> {
+        list_files(self.unarchived())
+    }
+
     /// Archives the files that the archive may lack. Returns when that is done, when the database ends, or
     /// when this method is called again. `leads` is the epoch, if this node is its open primary.
     pub(super) async fn complete_archive(self: Arc<Self>, leads: Option<Epoch>) {

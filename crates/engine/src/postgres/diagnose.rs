@@ -1,7 +1,7 @@
 //! Finds objects and settings of users that replication can do little about.
 //!
-//! The content of the databases is the same on every node, so it is checked on the primary only. Settings may
-//! differ on each node.
+//! The content of the databases is the same on every node, so it is checked on the primary only. Settings,
+//! replication slots and the archiver may differ on each node.
 
 use std::collections::BTreeMap;
 
@@ -46,12 +46,13 @@ const VERSIONS: &str = "select current_setting('server_version'), nullif(concat_
     collprovider = 'i')), '') from (select collprovider, pg_collation_actual_version(oid) as version from \
     pg_collation where collprovider = 'c' or collname = 'und-x-icu') as collations";
 
-/// What the user's archive of the log lacks.
+/// What the user's archive of the log lacks. A standby archives only with `archive_mode = always`.
 const ARCHIVE: &str = "select coalesce(last_failed_wal, ''), \
     coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false), \
     (select count(*) from pg_ls_archive_statusdir() where name like '%.ready'), \
     current_setting('archive_command') = '' and coalesce(current_setting('archive_library', true), '') = '' \
-    from pg_stat_archiver where current_setting('archive_mode') <> 'off'";
+    from pg_stat_archiver where current_setting('archive_mode') = 'always' \
+    or current_setting('archive_mode') = 'on' and not pg_is_in_recovery()";
 
 const DATABASES: &str =
     "select datname::text from pg_database where datallowconn and not datistemplate order by 1";
@@ -81,6 +82,8 @@ impl Postgres {
         let mut found = settings_findings(FIXED, &now);
         found.extend(pending_findings(texts(&session, PENDING).await?));
         found.extend(self.tablespace_findings()?);
+        found.extend(archive_findings(&query(&session, ARCHIVE).await?));
+        found.extend(unarchived_findings(self.unarchived_files()?.into_iter().collect()));
         let by_file = texts(&session, BY_ALTER_SYSTEM).await?;
         let mut by: Vec<_> = by_file.into_iter().map(|value| ("ALTER SYSTEM".to_owned(), value)).collect();
         if leads {
@@ -91,11 +94,11 @@ impl Postgres {
             found.extend(commit_findings(&by));
             found.extend(slot_findings(texts(&session, USER_SLOTS).await?));
             found.extend(prepared_findings(texts(&session, OLD_PREPARED).await?));
-            found.extend(archive_findings(&query(&session, ARCHIVE).await?));
             found.extend(self.role_findings(&session).await?);
             found.extend(unlogged_findings(self.unlogged(&session).await?));
         } else {
             found.extend(commit_findings(&by));
+            found.extend(standby_slot_findings(texts(&session, USER_SLOTS).await?));
             found.extend(replay_finding(self.inspections.last().and_then(|seen| seen.alarm)));
         }
         if self.database_pid()? != pid {
@@ -236,6 +239,24 @@ fn slot_findings(slots: Vec<String>) -> Option<Finding> {
         "They exist only on this primary: after a failover or switchover their clients find no slot.",
         "create them again on the new primary. Copy the data that subscribers have missed; an archive of the \
          log needs a new base backup if it has a gap.",
+    )
+}
+
+fn standby_slot_findings(slots: Vec<String>) -> Option<Finding> {
+    Finding::note(
+        "replication slots of users on a standby",
+        slots,
+        "The standby keeps the log until their clients have read it. A rewind or a rebuild removes them.",
+        "drop the slots that nobody uses: select pg_drop_replication_slot('…')",
+    )
+}
+
+fn unarchived_findings(files: Vec<String>) -> Option<Finding> {
+    Finding::warning(
+        "the log of a former primary waits in unarchived/",
+        files,
+        "The archive may lack these files. A restore ends at the first file that is missing.",
+        "make archive_command work on this node. The agent then archives the files, and removes them.",
     )
 }
 

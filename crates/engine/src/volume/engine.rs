@@ -20,9 +20,9 @@ use crate::guard::blocking;
 use crate::measurement_runner::MeasurementRunner;
 use crate::threads::Threads;
 use crate::{
-    AdoptionResult, CommitTimes, CopyId, DataCopy, Engine, EngineError, EpochHistory, Finding, FollowOutcome,
-    Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped, Role,
-    Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
+    FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
+    ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 
 /// The engine of a database on a replicated volume. Only the primary runs the database. A standby only keeps
@@ -44,7 +44,7 @@ impl VolumeEngine {
         let open = OpenState {
             volume: None,
             database: None,
-            copy: DataCopy::Missing,
+            copy: CopyState::Missing,
             diverged_log: None,
             replication: None,
             hung_since: None,
@@ -184,7 +184,7 @@ impl Engine for VolumeEngine {
         self.run(|this| async move { this.make_room().await }).await
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         _: ReplicationStopped,
@@ -192,7 +192,7 @@ impl Engine for VolumeEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
-        self.run(|this| async move { this.copy_from(&upstream, identity, &progress).await }).await
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
@@ -259,7 +259,7 @@ impl Engine for VolumeEngine {
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
-        let Ok(volume) = self.inner.volume() else { return Ok(Vec::new()) };
+        let volume = self.inner.volume()?;
         // Only the primary reports the links: its data is the newest.
         let places = if volume.primary_epoch().is_some() {
             super::inspect::outside_links(&volume)

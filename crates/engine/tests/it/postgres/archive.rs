@@ -93,6 +93,24 @@ async fn an_archive_that_was_behind_restores_every_row_after_failovers() {
     assert_eq!(restore(&restored, &at, n1.config.port).await, "6000");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archiver_and_the_slots_of_a_standby_are_examined() {
+    let cluster = Cluster::new();
+    let mut config = cluster.config("n1");
+    config.parameters.insert("archive_mode".into(), "always".into());
+    let node = cluster.primary_with(config).await;
+    node.engine.stop().await.unwrap();
+    node.engine.start().await.unwrap();
+    assert_eq!(node.sql("select pg_is_in_recovery()").await.unwrap(), "t");
+    node.sql("select pg_create_physical_replication_slot('backup')").await.unwrap();
+    std::fs::create_dir_all(node.dir.join("unarchived")).unwrap();
+    std::fs::write(node.dir.join("unarchived/00000009.history"), "").unwrap();
+    let found = node.engine.diagnose().await.unwrap();
+    for place in ["no archive_command", "backup (physical)", "00000009.history"] {
+        assert!(found.iter().flat_map(|f| &f.places).any(|p| p.contains(place)), "{place}: {found:?}");
+    }
+}
+
 /// Restores a backup up to the end of the archive, and counts the rows.
 async fn restore(backup: &Path, archive: &str, port: u16) -> String {
     let folder = backup.display().to_string();
