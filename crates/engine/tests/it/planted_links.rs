@@ -27,9 +27,10 @@ use crate::{any_database, mysql, postgres};
 const SECRET: &str = "only-root-may-read-this-7f3a91";
 const FIXED: &str = "only root may write this";
 
-/// How often each of the four databases is started and stopped, at most, and how long this may take in total.
-const ROUNDS: usize = 20;
-const LIMIT: Duration = Duration::from_secs(20);
+/// How often each of the four databases is stopped and started.
+fn rounds() -> usize {
+    if std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") { 50 } else { 2 }
+}
 
 /// The folders in which the attack replaces each file for a moment.
 const FOLDERS: [&str; 8] = [
@@ -182,34 +183,29 @@ async fn check(
     let targets = of_root.targets();
     assert_eq!(files_with_secret(&targets[2]).trim(), targets[0].to_str().unwrap(), "grep finds the secret");
     let attack = Attack::start(node, of_root.targets(), user);
-    let rounds = async {
-        for round in 0..ROUNDS {
-            if !succeeds("stop", engine.stop()).await {
-                end(engine).await;
-            }
-            for name in written {
-                let _ = fs::remove_file(node.join(name));
-                if symlink(&targets[round % 2], node.join(name)).is_ok() {
-                    let _ = lchown(node.join(name), Some(user.0), Some(user.1));
-                }
-            }
-            let started = succeeds("start", engine.start()).await;
-            drop(engine.inspect().await);
-            succeeds("identity", engine.identity()).await;
-            succeeds("follow", engine.follow(upstream, history)).await;
-            succeeds("seal", engine.seal()).await;
-            // A copy removes the old files, so they are searched before.
-            assert_eq!(files_with_secret(node), "", "round {round}");
-            if !started || round % 5 == 0 {
-                let stopped = ReplicationStopped::of(engine).await;
-                let progress = tokio::sync::watch::channel(Progress::default()).0;
-                succeeds("copy", engine.copy_from(upstream, stopped, None, &progress)).await;
-            }
-            eprintln!("round {round} is over, started: {started}");
+    for round in 0..rounds() {
+        if !succeeds("stop", engine.stop()).await {
+            end(engine).await;
         }
-    };
-    if timeout(LIMIT, rounds).await.is_err() {
-        eprintln!("not all rounds were done in {LIMIT:?}");
+        for name in written {
+            let _ = fs::remove_file(node.join(name));
+            if symlink(&targets[round % 2], node.join(name)).is_ok() {
+                let _ = lchown(node.join(name), Some(user.0), Some(user.1));
+            }
+        }
+        let started = succeeds("start", engine.start()).await;
+        drop(engine.inspect().await);
+        succeeds("identity", engine.identity()).await;
+        succeeds("follow", engine.follow(upstream, history)).await;
+        succeeds("seal", engine.seal()).await;
+        // A copy removes the old files, so they are searched before.
+        assert_eq!(files_with_secret(node), "", "round {round}");
+        if !started || round % 5 == 0 {
+            let stopped = ReplicationStopped::of(engine).await;
+            let progress = tokio::sync::watch::channel(Progress::default()).0;
+            succeeds("copy", engine.rebuild_from(upstream, stopped, None, &progress)).await;
+        }
+        eprintln!("round {round} is over, started: {started}");
     }
     end(engine).await;
     drop(attack);
@@ -268,6 +264,7 @@ async fn volume_agent_follows_no_planted_link() {
     };
     let engine = VolumeEngine::open(config, Arc::new(BootClock)).unwrap();
     engine.attach().await.unwrap();
+    assert!(engine.diagnose().await.is_err(), "a volume that is not open is not examined");
     engine.bootstrap().await.unwrap();
     let lead = async |epoch| {
         engine.start().await?;
@@ -280,19 +277,14 @@ async fn volume_agent_follows_no_planted_link() {
     let owner = fs::metadata(dir.join("run/db")).unwrap();
     assert!(rustix::process::geteuid().is_root() && owner.uid() != 0, "this needs root and another user");
     let attack = Attack::start(dir, of_root.targets(), (owner.uid(), owner.gid()));
-    let rounds = async {
-        for (round, epoch) in (3..).take(ROUNDS).enumerate() {
-            // Every other end is clean.
-            if round % 2 == 0 || !succeeds("stop", engine.stop()).await {
-                end(&engine).await;
-            }
-            let started = succeeds("lead", lead(epoch)).await;
-            assert_eq!(files_with_secret(dir), "", "round {round}");
-            eprintln!("round {round} is over, started: {started}");
+    for (round, epoch) in (3..).take(rounds()).enumerate() {
+        // Every other end is clean.
+        if round % 2 == 0 || !succeeds("stop", engine.stop()).await {
+            end(&engine).await;
         }
-    };
-    if timeout(LIMIT, rounds).await.is_err() {
-        eprintln!("not all rounds were done in {LIMIT:?}");
+        let started = succeeds("lead", lead(epoch)).await;
+        assert_eq!(files_with_secret(dir), "", "round {round}");
+        eprintln!("round {round} is over, started: {started}");
     }
     end(&engine).await;
     drop(attack);
