@@ -116,8 +116,10 @@ impl TestedEngine {
         let on_volume = !matches!(self, Self::Postgres | Self::Mariadb | Self::Mysql);
         match kind {
             FaultKind::ReplicationCut => !on_volume,
-            FaultKind::CantStart => !on_volume && role != FaultTarget::Cluster,
+            FaultKind::CantStart if on_volume => role == FaultTarget::Primary,
+            FaultKind::CantStart => role != FaultTarget::Cluster,
             FaultKind::ReaderInTheWay => !on_volume && role == FaultTarget::Standby,
+            // Only PostgreSQL counts acknowledgements by the name of the receiver.
             FaultKind::FalseStandby => self == Self::Postgres && role == FaultTarget::Primary,
             FaultKind::LogReset => {
                 matches!(self, Self::Mariadb | Self::Mysql) && role == FaultTarget::Primary

@@ -180,6 +180,10 @@ pub fn inject(
             break_mount(cluster, node)?;
             Ok(at("mount torn off"))
         }
+        FaultKind::CantStart if cluster.is_on_volume() => {
+            user_faults::block_run_folder(cluster, node)?;
+            Ok(at("database killed, and its folder run/db made immutable"))
+        }
         FaultKind::CantStart => {
             user_faults::block_socket(cluster, node)?;
             Ok(at("database killed, and its socket's place taken"))
@@ -233,7 +237,7 @@ fn cut(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes) -> Resu
             }
             Ok("no node reaches another".to_owned())
         }
-        kind => bail!("{kind:?} is no fault of the network"),
+        kind => bail!("{kind:?} is not a fault of the network"),
     }
 }
 
@@ -320,7 +324,7 @@ pub fn repair(cluster: &Cluster, damage: &Damage) -> Result<Vec<String>> {
     thaw(cluster);
     for n in cluster.nodes() {
         let _ = fs::remove_file(filler(cluster, &n.name));
-        user_faults::unblock_socket(cluster, &n.name);
+        user_faults::unblock_start(cluster, &n.name);
     }
     cluster.switch().heal()?;
     for n in cluster.nodes() {

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::process::Signal;
 
 use crate::checks;
@@ -49,9 +50,31 @@ pub fn block_socket(cluster: &Cluster, node: &str) -> Result<()> {
     })
 }
 
-/// Removes the folder of [`block_socket`].
-pub fn unblock_socket(cluster: &Cluster, node: &str) {
-    if !cluster.is_on_volume() {
+/// Kills the database on a node's volume, and makes its folder `run/db` immutable. The agent creates this
+/// folder anew for each start, so no database can start there.
+///
+/// # Errors
+/// The folder does not exist.
+pub fn block_run_folder(cluster: &Cluster, node: &str) -> Result<()> {
+    set_immutable(cluster, node, true)?;
+    // Another fault of the same step may have ended the database already.
+    let _ = cluster.database(node).and_then(|pid| cluster.signal(pid, Signal::KILL));
+    Ok(())
+}
+
+fn set_immutable(cluster: &Cluster, node: &str, is_immutable: bool) -> Result<()> {
+    let folder = fs::File::open(cluster.node(node).dir.join("run/db"))?;
+    let mut flags = ioctl_getflags(&folder)?;
+    flags.set(IFlags::IMMUTABLE, is_immutable);
+    Ok(ioctl_setflags(&folder, flags)?)
+}
+
+/// Undoes [`block_socket`] and [`block_run_folder`].
+pub fn unblock_start(cluster: &Cluster, node: &str) {
+    if cluster.is_on_volume() {
+        // This fails on a node that has never run a database.
+        let _ = set_immutable(cluster, node, false);
+    } else {
         // This fails if there is no folder.
         let _ = fs::remove_dir(socket(cluster, node));
     }

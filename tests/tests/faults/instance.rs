@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::checks::select;
 use trine_tests::cluster::Node;
-use trine_tests::torture::user_faults::{block_socket, unblock_socket};
+use trine_tests::torture::user_faults::{block_socket, unblock_start};
 use trine_tests::{Options, scenario, wait_until};
 
 /// The time limit for an answer. It is shorter than the time for which other endpoints let clients wait.
@@ -59,7 +59,7 @@ fn each_node_answers_in_its_own_role() {
             let refused = ask(&old, ROLE, SOON).err().context("a node without a database answers")?;
             let refused = format!("{refused:#}");
             ensure!(refused.contains("the instance endpoint has no available database now"), "{refused}");
-            unblock_socket(cluster, &old);
+            unblock_start(cluster, &old);
             for (node, session) in sessions {
                 if node != old && node != new {
                     // The role of this node is the same as before, and its session may go on.
