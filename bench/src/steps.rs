@@ -110,8 +110,8 @@ pub(crate) fn run(results: &mut Results) -> Result<()> {
     let mut rows = Vec::new();
     let mut data = Vec::new();
     let quiet = state();
-    let mut vacant = state();
-    vacant.apply(&Command {
+    let mut electing = state();
+    electing.apply(&Command {
         by: name(2),
         at_ms: 0,
         actor: None,
@@ -125,7 +125,7 @@ pub(crate) fn run(results: &mut Results) -> Result<()> {
             evidence: BTreeMap::new(),
         },
     });
-    for (what, state) in [("all is well", &quiet), ("an election", &vacant)] {
+    for (what, state) in [("all is well", &quiet), ("an election", &electing)] {
         let mut controller = Controller::default();
         let reports = reports(state, Moment::from_nanos(1));
         let start = now_ns();

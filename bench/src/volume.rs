@@ -67,7 +67,7 @@ fn start_baseline_postgres(dir: &Path, password: &str) -> Result<DatabaseProcess
     let data = dir.join("plain-postgres");
     fs::create_dir_all(&data)?;
     postgres::chown_to_postgres(&data)?;
-    let d = data.to_str().context("a path that is no text")?;
+    let d = data.to_str().context("a path that is not text")?;
     let options = ["-U", "postgres", "-E", "UTF8", "--locale=C.UTF-8", "--data-checksums"];
     run(postgres::program("initdb")?.args(["-D", d]).args(options))?;
     let port = BASELINE_PORT.to_string();

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// How long an answer may take. A frozen node answers only when it goes on.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Two successive answers of a node count as one reign only if they are closer together than this, in
+/// Two successive answers of a node count as one period only if they are closer together than this, in
 /// nanoseconds. In such a short time, the node can't lose an election and win the next one.
 const MAX_GAP_NS: u64 = 200_000_000;
 
@@ -112,12 +112,13 @@ pub fn get(address: SocketAddr, path: &str) -> Result<String> {
 pub fn contradictions(of_nodes: &[(String, Vec<PrimaryAnswer>)]) -> Vec<String> {
     let mut found = Vec::new();
     for (node, answers) in of_nodes {
-        for reign in reigns(answers) {
+        for period in primary_periods(answers) {
             for (other, others) in of_nodes.iter().filter(|(other, _)| other != node) {
-                let within =
-                    |a: &&PrimaryAnswer| a.is_primary && reign.start < a.sent_ns && a.received_ns < reign.end;
+                let within = |a: &&PrimaryAnswer| {
+                    a.is_primary && period.start < a.sent_ns && a.received_ns < period.end
+                };
                 found.extend(others.iter().filter(within).map(|a| {
-                    let late = Duration::from_nanos(a.sent_ns - reign.start);
+                    let late = Duration::from_nanos(a.sent_ns - period.start);
                     format!("{other} was the primary {late:?} after {node} had become the primary")
                 }));
             }
@@ -127,8 +128,8 @@ pub fn contradictions(of_nodes: &[(String, Vec<PrimaryAnswer>)]) -> Vec<String> 
 }
 
 /// The times in which a node was certainly the primary: from the first to the last of successive answers 200.
-fn reigns(answers: &[PrimaryAnswer]) -> Vec<Range<u64>> {
-    let mut reigns: Vec<Range<u64>> = Vec::new();
+fn primary_periods(answers: &[PrimaryAnswer]) -> Vec<Range<u64>> {
+    let mut periods: Vec<Range<u64>> = Vec::new();
     // When the answer before this one arrived, if it was 200.
     let mut before: Option<u64> = None;
     for answer in answers {
@@ -137,12 +138,12 @@ fn reigns(answers: &[PrimaryAnswer]) -> Vec<Range<u64>> {
         if !answer.is_primary {
             continue;
         }
-        match reigns.last_mut().filter(|_| goes_on) {
-            Some(reign) => reign.end = answer.sent_ns,
-            None => reigns.push(answer.received_ns..answer.received_ns),
+        match periods.last_mut().filter(|_| goes_on) {
+            Some(period) => period.end = answer.sent_ns,
+            None => periods.push(answer.received_ns..answer.received_ns),
         }
     }
-    reigns
+    periods
 }
 
 #[cfg(test)]
@@ -177,6 +178,6 @@ mod tests {
             received_ns: ms * 1_000_000,
             is_primary: true,
         };
-        assert_eq!(reigns(&[answer(0), answer(100), answer(400)]).len(), 2);
+        assert_eq!(primary_periods(&[answer(0), answer(100), answer(400)]).len(), 2);
     }
 }

@@ -1,7 +1,6 @@
 //! MariaDB and MySQL for the tests: a client of their endpoints, and a superuser's session in one node's
 //! database that uses no endpoint.
 
-mod both;
 pub mod copies;
 mod session;
 mod standalone;
@@ -13,7 +12,6 @@ use anyhow::{Context as _, Result, ensure};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, from_value_opt};
 
-pub use both::scenario_on;
 pub use session::NodeSession;
 pub use standalone::{StandaloneServer, mysql_version, version};
 
@@ -89,7 +87,7 @@ pub async fn rows<T: FromRow + Send + 'static>(conn: &mut Conn, sql: &str) -> Re
 pub async fn text_rows(conn: &mut Conn, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
     let text = |row: Row| row.unwrap().into_iter().map(from_value_opt::<Option<String>>).collect();
     let found: Result<_, _> = rows(conn, sql).await?.into_iter().map(text).collect();
-    found.with_context(|| format!("a value that is no text: {sql}"))
+    found.with_context(|| format!("a value that is not text: {sql}"))
 }
 
 /// The database's error number, if the error comes from the database.

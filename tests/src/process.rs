@@ -108,7 +108,7 @@ pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     let target = i32::try_from(pid)
         .ok()
         .and_then(Pid::from_raw)
-        .with_context(|| format!("{pid} is no process number"))?;
+        .with_context(|| format!("{pid} is not a process number"))?;
     match kill_process(target, signal) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
         Err(e) => Err(e).with_context(|| format!("{signal:?} to process {pid}")),

@@ -153,7 +153,7 @@ pub async fn written_ids(dsn: &str, table: &str) -> Result<(BTreeSet<i64>, u64)>
     };
     let id = |a: &RedisReply| match a {
         RedisReply::Bulk(Some(text)) => Ok(std::str::from_utf8(text)?.parse()?),
-        other => bail!("{other:?} is no id"),
+        other => bail!("{other:?} is not an id"),
     };
     let ids = keys.iter().map(id).collect::<Result<_>>()?;
     let count = match session.request(&["GET", &counter(table)]).await? {

@@ -15,7 +15,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use trine_consensus::{ConsensusConfig, Membership, RaftConsensus, StartMode};
-use trine_engine::{DataCopy, Engine, Inspection, ProcessState};
+use trine_engine::{CopyState, Engine, Inspection, ProcessState};
 use trine_metrics::{HostReader, Metrics, SeriesHistory};
 use trine_platform::{BootClock, BoxFuture, Clock, Disk, FileDisk, Network, RelayThreads, TcpNetwork};
 use trine_transport::{Identity, Peers};
@@ -188,7 +188,7 @@ pub async fn start(
         instance: OnceLock::new(),
         lease: watch::channel(None).0,
         pulse: watch::channel(clock.now()).0,
-        inspection: watch::channel(Inspection::of(DataCopy::Missing, ProcessState::Stopped)).0,
+        inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
         last_streaming: watch::channel(None).0,
         sealed_copy: Mutex::default(),
         reachable_nodes: watch::channel(BTreeSet::new()).0,

@@ -2,13 +2,14 @@
 
 use std::fs;
 
-use trine_agent::{Config, Secrets};
-use trine_api::{Client, api_url};
+use trine_agent::Secrets;
+use trine_api::Client;
 
 use crate::args::ClusterArgs;
+use crate::client::user;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
-use crate::local::{LocalCluster, load_api_token};
+use crate::local::LocalCluster;
 
 /// The environment variable that may contain the token.
 const TOKEN_VARIABLE: &str = "TRINE_TOKEN";
@@ -24,7 +25,7 @@ pub(crate) struct Connection {
 pub(crate) fn to_cluster(target: &ClusterArgs) -> CliResult<Connection> {
     if let Some(dir) = &target.dir {
         let cluster = LocalCluster::open(dir)?;
-        return Ok(Connection { client: to_local_cluster(&cluster)?, local: Some(cluster) });
+        return Ok(Connection { client: cluster.client()?, local: Some(cluster) });
     }
     if target.api.is_empty() {
         return Err(Failure::wrong_use("no cluster is given")
@@ -51,30 +52,4 @@ pub(crate) fn to_cluster(target: &ClusterArgs) -> CliResult<Connection> {
     }
     let client = Client::new(&target.api, token, target.ca.as_deref())?.with_user(user());
     Ok(Connection { client, local: None })
-}
-
-/// Creates a client for a local cluster. If the user may not read the secrets, the client has no token and
-/// can only read the status and the events.
-pub(crate) fn to_local_cluster(cluster: &LocalCluster) -> CliResult<Client> {
-    let mut urls = Vec::new();
-    let mut ca = None;
-    for node in &cluster.nodes {
-        let config = node.config()?;
-        urls.push(node_api_url(&config));
-        ca = ca.or_else(|| Some(config.ca_cert()));
-    }
-    let token = cluster.nodes.iter().find_map(|n| load_api_token(n).ok());
-    Ok(Client::new(&urls, token, ca.as_deref())?.with_user(user()))
-}
-
-/// The user of the command. With `sudo`, the user who called it.
-fn user() -> Option<String> {
-    ["SUDO_USER", "USER", "LOGNAME"]
-        .iter()
-        .find_map(|name| std::env::var(name).ok().filter(|u| !u.is_empty()))
-}
-
-/// The URL of a node's API.
-pub(crate) fn node_api_url(config: &Config) -> String {
-    api_url(config.me.socket_address(config.ports.api))
 }

@@ -3,6 +3,7 @@
 mod alarms;
 mod args;
 mod availability;
+mod client;
 mod confirm;
 mod connect;
 mod console;

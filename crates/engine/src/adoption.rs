@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::account::Account;
 use crate::files::{remove_tree, sync_dir};
-use crate::{DataCopy, EngineError, safe_fs};
+use crate::{CopyState, EngineError, safe_fs};
 
 /// A data directory that is being adopted.
 #[derive(Debug)]
@@ -31,9 +31,9 @@ impl Adoption {
     pub(crate) fn resume(
         from: &Path,
         place: &Path,
-        (there, data): (&DataCopy, &Path),
+        (there, data): (CopyState, &Path),
     ) -> Result<Option<Self>, EngineError> {
-        if *there != DataCopy::Missing {
+        if there != CopyState::Missing {
             return Err(EngineError::AdoptRefused {
                 path: from.to_owned(),
                 why: format!(
@@ -174,15 +174,15 @@ mod tests {
     #[test]
     fn an_attempt_that_was_cut_off_goes_on_with_the_same_directory_only() {
         let (dir, from, place) = folder();
-        let resume = |there| Adoption::resume(&from, &place, (&there, dir.path()));
-        let taken = resume(DataCopy::Complete).unwrap_err().to_string();
+        let resume = |there| Adoption::resume(&from, &place, (there, dir.path()));
+        let taken = resume(CopyState::Complete).unwrap_err().to_string();
         assert!(taken.contains("has data already"), "{taken}");
-        assert!(resume(DataCopy::Missing).unwrap().is_none());
+        assert!(resume(CopyState::Missing).unwrap().is_none());
         let _cut_off = Adoption::begin(&me(), &from, &place, &dir.path().join("data.new")).unwrap();
-        let again = resume(DataCopy::Missing).unwrap().unwrap();
+        let again = resume(CopyState::Missing).unwrap().unwrap();
         assert!(again.at == place && again.moved);
         fs::create_dir(&from).unwrap();
-        let refused = resume(DataCopy::Missing).unwrap_err().to_string();
+        let refused = resume(CopyState::Missing).unwrap_err().to_string();
         assert!(refused.contains("data.adopt"), "{refused}");
         assert!(place.join("sub/file").exists(), "the only copy was touched");
         again.complete(&dir.path().join("data")).unwrap();

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use trine_protocol::{Epoch, NodeName};
+use trine_protocol::{CopyState, Epoch, NodeName};
 
+use crate::container_error::ContainerError;
 use crate::{CopyId, Role};
 
 /// Why an operation on the database did not succeed.
@@ -97,7 +98,7 @@ pub enum EngineError {
     },
     /// The database's container can't be created.
     #[error(transparent)]
-    Container(#[from] crate::volume::ContainerError),
+    Container(#[from] ContainerError),
     /// The database is not the primary of exactly that epoch.
     #[error("can't make the database the primary of epoch {epoch}: {why}")]
     PromoteFailed {
@@ -296,6 +297,15 @@ impl EngineError {
             inner = e.source();
         }
         trine_platform::strip_os_error_codes(&text)
+    }
+}
+
+/// The state of a copy whose files were checked with this result.
+pub(crate) fn copy_state_after(check: &Result<(), EngineError>) -> CopyState {
+    match check {
+        Ok(()) => CopyState::Complete,
+        Err(EngineError::NoCopy(_)) => CopyState::Missing,
+        Err(_) => CopyState::Incomplete,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_protocol::{Moment, NodeName, Position};
+use trine_protocol::{CopyState, Moment, NodeName, Position};
 
 use crate::CopyId;
 
@@ -13,7 +13,7 @@ use crate::CopyId;
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Inspection {
     /// The state of the copy on disk.
-    pub copy: DataCopy,
+    pub copy: CopyState,
     /// The state of the database's processes.
     pub process: ProcessState,
     /// How long the database has not answered although it should.
@@ -59,18 +59,6 @@ pub struct Inspection {
     pub unwell: Option<String>,
 }
 
-/// The state of the copy on disk.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DataCopy {
-    /// There is no copy.
-    Missing,
-    /// There is a copy that must not be used, for this reason. It counts as missing until it is rebuilt.
-    Incomplete(String),
-    /// There is a copy that can be started.
-    Complete,
-}
-
 /// The state of the database's processes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -111,7 +99,7 @@ pub struct StandbyStatus {
 impl Inspection {
     /// An inspection in which nothing else is known yet.
     #[must_use]
-    pub fn of(copy: DataCopy, process: ProcessState) -> Self {
+    pub fn of(copy: CopyState, process: ProcessState) -> Self {
         Self {
             copy,
             process,

@@ -10,7 +10,7 @@ use trine_platform::Clock;
 use trine_protocol::Moment;
 
 use crate::threads::Threads;
-use crate::{DataCopy, Inspection, ProcessState};
+use crate::{CopyState, Inspection, ProcessState};
 
 /// The time limit of an inspection.
 const TIMEOUT: Duration = Duration::from_millis(300);
@@ -91,7 +91,7 @@ impl<S> InspectionRunner<S> {
     /// What is known of the copy while the database does not answer.
     pub(crate) fn last_known(&self, process: ProcessState) -> Inspection {
         let last = self.last();
-        let copy = last.as_ref().map_or(DataCopy::Missing, |l| l.copy.clone());
+        let copy = last.as_ref().map_or(CopyState::Missing, |l| l.copy);
         let (identity, unwell) = last.map_or((None, None), |l| (l.identity, l.unwell));
         Inspection { identity, unwell, ..Inspection::of(copy, process) }
     }

@@ -13,6 +13,7 @@ mod adoption;
 mod barrier;
 mod commit_times;
 mod compare;
+mod container_error;
 mod database_paths;
 mod error;
 mod files;
@@ -40,6 +41,7 @@ mod sealed;
 mod startup;
 mod threads;
 mod tool;
+mod transaction_number;
 mod verification;
 mod versions;
 pub mod volume;
@@ -55,14 +57,14 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
-pub use trine_protocol::SyncSetting;
+pub use trine_protocol::{CopyState, SyncSetting};
 use trine_protocol::{Epoch, Moment, NodeName};
 
 pub use commit_times::CommitTimes;
 pub use error::EngineError;
 pub use finding::{Finding, Severity};
 pub use history::{EpochHistory, Fork};
-pub use inspection::{DataCopy, Inspection, ProcessState, Role, StandbyStatus};
+pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
 pub use measurements::{ConnectionCounts, Measurements};
 pub use offset_unit::OffsetUnit;
 pub use peers::{PeerConnector, PeerRequest};
@@ -70,7 +72,7 @@ pub use replication_stopped::ReplicationStopped;
 pub use sealed::Sealed;
 pub use verification::{Difference, Remedy, Verification};
 pub use versions::Versions;
-pub use writer_probe::{ProbeAnswer, ProbeError, WriterProbe};
+pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 
 /// A database under the agent's control.
 ///
@@ -240,7 +242,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::ForeignData`]: the files in the place of the copy are not trine's, and stay there.
     /// [`EngineError::DiskFull`], [`EngineError::OtherCluster`], or another reason why the copy can't be
     /// made.
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         stopped: ReplicationStopped,
@@ -451,7 +453,7 @@ pub enum FollowOutcome {
     /// This copy has changes that the upstream does not have: a rewind is needed ([`Engine::rejoin`]).
     Diverged(String),
     /// The upstream no longer has the log that this copy needs next: a rebuild is needed
-    /// ([`Engine::copy_from`]).
+    /// ([`Engine::rebuild_from`]).
     TooFarBehind(String),
 }
 

@@ -2,7 +2,7 @@
 
 use trine_protocol::Position;
 
-use crate::mysql::{count_of, epoch_of};
+use crate::transaction_number::{count_of, epoch_of};
 
 /// What the offset of a [`Position`] counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

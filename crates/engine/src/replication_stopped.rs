@@ -13,8 +13,8 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// This node's old copy receives no log and acknowledges nothing until it is told to follow again.
 ///
 /// The old copy could acknowledge a commit after the new copy was read. That commit would be lost with the
-/// old copy, although the primary has told a client that it is safe. [`Engine::copy_from`] therefore requires
-/// this value, and [`ReplicationStopped::of`] is the only way to get one.
+/// old copy, although the primary has told a client that it is safe. [`Engine::rebuild_from`] therefore
+/// requires this value, and [`ReplicationStopped::of`] is the only way to get one.
 #[derive(Debug)]
 #[must_use]
 pub struct ReplicationStopped(());

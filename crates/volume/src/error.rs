@@ -115,6 +115,11 @@ pub enum VolumeError {
 impl VolumeError {
     /// Whether the disk has too little free space for the operation.
     pub(crate) fn is_disk_full(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if crate::journal::is_disk_full(source))
+        matches!(self, Self::Io { source, .. } if is_disk_full(source))
     }
+}
+
+/// Whether the error says that the disk is full.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -21,6 +21,7 @@ mod mount;
 mod op;
 mod primary;
 pub mod replication;
+mod settings;
 mod shared;
 mod standby;
 mod state;
@@ -41,6 +42,7 @@ pub use error::VolumeError;
 pub use lineage::Lineage;
 pub use mount::{Mount, MountError, MountOptions, abort_mount, detach_stale_mounts, points_outside};
 pub use op::{FileKind, FileTime, Growth, Ino, Name, Op, Region, RenameMode};
+pub use settings::VolumeSettings;
 pub use state::{Grade, LogProgress, StandbyAck, VolumeStandby};
 pub use storage::{CopyFile, DirectoryStorage, Folder, Storage};
 pub use sync_timer::SyncTimes;
@@ -51,4 +53,4 @@ pub use tree::{
 #[doc(hidden)]
 pub use tuning::Tuning;
 pub use verify::MAX_REGION_SIZE;
-pub use volume::{Volume, VolumeSettings, identity_of, is_copy_entry};
+pub use volume::{Volume, identity_of, is_copy_entry};

@@ -250,7 +250,7 @@ impl State {
         if let Some(commit) = commit {
             self.progress.commit = commit;
         }
-        self.sync_timer.update(&self.progress, now);
+        self.sync_timer.update(self.progress.durable, self.progress.commit, now);
         for follower in self.primary.iter_mut().flat_map(|l| l.standbys.values_mut()) {
             follower.update_lag(self.progress.commit, self.grade, now);
         }

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use trine_protocol::Moment;
 
-use crate::LogProgress;
-
 /// How long a sync takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncTimes {
@@ -48,13 +46,13 @@ impl SyncTimer {
         self.current.get_or_insert(TimedSync { lsn, began: now, durable: None });
     }
 
-    /// Records the progress of the log.
-    pub(crate) fn update(&mut self, progress: &LogProgress, now: Moment) {
+    /// Records that the log is on this node's disk up to `durable`, and acknowledged up to `commit`.
+    pub(crate) fn update(&mut self, durable: u64, commit: u64, now: Moment) {
         let Some(sync) = &mut self.current else { return };
-        if progress.durable >= sync.lsn {
+        if durable >= sync.lsn {
             sync.durable.get_or_insert(now);
         }
-        if progress.commit >= sync.lsn {
+        if commit >= sync.lsn {
             let times = sync.times(now);
             self.count = self.count.saturating_add(1);
             self.total.local += times.local;
@@ -83,7 +81,7 @@ mod tests {
     }
 
     fn update(timer: &mut SyncTimer, durable: u64, commit: u64, ms: u64) {
-        timer.update(&LogProgress { durable, commit, ..LogProgress::default() }, at(ms));
+        timer.update(durable, commit, at(ms));
     }
 
     fn times(local: u64, replication: u64) -> Option<SyncTimes> {

@@ -16,27 +16,12 @@ use crate::comparisons::{Comparisons, report_comparisons};
 use crate::entry::{EntrySpan, LogMark};
 use crate::journal::Journal;
 use crate::shared::{Shared, run_callbacks};
-use crate::state::{Grade, LogProgress, PrimaryState, StandbyAck, State, SyncCallback, VolumeStandby};
+use crate::state::{LogProgress, PrimaryState, StandbyAck, State, SyncCallback, VolumeStandby};
 use crate::storage::{CopyFile, Folder, Storage};
 use crate::sync_timer::SyncTimer;
 use crate::tuning::Tuning;
 use crate::unapplied::Unapplied;
-use crate::{DiskSpace, Ino, Lineage, Op, SyncTimes, Tree, VolumeError, VolumeSize};
-
-/// The settings of a volume.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct VolumeSettings {
-    /// When a standby counts as having a commit.
-    pub grade: Grade,
-    /// The amount of log that is kept for nodes that return, in bytes.
-    pub retain: u64,
-}
-
-impl Default for VolumeSettings {
-    fn default() -> Self {
-        Self { grade: Grade::Disk, retain: 1 << 30 }
-    }
-}
+use crate::{DiskSpace, Ino, Lineage, Op, SyncTimes, Tree, VolumeError, VolumeSettings, VolumeSize};
 
 /// An open copy of a volume: its log, and the files that result from the log.
 ///

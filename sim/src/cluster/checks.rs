@@ -1,6 +1,6 @@
 //! The checks at the end of a run.
 
-use trine_engine::DataCopy;
+use trine_engine::CopyState;
 use trine_history::{list, register};
 
 use super::client::ClientHistory;
@@ -58,7 +58,7 @@ fn primary(world: &World) -> Option<&Database> {
 /// Returns `true` if there is a primary and all other nodes stream from it.
 pub(super) fn is_healthy(world: &World) -> bool {
     let Some(primary) = primary(world) else { return false };
-    let follows = |db: &Database| db.is_running() && db.copy == DataCopy::Complete && db.is_streaming();
+    let follows = |db: &Database| db.is_running() && db.copy == CopyState::Complete && db.is_streaming();
     let follows = world.machines.iter().filter(|m| follows(&m.db)).count();
     let connected_count = match world.product.is_semisync() {
         true => newest_primary(world).map_or(0, |i| world.connected_count(i)),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use trine_engine::{DataCopy, EpochHistory, Fork, ProcessState, Role};
+use trine_engine::{CopyState, EpochHistory, Fork, ProcessState, Role};
 use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
 use super::entry::{Entry, EntryKind};
@@ -28,7 +28,7 @@ pub(super) enum ForeignReceiver {
 /// The database of one node.
 #[derive(Debug)]
 pub(super) struct Database {
-    pub(super) copy: DataCopy,
+    pub(super) copy: CopyState,
     /// The identity of the data. `None`: the database has no data.
     pub(super) id: Option<u64>,
     pub(super) log: Vec<Entry>,
@@ -84,7 +84,7 @@ pub(super) struct DatabaseFaults {
 impl Database {
     pub(super) fn new() -> Self {
         Self {
-            copy: DataCopy::Missing,
+            copy: CopyState::Missing,
             id: None,
             log: Vec::new(),
             flushed: 0,
@@ -161,7 +161,7 @@ impl Database {
         self.kill();
         self.log.clear();
         (self.flushed, self.replayed, self.id) = (0, 0, None);
-        self.copy = DataCopy::Missing;
+        self.copy = CopyState::Missing;
         self.semi.reset();
     }
 
@@ -170,7 +170,7 @@ impl Database {
         self.flushed = log.len();
         self.replayed = 0;
         self.log = log;
-        self.copy = DataCopy::Complete;
+        self.copy = CopyState::Complete;
         self.semi.reset();
     }
 

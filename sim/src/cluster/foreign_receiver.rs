@@ -63,8 +63,8 @@ impl World {
             return None;
         }
         db.foreign_receiver = ForeignReceiver::Absent;
-        let text = format!("{} ends the connection of a receiver that is no member", self.name(i));
+        let text = format!("{} ends the connection of a receiver that is not a member", self.name(i));
         self.trace(text);
-        Some("a receiver that is no member acknowledges commits".to_owned())
+        Some("a receiver that is not a member acknowledges commits".to_owned())
     }
 }

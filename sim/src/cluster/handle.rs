@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use trine_engine::{CopyId, DataCopy, EngineError, Inspection, ProcessState, Role};
+use trine_engine::{CopyId, CopyState, EngineError, Inspection, ProcessState, Role};
 use trine_platform::BoxStream;
 use trine_protocol::Moment;
 
@@ -109,7 +109,7 @@ impl DatabaseHandle {
         self.with(|w, i| {
             let id = w.between(1, u64::MAX - 1);
             let db = &mut w.machine(i).db;
-            if db.copy == DataCopy::Missing {
+            if db.copy == CopyState::Missing {
                 db.replace(Vec::new());
                 db.id = Some(id);
                 w.trace(format!("{} has made the first copy", w.name(i)));
@@ -162,12 +162,15 @@ impl DatabaseHandle {
     pub(super) fn check_can_start(&self) -> Result<bool, EngineError> {
         self.with(|w, i| {
             let db = &mut w.machine(i).db;
-            match &db.copy {
-                DataCopy::Missing => return Err(EngineError::NoCopy("data".into())),
-                DataCopy::Incomplete(why) => {
-                    return Err(EngineError::IncompleteCopy { path: "data".into(), why: why.clone() });
+            match db.copy {
+                CopyState::Missing => return Err(EngineError::NoCopy("data".into())),
+                CopyState::Incomplete => {
+                    return Err(EngineError::IncompleteCopy {
+                        path: "data".into(),
+                        why: "a rewind has begun".to_owned(),
+                    });
                 }
-                DataCopy::Complete => {}
+                CopyState::Complete => {}
             }
             if db.is_running() {
                 return Ok(false);

@@ -14,7 +14,7 @@ pub(super) fn inspect_database(w: &mut World, i: usize) -> Inspection {
     let now = w.now;
     let names: Vec<NodeName> = w.machines.iter().map(|m| m.name.clone()).collect();
     let db = &mut w.machine(i).db;
-    let mut seen = Inspection::of(db.copy.clone(), *db.process.borrow());
+    let mut seen = Inspection::of(db.copy, *db.process.borrow());
     seen.identity = db.id.map(CopyId);
     if !db.is_running() {
         return seen;

@@ -5,63 +5,13 @@ use std::time::Duration;
 use trine_protocol::{Epoch, Grant, Lease, Moment};
 
 use super::state::{Db, epoch_u8};
-use super::{ModelCluster, State};
+use super::{Message, ModelCluster, State};
 
 /// The length of a lease.
 pub(super) const LEASE: Duration = Duration::from_millis(1);
 
 /// The true time at which a search begins, in nanoseconds.
 pub(super) const START_TIME: u64 = 100_000_000;
-
-/// A message about a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Message {
-    /// A primary's node asks for its lease.
-    Renew {
-        /// The node that asks.
-        from: usize,
-        /// The voter.
-        to: usize,
-        /// The epoch.
-        epoch: u8,
-        /// When the request was sent, by the clock of the node that asks.
-        sent: Moment,
-    },
-    /// The voter grants the lease.
-    Granted {
-        /// The voter.
-        from: usize,
-        /// The node that asked.
-        to: usize,
-        /// The epoch.
-        epoch: u8,
-        /// The `sent` value of the request.
-        sent: Moment,
-    },
-    /// A primary has stopped serving.
-    Release {
-        /// The node of the primary.
-        from: usize,
-        /// The voter.
-        to: usize,
-        /// The epoch whose lease is released.
-        epoch: u8,
-    },
-}
-
-impl Message {
-    pub(super) fn from(self) -> usize {
-        match self {
-            Self::Renew { from, .. } | Self::Granted { from, .. } | Self::Release { from, .. } => from,
-        }
-    }
-
-    pub(super) fn to(self) -> usize {
-        match self {
-            Self::Renew { to, .. } | Self::Granted { to, .. } | Self::Release { to, .. } => to,
-        }
-    }
-}
 
 impl ModelCluster {
     fn clock_rate(&self, i: usize) -> Option<i128> {

@@ -21,6 +21,7 @@ mod consensus;
 mod database;
 mod lease;
 mod log;
+mod message;
 mod recovery;
 mod scope;
 mod scopes;
@@ -33,7 +34,7 @@ use trine_protocol::{CopyState, NodeName};
 use state::Db;
 
 pub use action::Action;
-pub use lease::Message;
+pub use message::Message;
 pub use scope::{Budget, Mutant, Scope};
 pub use scopes::{CLOCK_BEYOND_ITS_BOUND, DEEP_SCOPES, SCOPES, scope};
 pub use search::{SearchResult, search};

@@ -85,7 +85,7 @@ impl FromStr for Budget {
         let mut budget = Self::NOTHING;
         for part in text.split(',') {
             let (name, count) = part.split_once('=').ok_or_else(|| format!("{part:?} is not NAME=COUNT"))?;
-            let count = count.parse().map_err(|_| format!("{count:?} is no number up to 255"))?;
+            let count = count.parse().map_err(|_| format!("{count:?} is not a number up to 255"))?;
             if !budget.set(name, count) {
                 return Err(format!("there is no {name:?}; there are {}", Self::NAMES.join(", ")));
             }

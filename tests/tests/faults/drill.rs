@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use trine_api::{ApiError, Client, ClientError, DrillState, ErrorCode, Request};
 use trine_tests::cluster::TestDatabase;
-use trine_tests::mariadb::{NodeSession, scenario_on};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::sql::SecretsFile;
-use trine_tests::{Options, Scenario, on_both, scenario, wait_for};
+use trine_tests::{Options, Scenario, on_both, scenario, scenario_on, wait_for};
 
 const SOON: Duration = Duration::from_secs(20);
 

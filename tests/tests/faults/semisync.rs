@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
-use trine_tests::mariadb::{NodeSession, scenario_on};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::process::Process;
-use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, on_both, wait_until};
+use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, on_both, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 

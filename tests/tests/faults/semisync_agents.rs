@@ -8,8 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
-use trine_tests::mariadb::scenario_on;
-use trine_tests::{Cluster, Options, Scenario, WriterOptions, now_ns, on_both};
+use trine_tests::{Cluster, Options, Scenario, WriterOptions, now_ns, on_both, scenario_on};
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
-use trine_tests::mariadb::{NodeSession, scenario_on};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::sql::SecretsFile;
-use trine_tests::{Options, Scenario, WriterOptions, checks, now_ns, on_both, wait_until};
+use trine_tests::{Options, Scenario, WriterOptions, checks, now_ns, on_both, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -25,12 +25,12 @@ use tokio::sync::{Notify, watch};
 use trine_api::DrillStatus;
 use trine_consensus::Consensus;
 use trine_endpoint::Endpoint;
-use trine_engine::{DataCopy, Engine, Inspection, Progress, Sealed, Upstream};
+use trine_engine::{Engine, Inspection, Progress, Sealed, Upstream};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::Clock;
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, Condition, CopyState, Epoch, EventKind, Evidence,
-    FeatureLevel, Goal, Moment, NodeName, Position, Repair, goal,
+    Actor, ApplyOutcome, Change, ClusterState, Command, Condition, Epoch, EventKind, Evidence, FeatureLevel,
+    Goal, Moment, NodeName, Position, Repair, goal,
 };
 use trine_transport::{CallError, Peers};
 
@@ -204,7 +204,7 @@ impl Node {
     pub(crate) fn goal(&self) -> Goal {
         let condition = Condition {
             promised: self.voter.promised(),
-            data: copy_state(&self.inspection.borrow()),
+            data: self.inspection.borrow().copy,
             needs: self.reconciler.borrow().needs,
         };
         goal(&self.state(), self.me(), condition)
@@ -278,14 +278,5 @@ impl Node {
     pub(crate) fn spawn_record_event(self: &Arc<Self>, kind: EventKind, text: String, evidence: Evidence) {
         let node = Arc::clone(self);
         tokio::spawn(async move { node.record_event(kind, text, evidence).await });
-    }
-}
-
-/// Converts the inspected copy to the type of the protocol.
-pub(crate) fn copy_state(seen: &Inspection) -> CopyState {
-    match seen.copy {
-        DataCopy::Missing => CopyState::Missing,
-        DataCopy::Incomplete(_) => CopyState::Incomplete,
-        DataCopy::Complete => CopyState::Complete,
     }
 }

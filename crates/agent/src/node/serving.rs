@@ -98,7 +98,7 @@ mod tests {
         assert!(serving.valid());
         clock.0.store(40, Ordering::SeqCst);
         serving.extend(Epoch(2), Moment::from_nanos(50));
-        assert!(!serving.valid(), "another epoch's lease is no permit");
+        assert!(!serving.valid(), "another epoch's lease is not a permit");
         serving.extend(Epoch(3), Moment::from_nanos(50));
         assert!(serving.valid());
         clock.0.store(50, Ordering::SeqCst);

@@ -9,11 +9,13 @@ use tokio::time::sleep;
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus};
 use trine_engine::{Inspection, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
-use trine_protocol::{DatabaseState, Epoch, EventKind, Evidence, FeatureLevel, NodeReport, Position, Seal};
+use trine_protocol::{
+    CopyState, DatabaseState, Epoch, EventKind, Evidence, FeatureLevel, NodeReport, Position, Seal,
+};
 
 use super::problems::{all_problems, own_problems};
 use crate::lease::fence;
-use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState, copy_state};
+use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
 
 /// The pause between two reports without news, while something is wrong or under way.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -170,7 +172,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
             position,
             log_reset: reconciler.log_reset,
         }),
-        data: copy_state(&seen),
+        data: seen.copy,
         database,
         floor: seen.timeline.map(Epoch).unwrap_or_default(),
         position: seen.position,
@@ -322,13 +324,9 @@ fn node_state(
         return NodeState::Fenced;
     }
     if reconciler.work.is_some_and(|w| w.starts_with("copying")) {
-        return if report.data == trine_protocol::CopyState::Missing {
-            NodeState::Cloning
-        } else {
-            NodeState::Rebuilding
-        };
+        return if report.data == CopyState::Missing { NodeState::Cloning } else { NodeState::Rebuilding };
     }
-    if reconciler.needs.is_some() || report.data == trine_protocol::CopyState::Incomplete {
+    if reconciler.needs.is_some() || report.data == CopyState::Incomplete {
         return NodeState::Rejoining;
     }
     match report.database {
@@ -345,7 +343,6 @@ fn node_state(
 
 #[cfg(test)]
 mod tests {
-    use trine_engine::DataCopy;
 
     use super::*;
     use crate::testing::TestNode;
@@ -356,7 +353,7 @@ mod tests {
     fn what_may_have_been_a_primary_is_shown_to_readers_when_it_follows() {
         let seen = Inspection {
             role: Some(Role::Standby),
-            ..Inspection::of(DataCopy::Complete, ProcessState::Running)
+            ..Inspection::of(CopyState::Complete, ProcessState::Running)
         };
         let readable =
             |database, streamed| may_serve_reads(&seen, &ReconcilerState::default(), &database, streamed);
@@ -383,7 +380,7 @@ mod tests {
 
     #[test]
     fn one_late_answer_ends_no_session_of_a_reader() {
-        let late = |silent| Inspection { silent, ..Inspection::of(DataCopy::Complete, ProcessState::Hung) };
+        let late = |silent| Inspection { silent, ..Inspection::of(CopyState::Complete, ProcessState::Hung) };
         let second = Duration::from_secs(1);
         let readable = |silent, database: &DatabaseState| {
             may_serve_reads(&late(silent), &ReconcilerState::default(), database, Some(second))

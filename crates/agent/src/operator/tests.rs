@@ -165,7 +165,7 @@ async fn a_person_sees_troubles_and_acknowledges_them() {
     acknowledge("lag/n2").await.unwrap();
     let shown = control.status().await.unwrap();
     assert_eq!(shown.troubles[0].acknowledged_by.as_deref(), Some("test"));
-    assert!(shown.alarms.is_empty(), "it is no alarm yet");
+    assert!(shown.alarms.is_empty(), "it is not an alarm yet");
     t.consensus.apply(Change::RaiseTrouble { id, since_ms, at_ms: 9, evidence: Evidence::new() });
     assert_eq!(control.status().await.unwrap().alarms, [text]);
 }

@@ -7,7 +7,7 @@ use trine_protocol::{CopyState, Epoch};
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node, copy_state};
+use crate::node::{FenceReason, Node};
 
 pub(super) async fn seal(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome, ReconcileError> {
     node.voter.promise(epoch).await?;
@@ -24,7 +24,7 @@ pub(super) async fn seal(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome, Reco
         r.failed = None;
     });
     let seen = node.inspect().await;
-    if copy_state(&seen) != CopyState::Complete {
+    if seen.copy != CopyState::Complete {
         // This node can vote, but it has no data for the election.
         return Ok(Outcome::Reached(Some("sealed")));
     }

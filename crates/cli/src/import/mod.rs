@@ -13,7 +13,7 @@ use trine_agent::{Config, EngineKind, SECRETS_FILE, Secrets};
 use trine_api::{Client, Status};
 
 use crate::args::ImportArgs;
-use crate::connect;
+use crate::client::node_api_url;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
 use crate::local::LocalCluster;
@@ -59,7 +59,7 @@ async fn primary(args: &ImportArgs) -> CliResult<Config> {
     };
     if let Some(dir) = &args.dir {
         let cluster = LocalCluster::open(dir)?;
-        let primary = leads(&connect::to_local_cluster(&cluster)?.status().await?)?;
+        let primary = leads(&cluster.client()?.status().await?)?;
         let node = cluster.nodes.iter().find(|node| node.name == primary);
         return node
             .ok_or_else(|| Failure::failed(format!("the primary {primary} is not in {}", dir.display())))?
@@ -73,7 +73,7 @@ async fn primary(args: &ImportArgs) -> CliResult<Config> {
     };
     let config = Config::load(path)?;
     let token = Secrets::load(&config.dir.join(SECRETS_FILE))?.api_token;
-    let client = Client::new(&[connect::node_api_url(&config)], Some(token), Some(&config.ca_cert()))?;
+    let client = Client::new(&[node_api_url(&config)], Some(token), Some(&config.ca_cert()))?;
     let primary = leads(&client.status().await?)?;
     if primary != config.node {
         let address = config.member(&primary).map(|m| format!(" ({})", m.address)).unwrap_or_default();

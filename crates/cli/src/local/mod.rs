@@ -1,6 +1,7 @@
 //! Local clusters: three nodes that run on this machine, each as if it had a machine of its own.
 
 mod access;
+mod client;
 mod cluster;
 mod down;
 mod mounts;
@@ -10,7 +11,7 @@ mod ports;
 mod processes;
 mod up;
 
-pub(crate) use cluster::{LocalCluster, load_api_token};
+pub(crate) use cluster::LocalCluster;
 pub(crate) use down::down;
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};
 pub(crate) use up::up;

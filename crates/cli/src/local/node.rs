@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use trine_api::Client;
 
 use crate::args::{LocalNodeArgs, StartNodeArgs};
-use crate::connect;
+use crate::client::node_api_url;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
 use crate::print;
@@ -40,7 +40,7 @@ pub(crate) async fn start_node(args: &StartNodeArgs) -> CliResult {
     let node = cluster.node(&args.node.node)?;
     start(&cluster, node).await?;
     if args.wait {
-        let client = connect::to_local_cluster(&cluster)?;
+        let client = cluster.client()?;
         wait::until_running(&client, &node.name, Duration::from_secs(args.timeout)).await?;
     }
     Ok(())
@@ -69,7 +69,7 @@ pub(crate) async fn start(cluster: &LocalCluster, node: &LocalNode) -> CliResult
     ports::check(&config)?;
     let mut started = node.start()?;
     drop(lock);
-    let client = Client::new(&[connect::node_api_url(&config)], None, Some(&config.ca_cert()))?;
+    let client = Client::new(&[node_api_url(&config)], None, Some(&config.ca_cert()))?;
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
         if let Some(failure) = started.ended() {

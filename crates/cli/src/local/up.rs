@@ -12,7 +12,6 @@ use trine_api::{Client, Health, Status, Uris};
 use trine_protocol::NodeName;
 
 use crate::args::{NodeSpec, UpArgs};
-use crate::connect;
 use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
 use crate::daemon;
 use crate::failure::{CliResult, Failure, error_chain};
@@ -229,7 +228,7 @@ async fn start_cluster(
         }
     }
     drop(lock);
-    let client = connect::to_local_cluster(cluster)?;
+    let client = cluster.client()?;
     let mut progress = ProgressDisplay::new(cluster.nodes.iter().map(|n| n.name.clone()));
     let status = wait_healthy(args, cluster, &client, started, &mut progress).await?;
     progress.finish(&status);

@@ -6,7 +6,6 @@ mod volume;
 use trine_agent::{Config, ConfigError, EngineKind};
 
 use crate::args::SqlArgs;
-use crate::connect;
 use crate::failure::{CliResult, Failure};
 use crate::local::LocalCluster;
 use crate::print;
@@ -39,7 +38,7 @@ async fn node(args: &SqlArgs) -> CliResult<Config> {
     if let Some(name) = &args.node {
         return cluster.node(name)?.config();
     }
-    let primary = connect::to_local_cluster(&cluster)?.status().await?.primary;
+    let primary = cluster.client()?.status().await?.primary;
     let primary = primary
         .ok_or_else(|| Failure::failed("there is no primary now").hint("choose another node with --node"))?;
     cluster.node(&primary)?.config()

@@ -424,7 +424,7 @@ fn a_replica_finds_no_semi_synchronous_replication() {
         let mut t = after(&login(BASE, 0));
         let mut bytes = asked.clone();
         t.on_client_bytes(&mut bytes);
-        assert_eq!(bytes, asked, "the client is no replica");
+        assert_eq!(bytes, asked, "the client is not a replica");
         for said in [ok(1, 2), c(0, &[0x15, 1]), ok(1, 2)] {
             say(&mut t, &said);
         }

@@ -29,7 +29,7 @@ impl Mysql {
         let _lock = self.operation_lock.lock().await;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
         let adoption =
-            match Adoption::resume(from, &self.paths.adopting, (&self.copy_state(), &self.paths.data))? {
+            match Adoption::resume(from, &self.paths.adopting, (self.copy_state(), &self.paths.data))? {
                 Some(cut_off) => {
                     self.kill_processes_in(&cut_off.at).await?;
                     cut_off

@@ -160,7 +160,7 @@ impl Engine for MysqlEngine {
         )))
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         _: ReplicationStopped,
@@ -168,7 +168,7 @@ impl Engine for MysqlEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
-        self.run(|this| async move { this.copy_from(&upstream, identity, &progress).await }).await
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
@@ -253,7 +253,7 @@ impl Engine for MysqlEngine {
     }
 
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(MysqlProbe::new(&self.inner.config.app_password)))
+        Some(Arc::new(MysqlProbe::new(self.inner.info(), &self.inner.config.app_password)))
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {

@@ -5,29 +5,9 @@
 //! log. So (epoch, number) is the protocol's position. It is the same on a standby, where each transaction
 //! keeps its GTID.
 
-use trine_protocol::{Epoch, Position};
+use trine_protocol::Position;
 
-/// The number of bits below the epoch. Each epoch has room for 2^40 transactions: at 100,000 a second, four
-/// months without a failover. There is room for 2^24 epochs.
-const SHIFT: u32 = 40;
-
-/// The highest epoch that has numbers.
-pub(super) const MAX_EPOCH: u64 = (1 << (64 - SHIFT)) - 1;
-
-/// The lowest number of an epoch.
-pub(super) const fn first_of(epoch: Epoch) -> u64 {
-    epoch.0 << SHIFT
-}
-
-/// The epoch that a number belongs to.
-pub(crate) const fn epoch_of(number: u64) -> Epoch {
-    Epoch(number >> SHIFT)
-}
-
-/// Returns a number without its epoch. On MySQL, this is the number of transactions in the log.
-pub(crate) const fn count_of(number: u64) -> u64 {
-    number & ((1 << SHIFT) - 1)
-}
+pub(super) use crate::transaction_number::{MAX_EPOCH, count_of, epoch_of, first_of};
 
 /// The protocol's position of a log that ends with this number.
 pub(super) const fn position(number: u64) -> Position {
@@ -62,6 +42,8 @@ pub(super) enum OwnTransactions {
 
 #[cfg(test)]
 mod tests {
+    use trine_protocol::Epoch;
+
     use super::*;
 
     #[test]

@@ -34,6 +34,7 @@
 //! | `diagnose.rs`, `variables.rs` | findings for a person |
 //! | `long_transactions.rs` | work that a switchover would cut off |
 //! | `writer_probe.rs` | the client that checks whether a writer endpoint serves |
+//! | `probe_tls.rs` | TLS for this client |
 //! | `testing.rs` | an engine for unit tests |
 //!
 //! Most files add methods to the engine's state (`Mysql` in `state.rs`). The files that the state itself
@@ -78,6 +79,7 @@ mod maintenance;
 mod measure;
 mod paths;
 mod private_run;
+mod probe_tls;
 mod promote;
 mod receiver;
 mod receiver_proxy;
@@ -100,8 +102,6 @@ mod tunnel;
 mod tunnel_messages;
 mod variables;
 mod writer_probe;
-
-pub(crate) use log_end::{count_of, epoch_of};
 
 pub use config::{MysqlConfig, server_id};
 pub use dialect::Dialect;

@@ -16,13 +16,14 @@ use super::settings;
 use super::settings_check::refused_setting;
 use super::standby_sessions::BEGIN_SESSION_CALL;
 use super::state::{Mysql, RunningState};
+use crate::error::copy_state_after;
 use crate::files::remove_file;
 use crate::guard::blocking;
 use crate::guard::messages::LaunchSpec;
 use crate::replace_copy::finish_replacement;
 use crate::startup::{self, FailedStart};
 use crate::tool::{ToolOutput, environment};
-use crate::{CopyId, DataCopy, EngineError, EpochHistory, ProcessState, safe_fs};
+use crate::{CopyId, CopyState, EngineError, EpochHistory, ProcessState, safe_fs};
 
 /// What the database says when something else than its data keeps it from starting.
 const ENVIRONMENT_ERRORS: [&str; 5] = [
@@ -122,27 +123,33 @@ impl Mysql {
     }
 
     /// Returns whether there is a copy that can be used. Reads only a few small files.
-    pub(super) fn copy_state(&self) -> DataCopy {
+    pub(super) fn copy_state(&self) -> CopyState {
+        copy_state_after(&self.check_copy())
+    }
+
+    /// Fails with the reason if the copy is missing or incomplete.
+    fn check_copy(&self) -> Result<(), EngineError> {
         let data = &self.paths.data;
+        let incomplete = |why: String| Err(EngineError::IncompleteCopy { path: data.clone(), why });
         match fs::read_dir(data).map(|mut d| d.next().is_some()) {
             Ok(true) => {}
-            _ => return DataCopy::Missing,
+            _ => return Err(EngineError::NoCopy(data.clone())),
         }
         if !data.join("ibdata1").exists() {
-            return DataCopy::Incomplete("it has no ibdata1".into());
+            return incomplete("it has no ibdata1".into());
         }
         match self.identity() {
-            Ok(Some(_)) => DataCopy::Complete,
-            Ok(None) => DataCopy::Incomplete(format!("it has no {}", own::IDENTITY)),
-            Err(e) => DataCopy::Incomplete(e.chain()),
+            Ok(Some(_)) => Ok(()),
+            Ok(None) => incomplete(format!("it has no {}", own::IDENTITY)),
+            Err(e) => incomplete(e.chain()),
         }
     }
 
     /// Refuses to replace files that trine has not made. Every copy that trine has made has an identity.
     pub(super) fn refuse_foreign_data(&self) -> Result<(), EngineError> {
-        match self.copy_state() {
-            DataCopy::Incomplete(why) if matches!(self.identity(), Ok(None)) => {
-                Err(EngineError::ForeignData { path: self.paths.data.clone(), why })
+        match self.check_copy() {
+            Err(EngineError::IncompleteCopy { path, why }) if matches!(self.identity(), Ok(None)) => {
+                Err(EngineError::ForeignData { path, why })
             }
             _ => Ok(()),
         }
@@ -150,12 +157,7 @@ impl Mysql {
 
     pub(super) async fn start(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
-        let path = self.paths.data.clone();
-        match self.copy_state() {
-            DataCopy::Complete => {}
-            DataCopy::Missing => return Err(EngineError::NoCopy(path)),
-            DataCopy::Incomplete(why) => return Err(EngineError::IncompleteCopy { path, why }),
-        }
+        self.check_copy()?;
         let runs = self.database_pid().is_ok() || self.guard.attach(vec![self.paths.data.clone()]).await?;
         let begins = !runs || self.restart_if_refused().await?;
         if begins {
@@ -397,7 +399,7 @@ mod tests {
         // A copy of trine that has lost a file is made anew.
         fs::write(engine.own_file(own::IDENTITY), "7\n").unwrap();
         fs::remove_file(engine.paths.data.join("ibdata1")).unwrap();
-        assert!(matches!(engine.copy_state(), DataCopy::Incomplete(_)));
+        assert!(matches!(engine.copy_state(), CopyState::Incomplete));
         engine.refuse_foreign_data().unwrap();
     }
 }

@@ -16,7 +16,7 @@ impl Postgres {
     pub(super) async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
         let _lock = self.operation_lock.lock().await;
         let adoption =
-            match Adoption::resume(from, &self.paths.adopting, (&self.copy_state(), &self.paths.data))? {
+            match Adoption::resume(from, &self.paths.adopting, (self.copy_state(), &self.paths.data))? {
                 Some(cut_off) => cut_off,
                 None => {
                     self.check_adoptable(from).await?;

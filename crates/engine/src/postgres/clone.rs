@@ -17,7 +17,7 @@ use crate::{CopyId, EngineError, Progress, Upstream};
 const APPLICATION_NAME: &str = "trine_clone";
 
 impl Postgres {
-    pub(super) async fn copy_from(
+    pub(super) async fn rebuild_from(
         &self,
         upstream: &Upstream,
         identity: Option<CopyId>,

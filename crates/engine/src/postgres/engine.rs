@@ -217,7 +217,7 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { Postgres::rejoin(&this, &upstream, &history, &progress).await }).await
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         _: ReplicationStopped,
@@ -225,7 +225,7 @@ impl Engine for PostgresEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let (this, upstream, progress) = (self.inner(), upstream.clone(), progress.clone());
-        self.threads.run(async move { this.copy_from(&upstream, identity, &progress).await }).await
+        self.threads.run(async move { this.rebuild_from(&upstream, identity, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {

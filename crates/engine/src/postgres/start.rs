@@ -15,12 +15,13 @@ use super::control_data::ControlData;
 use super::paths::{remove_file, remove_tree, sync_dir};
 use super::start_errors::{RECOVERY_MARKER, StartFailure, classify_failure};
 use super::{hba, timeline};
+use crate::error::copy_state_after;
 use crate::files::write_readable;
 use crate::guard::messages::LaunchSpec;
 use crate::guard::{blocking, process_tree};
 use crate::startup::{self, FailedStart};
 use crate::tool::environment;
-use crate::{DataCopy, EngineError, ProcessState, safe_fs};
+use crate::{CopyState, EngineError, ProcessState, safe_fs};
 
 /// How long a clean stop may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,42 +47,39 @@ impl Postgres {
         self.start_as(&LiveSettings::default()).await
     }
 
-    fn check_copy(&self) -> Result<(), EngineError> {
-        let path = self.paths.data.clone();
-        match self.copy_state() {
-            DataCopy::Complete => Ok(()),
-            DataCopy::Missing => Err(EngineError::NoCopy(path)),
-            DataCopy::Incomplete(why) => Err(EngineError::IncompleteCopy { path, why }),
-        }
+    /// The state of the copy. Reads a few small files.
+    pub(super) fn copy_state(&self) -> CopyState {
+        copy_state_after(&self.check_copy())
     }
 
-    /// The state of the copy. Reads a few small files.
-    pub(super) fn copy_state(&self) -> DataCopy {
+    /// Fails with the reason if the copy is missing or incomplete.
+    fn check_copy(&self) -> Result<(), EngineError> {
         let data = &self.paths.data;
+        let incomplete = |why: String| Err(EngineError::IncompleteCopy { path: data.clone(), why });
         if !data.join("PG_VERSION").exists() {
             return match fs::read_dir(data).map(|mut d| d.next().is_some()) {
-                Ok(true) => DataCopy::Incomplete("it has no PG_VERSION".into()),
-                _ => DataCopy::Missing,
+                Ok(true) => incomplete("it has no PG_VERSION".into()),
+                _ => Err(EngineError::NoCopy(data.clone())),
             };
         }
         if data_major(data).is_none() {
-            return DataCopy::Incomplete("its PG_VERSION can't be read".into());
+            return incomplete("its PG_VERSION can't be read".into());
         }
         if !data.join("global/pg_control").exists() {
-            return DataCopy::Incomplete("it has no global/pg_control".into());
+            return incomplete("it has no global/pg_control".into());
         }
         match self.rewind_mark() {
-            Some(mark) => DataCopy::Incomplete(mark.why()),
-            None => DataCopy::Complete,
+            Some(mark) => incomplete(mark.why()),
+            None => Ok(()),
         }
     }
 
     /// Refuses to replace files that trine has not made. trine itself leaves an unusable copy only after an
     /// interrupted rewind, and marks this copy.
     pub(super) fn refuse_foreign_data(&self) -> Result<(), EngineError> {
-        match self.copy_state() {
-            DataCopy::Incomplete(why) if self.rewind_mark().is_none() => {
-                Err(EngineError::ForeignData { path: self.paths.data.clone(), why })
+        match self.check_copy() {
+            Err(EngineError::IncompleteCopy { path, why }) if self.rewind_mark().is_none() => {
+                Err(EngineError::ForeignData { path, why })
             }
             _ => Ok(()),
         }

@@ -7,7 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 use trine_platform::BoxStream;
 
-use super::container::{ContainerSpec, exec_in_container};
+use super::container::exec_in_container;
+use super::container_spec::ContainerSpec;
 use super::run::{RunError, last_lines};
 use super::spec::{Check, CheckMethod, DatabaseSpec, Program};
 

@@ -8,17 +8,15 @@ use trine_volume::{InodeKind, MountBackend, Volume, VolumeStandby, points_outsid
 use super::log_receiver::{DISK_FULL, ReplicationState};
 use super::mounted_database::DatabaseStatus;
 use super::state::EngineState;
-use crate::{CopyId, DataCopy, Inspection, ProcessState, Role, StandbyStatus};
+use crate::{CopyId, CopyState, Inspection, ProcessState, Role, StandbyStatus};
 
 impl EngineState {
     pub(super) fn inspect(&self) -> Inspection {
         let open = self.open_state();
         let process = *self.process.borrow();
         let copy = match &open.volume {
-            Some(volume) if volume.is_corrupt() => {
-                DataCopy::Incomplete(volume.close_reason().unwrap_or_default())
-            }
-            _ => open.copy.clone(),
+            Some(volume) if volume.is_corrupt() => CopyState::Incomplete,
+            _ => open.copy,
         };
         let mut seen = Inspection::of(copy, process);
         if let Some((guard, database)) = self.instance.pids() {

@@ -28,6 +28,7 @@
 mod checks;
 mod config;
 mod container;
+mod container_spec;
 mod engine;
 mod fingerprint;
 mod inspect;
@@ -51,9 +52,11 @@ mod template;
 mod verify;
 mod writer_probe;
 
+pub use crate::container_error::ContainerError;
 pub use checks::{CheckAnswer, CheckError};
 pub use config::VolumeConfig;
-pub use container::{ContainerError, ContainerSpec, end_containers};
+pub use container::end_containers;
+pub use container_spec::ContainerSpec;
 pub use engine::VolumeEngine;
 pub use placeholders::Placeholders;
 pub use preset::{PRESETS, preset};

@@ -11,7 +11,8 @@ use trine_platform::bytes_added;
 use trine_protocol::Moment;
 
 use super::checks::CheckError;
-use super::container::{ContainerSpec, Containers};
+use super::container::Containers;
+use super::container_spec::ContainerSpec;
 use super::spec::DatabaseSpec;
 use crate::guard::messages::LaunchSpec;
 use crate::guard::process_tree::ProcessFilter;

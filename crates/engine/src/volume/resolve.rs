@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use trine_platform::{HostAddress, HostPort};
 
-use super::container::ContainerSpec;
+use super::container_spec::ContainerSpec;
 use super::placeholders::Placeholders;
 use super::program;
 use super::spec::{

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use trine_platform::BoxStream;
 
-use super::container::spec::ContainerSpec;
+use super::container_spec::ContainerSpec;
 use super::placeholders::Placeholders;
 use super::table::DatabaseDescription;
 use crate::EngineError;

@@ -14,7 +14,7 @@ use crate::files::{remove_tree, sync_dir};
 use crate::guard::blocking;
 use crate::history::DivergedLog;
 use crate::{
-    CopyId, DataCopy, EngineError, EpochHistory, FollowOutcome, Fork, PeerRequest, Progress, Upstream,
+    CopyId, CopyState, EngineError, EpochHistory, FollowOutcome, Fork, PeerRequest, Progress, Upstream,
 };
 
 /// How long [`EngineState::follow`] waits for the first result of the replication before it returns.
@@ -31,7 +31,7 @@ impl EngineState {
         if let Some(why) = volume.close_reason() {
             // The disk has failed. Opening the volume again shows whether the copy is still usable.
             if volume.is_corrupt() {
-                self.open_state().copy = DataCopy::Incomplete(why.clone());
+                self.open_state().copy = CopyState::Incomplete;
             }
             self.close_volume(&volume, None, &why).await;
             return Err(EngineError::NotRunning);
@@ -138,7 +138,7 @@ impl EngineState {
         let _lock = self.operation_lock.lock().await;
         self.paths.finish()?;
         let (open, serving) = self.open_volume();
-        if serving.is_some() || self.open_state().copy == DataCopy::Missing {
+        if serving.is_some() || self.open_state().copy == CopyState::Missing {
             return Ok(false);
         }
         let room = self
@@ -167,12 +167,12 @@ impl EngineState {
         });
         {
             let mut open = self.open_state();
-            (open.copy, open.diverged_log) = (DataCopy::Missing, None);
+            (open.copy, open.diverged_log) = (CopyState::Missing, None);
         }
         removed.await.map(|()| true)
     }
 
-    pub(super) async fn copy_from(
+    pub(super) async fn rebuild_from(
         &self,
         upstream: &Upstream,
         identity: Option<CopyId>,
@@ -223,7 +223,7 @@ impl EngineState {
             self.close_volume(&open, serving.as_ref(), "a new copy replaces this copy").await;
         }
         self.paths.identity.replace(CopyId(taken.identity), || self.paths.swap())?;
-        self.open_state().copy = DataCopy::Complete;
+        self.open_state().copy = CopyState::Complete;
         tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
         self.remove_old_copy().await
     }

@@ -18,7 +18,7 @@ use crate::guard::blocking;
 use crate::history::DivergedLog;
 use crate::measurement_runner::MeasurementRunner;
 use crate::threads::Threads;
-use crate::{CopyId, DataCopy, EngineError, PeerConnector, ProcessState, Role};
+use crate::{CopyId, CopyState, EngineError, PeerConnector, ProcessState, Role};
 
 /// The epoch of an empty volume. The first primary has a higher one.
 const FIRST: Epoch = Epoch(1);
@@ -49,7 +49,7 @@ pub(super) struct EngineState {
 pub(super) struct OpenState {
     pub(super) volume: Option<Volume>,
     pub(super) database: Option<Arc<MountedDatabase>>,
-    pub(super) copy: DataCopy,
+    pub(super) copy: CopyState,
     /// The part of the copy's log that the primary does not have, as the last comparison found it.
     pub(super) diverged_log: Option<DivergedLog>,
     /// The node that this copy follows and the state of the replication, for [`EngineState::inspect`].
@@ -109,11 +109,11 @@ impl EngineState {
         detach_stale_mounts(&self.paths.data)?;
         self.paths.finish()?;
         let copy = match Volume::read_identity(&self.open_storage(&self.paths.copy)?) {
-            Ok(Some(_)) => DataCopy::Complete,
-            Ok(None) => DataCopy::Missing,
+            Ok(Some(_)) => CopyState::Complete,
+            Ok(None) => CopyState::Missing,
             // A newer version has written the copy. The copy must not be replaced. Its start says what to do.
-            Err(VolumeError::Version { .. }) => DataCopy::Complete,
-            Err(error) => DataCopy::Incomplete(error.to_string()),
+            Err(VolumeError::Version { .. }) => CopyState::Complete,
+            Err(_) => CopyState::Incomplete,
         };
         self.open_state().copy = copy;
         Ok(ProcessState::Stopped)
@@ -154,7 +154,7 @@ impl EngineState {
                 Err(error) => Err(EngineError::volume("make the first copy")(error)),
             }
         })?;
-        self.open_state().copy = DataCopy::Complete;
+        self.open_state().copy = CopyState::Complete;
         self.identity()?.ok_or_else(|| EngineError::NoCopy(self.paths.copy.clone()))
     }
 
@@ -163,7 +163,7 @@ impl EngineState {
         if self.open_state().volume.is_some() {
             return Ok(());
         }
-        if self.open_state().copy == DataCopy::Missing {
+        if self.open_state().copy == CopyState::Missing {
             return Err(EngineError::NoCopy(self.paths.copy.clone()));
         }
         // `Volume::open` changes the copy. If the identity can't be read, `Volume::open` says why.
@@ -181,7 +181,7 @@ impl EngineState {
             Err(error @ VolumeError::Damaged { .. }) => {
                 tracing::error!(%error, "this copy is damaged and can't be used");
                 let why = error.to_string();
-                self.open_state().copy = DataCopy::Incomplete(why.clone());
+                self.open_state().copy = CopyState::Incomplete;
                 Err(EngineError::IncompleteCopy { path: self.paths.copy.clone(), why })
             }
             Err(error) => Err(EngineError::volume("open the volume")(error)),

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use trine_engine::volume::{VolumeConfig, VolumeEngine};
 use trine_engine::{
-    CopyId, DataCopy, Engine, EngineError, EpochHistory, FollowOutcome, Fork, PeerConnector, PeerRequest,
+    CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome, Fork, PeerConnector, PeerRequest,
     Progress, ReplicationStopped, SyncSetting, Upstream,
 };
 use trine_platform::{BootClock, BoxStream};
@@ -124,7 +124,7 @@ impl Returned {
 
     async fn rebuild(&self) -> Result<(), EngineError> {
         let stopped = ReplicationStopped::of(&self.engine).await;
-        self.engine.copy_from(&self.upstream, stopped, None, &self.progress).await
+        self.engine.rebuild_from(&self.upstream, stopped, None, &self.progress).await
     }
 
     /// The folders in `kept/`.
@@ -214,7 +214,7 @@ async fn a_full_disk_is_not_filled_further_and_the_old_copy_stays() {
     assert!(matches!(found, Err(EngineError::Io { .. })), "{found:?}");
     assert_eq!(n1.kept(), Vec::<PathBuf>::new());
     let seen = n1.engine.inspect().await;
-    assert_eq!((seen.copy, seen.position), (DataCopy::Complete, Some(end)));
+    assert_eq!((seen.copy, seen.position), (CopyState::Complete, Some(end)));
 
     fs::remove_file(ballast).unwrap();
     n1.rejoin().await.unwrap();

@@ -4,6 +4,7 @@
 mod apply;
 mod events;
 mod requests;
+mod trouble_record;
 mod troubles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,8 +15,8 @@ use crate::command::{Change, ClusterSettings, Event, Member, OperatorRequest};
 use crate::{Epoch, FeatureLevel, NodeName, Position, SyncRule};
 
 pub use apply::ApplyOutcome;
+pub use trouble_record::Trouble;
 pub(crate) use troubles::MAX_TEXT_BYTES;
-pub use troubles::Trouble;
 
 /// The state of the cluster. Every voter has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,10 +4,8 @@
 //! number and the size of everything here is limited. The limits are the same in every version, because they
 //! decide which commands are refused.
 
-use serde::{Deserialize, Serialize};
-
 use super::apply::ChangeResult;
-use super::{ClusterState, events};
+use super::{ClusterState, Trouble, events};
 use crate::NodeName;
 use crate::command::Evidence;
 use crate::trouble::{TroubleCheck, TroubleSeverity, TroubleStep};
@@ -29,28 +27,6 @@ const MAX_NAME_BYTES: usize = 256;
 
 /// The maximum number of targets whose deliveries are recorded.
 const MAX_TARGETS: usize = 32;
-
-/// Something that is wrong with the cluster. A trouble that lasts long enough becomes an alarm.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Trouble {
-    /// The node that the trouble is about. `None`: the trouble is about the cluster, or about two nodes.
-    pub about: Option<NodeName>,
-    /// How much the trouble matters.
-    pub severity: TroubleSeverity,
-    /// What is wrong, in one sentence. The text may change while the trouble lasts.
-    pub text: String,
-    /// When the trouble began, in milliseconds since the Unix epoch, by the clock of the consensus leader.
-    /// Distinguishes this trouble from an earlier one with the same id.
-    pub since_ms: u64,
-    /// When the trouble became an alarm, by the same clock. `None`: it is no alarm yet.
-    pub alarm_since_ms: Option<u64>,
-    /// The person who takes care of the trouble.
-    pub acknowledged_by: Option<String>,
-    /// What was known when the trouble began.
-    pub evidence: Evidence,
-    /// What the nodes have found when they investigated the trouble.
-    pub checks: Vec<TroubleCheck>,
-}
 
 impl ClusterState {
     /// Records a new trouble. Leaves no event, because most troubles are over soon.

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::{Journal, Tail, failed};
-use crate::VolumeError;
+use crate::error::{VolumeError, is_disk_full};
 use crate::storage::{CopyFile, Folder};
 
 /// The file that becomes the next segment.
@@ -118,9 +118,4 @@ impl Journal {
         self.write_zeros(NEXT, 0, self.tuning.segment_size)?;
         self.storage.sync(NEXT)
     }
-}
-
-/// Whether the error says that the disk is full.
-pub(crate) fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -100,7 +100,7 @@ async fn committed(handle: &DatabaseHandle, upstream: &Upstream) -> Result<Vec<E
 }
 
 /// Copies the data and replaces the old copy.
-pub(super) async fn copy_from(
+pub(super) async fn rebuild_from(
     handle: &DatabaseHandle,
     upstream: &Upstream,
     identity: Option<CopyId>,

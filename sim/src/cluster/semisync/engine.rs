@@ -243,14 +243,14 @@ impl Engine for SemiSyncEngine {
         Err(EngineError::NeedsRebuild("what it has committed can't be taken back".to_owned()))
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         _: ReplicationStopped,
         identity: Option<CopyId>,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
-        copy::copy_from(&self.handle, upstream, identity, progress).await
+        copy::rebuild_from(&self.handle, upstream, identity, progress).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {

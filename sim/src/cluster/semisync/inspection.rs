@@ -21,7 +21,7 @@ pub(super) fn inspect_database(w: &mut World, i: usize) -> Inspection {
     let alarm = w.end_foreign_receiver(i);
     let (now, product) = (w.now, w.product);
     let db = &mut w.machine(i).db;
-    let mut seen = Inspection::of(db.copy.clone(), *db.process.borrow());
+    let mut seen = Inspection::of(db.copy, *db.process.borrow());
     seen.identity = db.id.map(CopyId);
     if !db.is_running() {
         return seen;

@@ -26,7 +26,7 @@ fn text(value: u64) -> String {
 fn number(answer: &RedisReply) -> Result<Option<u64>> {
     let found = match answer {
         RedisReply::Bulk(None) => return Ok(None),
-        RedisReply::Bulk(Some(found)) => std::str::from_utf8(found).context("a value that is no text")?,
+        RedisReply::Bulk(Some(found)) => std::str::from_utf8(found).context("a value that is not text")?,
         other => bail!("{other:?} instead of a value"),
     };
     let value: u64 = found.split(':').next().unwrap_or_default().parse().context("a value's number")?;

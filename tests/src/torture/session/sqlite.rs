@@ -99,7 +99,8 @@ impl Sqlite {
         let mut body = vec![0; length];
         self.stream.read_exact(&mut body).await?;
         ensure!(status.contains(" 200 "), "{}", String::from_utf8_lossy(&body));
-        let rows: Vec<Vec<Value>> = serde_json::from_slice(&body).context("an answer that is no rows")?;
+        let rows: Vec<Vec<Value>> =
+            serde_json::from_slice(&body).context("an answer that is not a list of rows")?;
         Ok(rows.iter().map(|row| row.iter().map(Value::as_u64).collect()).collect())
     }
 

@@ -112,7 +112,7 @@ impl Mysql {
         }
     }
 
-    pub(super) async fn copy_from(
+    pub(super) async fn rebuild_from(
         &self,
         upstream: &Upstream,
         identity: Option<CopyId>,

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::ContainerError;
+use crate::container_error::ContainerError;
 use crate::volume::run::last_lines;
 use crate::volume::table::RegistryLogin;
 

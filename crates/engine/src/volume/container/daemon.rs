@@ -19,11 +19,13 @@ use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::credentials::credentials;
-use super::{ContainerError, ContainerSpec, GATE_LABEL, labels};
+use super::{GATE_LABEL, labels};
+use crate::container_error::ContainerError;
 use crate::files::sync_dir;
 use crate::guard::blocking;
 use crate::guard::container::{ContainerProcesses, GuardedContainer, new_gate};
 use crate::guard::container_holder::{HolderSpec, add_hint, connect, error_message};
+use crate::volume::container_spec::ContainerSpec;
 use crate::volume::spec::{DatabaseSpec, ListenAddress};
 use crate::volume::table::PullPolicy;
 
@@ -136,11 +138,11 @@ impl Containers {
             let Some(id) = found.id else { continue };
             let gate = found.labels.and_then(|mut l| l.remove(GATE_LABEL)).map(PathBuf::from);
             let gate = gate.filter(|g| g.parent().is_some_and(|p| p.ends_with("trine-gates")));
-            let keeper = ContainerProcesses::new(GuardedContainer {
+            let processes = ContainerProcesses::new(GuardedContainer {
                 id: id.clone(),
                 gate: gate.unwrap_or_else(|| "/run/trine-gates/none".into()),
             });
-            match blocking(move || keeper.terminate(REQUEST_TIMEOUT)).await {
+            match blocking(move || processes.terminate(REQUEST_TIMEOUT)).await {
                 Ok(0) => {}
                 Ok(count) => tracing::warn!(container = id, count, "ended the processes of an old container"),
                 Err(left) => return Err(format!("processes {left:?} of the container {id} can't be ended")),

@@ -13,8 +13,6 @@
 
 mod credentials;
 mod daemon;
-mod error;
-pub(super) mod spec;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -24,13 +22,12 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 
+use super::container_spec::ContainerSpec;
 use super::placeholders::Placeholders;
 use super::spec::{DatabaseSpec, ListenAddress};
 use super::table::BindMount;
 
 pub(super) use daemon::{Containers, exec_in_container, image_id};
-pub use error::ContainerError;
-pub use spec::ContainerSpec;
 
 /// The path of the gate in the container. The gate is an empty folder (see `guard/container.rs`).
 const GATE: &str = "/run/trine-gate";

@@ -165,7 +165,7 @@ impl Node {
     pub(crate) async fn copy(&self, primary: &Self) -> Result<(), trine_engine::EngineError> {
         let progress = watch::channel(Progress::default()).0;
         self.engine
-            .copy_from(&primary.upstream(), ReplicationStopped::of(&self.engine).await, None, &progress)
+            .rebuild_from(&primary.upstream(), ReplicationStopped::of(&self.engine).await, None, &progress)
             .await
     }
 

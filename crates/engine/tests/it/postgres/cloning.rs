@@ -3,11 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 
 use super::common::{Cluster, Node, list, progress, run, timed, wait_until};
-use trine_engine::{CopyId, DataCopy, Engine, EngineError, ReplicationStopped};
+use trine_engine::{CopyId, CopyState, Engine, EngineError, ReplicationStopped};
 
 async fn clone(node: &Node, primary: &Node) -> Result<(), EngineError> {
     node.engine
-        .copy_from(&primary.upstream(), ReplicationStopped::of(&*node.engine).await, None, &progress())
+        .rebuild_from(&primary.upstream(), ReplicationStopped::of(&*node.engine).await, None, &progress())
         .await
 }
 
@@ -56,10 +56,10 @@ async fn a_full_disk_leaves_the_old_copy() {
     let n3 = cluster.node("n3");
     let found = n3.engine.bootstrap().await;
     assert!(matches!(found, Err(EngineError::DiskFull { .. })), "{found:?}");
-    assert_eq!(n3.inspect().await.copy, DataCopy::Missing);
+    assert_eq!(n3.inspect().await.copy, CopyState::Missing);
     let found = clone(&n3, &n1).await;
     assert!(matches!(found, Err(EngineError::DiskFull { .. })), "{found:?}");
-    assert_eq!(n3.inspect().await.copy, DataCopy::Missing);
+    assert_eq!(n3.inspect().await.copy, CopyState::Missing);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +79,7 @@ async fn a_clone_that_breaks_off_leaves_the_old_copy() {
         let stopped_replication = ReplicationStopped::of(&*engine).await;
         let task =
             tokio::spawn(
-                async move { engine.copy_from(&upstream, stopped_replication, None, &sender).await },
+                async move { engine.rebuild_from(&upstream, stopped_replication, None, &sender).await },
             );
         receiver.wait_for(|p| p.phase == "copying").await.unwrap();
         task.abort();
@@ -108,7 +108,7 @@ async fn a_clone_that_breaks_off_leaves_the_old_copy() {
     // Data of another cluster is refused.
     let stopped_replication = ReplicationStopped::of(&*third.engine).await;
     let found =
-        third.engine.copy_from(&n1.upstream(), stopped_replication, Some(CopyId(1)), &progress()).await;
+        third.engine.rebuild_from(&n1.upstream(), stopped_replication, Some(CopyId(1)), &progress()).await;
     assert!(matches!(found, Err(EngineError::OtherCluster { .. })), "{found:?}");
     assert_eq!(third.engine.seal().await.unwrap(), before);
     // The primary can't be reached.

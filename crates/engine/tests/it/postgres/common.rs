@@ -188,7 +188,7 @@ impl Node {
 
     pub(crate) async fn clone_of(&self, primary: &Self) {
         let stopped_replication = ReplicationStopped::of(&*self.engine).await;
-        self.engine.copy_from(&primary.upstream(), stopped_replication, None, &progress()).await.unwrap();
+        self.engine.rebuild_from(&primary.upstream(), stopped_replication, None, &progress()).await.unwrap();
         self.engine.start().await.unwrap();
     }
 

@@ -1,18 +1,18 @@
 //! Tests bootstrap, start and promotion. The timeline of a primary has the number of its epoch.
 
 use super::common::{Cluster, any, members, timed, wait_until};
-use trine_engine::{DataCopy, Engine, EngineError, FollowOutcome, ProcessState, Role, Sealed, SyncSetting};
+use trine_engine::{CopyState, Engine, EngineError, FollowOutcome, ProcessState, Role, Sealed, SyncSetting};
 use trine_protocol::{Epoch, Position};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_first_copy_is_made_started_and_promoted() {
     let cluster = Cluster::new();
     let node = cluster.node("n1");
-    assert_eq!(node.inspect().await.copy, DataCopy::Missing);
+    assert_eq!(node.inspect().await.copy, CopyState::Missing);
     assert!(matches!(node.engine.start().await, Err(EngineError::NoCopy(_))));
     let identity = timed("bootstrap", node.engine.bootstrap()).await.unwrap();
     assert_eq!(node.engine.bootstrap().await.unwrap(), identity);
-    assert_eq!(node.inspect().await.copy, DataCopy::Complete);
+    assert_eq!(node.inspect().await.copy, CopyState::Complete);
     timed("start", node.engine.start()).await.unwrap();
     node.engine.start().await.unwrap();
     let seen = node.inspect().await;

@@ -44,7 +44,7 @@ async fn a_restored_backup_is_not_replaced() {
     for (file, content) in [("base.tar", "of a backup"), ("PG_VERSION", "15\n")] {
         fs::write(data.join(file), content).unwrap();
         let stopped = ReplicationStopped::of(&*n2.engine).await;
-        let refused = n2.engine.copy_from(&n1.upstream(), stopped, None, &progress()).await;
+        let refused = n2.engine.rebuild_from(&n1.upstream(), stopped, None, &progress()).await;
         assert!(matches!(refused, Err(EngineError::ForeignData { .. })), "{file}: {refused:?}");
         assert_eq!(fs::read_to_string(data.join(file)).unwrap(), content);
     }

@@ -7,7 +7,7 @@ use super::common::{
     Cluster, Node, any, hangs, list, members, processes_titled, progress, signal, timed, wait_until,
 };
 use rustix::process::Signal;
-use trine_engine::{DataCopy, Engine, EngineError, FollowOutcome, SyncSetting};
+use trine_engine::{CopyState, Engine, EngineError, FollowOutcome, SyncSetting};
 use trine_protocol::Epoch;
 
 async fn rejoin(node: &Node, primary: &Node) -> Result<(), EngineError> {
@@ -51,7 +51,7 @@ async fn a_small_tail_is_rewound_and_kept_aside() {
     timed("rejoin of a small tail", rejoin(&n1, &n2)).await.unwrap();
     n1.catch_up(&n2).await;
     assert_eq!(n1.sql(SUM).await.unwrap(), "1001 501501");
-    assert_eq!(n1.inspect().await.copy, DataCopy::Complete);
+    assert_eq!(n1.inspect().await.copy, CopyState::Complete);
     n2.engine.set_sync(&any(1, &[&n1])).await.unwrap();
     n2.engine.barrier(Epoch(3)).await.unwrap();
 
@@ -161,7 +161,7 @@ async fn an_interrupted_rewind_is_never_used_and_the_copy_made_anew() {
     let one = Node::open(config.clone());
     let found = rejoin(&one, &n2).await;
     assert!(matches!(found, Err(EngineError::Tool { .. })), "{found:?}");
-    assert_eq!(one.inspect().await.copy, DataCopy::Complete);
+    assert_eq!(one.inspect().await.copy, CopyState::Complete);
 
     // A `pg_rewind` that is interrupted leaves an unusable copy.
     let broken = "#!/bin/sh\necho 'pg_rewind: servers diverged'; echo 'need to copy 3 MB'; kill -9 $$\n";
@@ -170,12 +170,12 @@ async fn an_interrupted_rewind_is_never_used_and_the_copy_made_anew() {
     let found = rejoin(&two, &n2).await;
     assert!(matches!(found, Err(EngineError::NeedsRebuild(_))), "{found:?}");
     for node in [&two, &two.reopen().await] {
-        assert!(matches!(node.inspect().await.copy, DataCopy::Incomplete(_)));
+        assert!(matches!(node.inspect().await.copy, CopyState::Incomplete));
         assert!(matches!(node.engine.start().await, Err(EngineError::IncompleteCopy { .. })));
         assert!(matches!(rejoin(node, &n2).await, Err(EngineError::NeedsRebuild(_))));
     }
     n1.clone_of(&n2).await;
-    assert_eq!(n1.inspect().await.copy, DataCopy::Complete);
+    assert_eq!(n1.inspect().await.copy, CopyState::Complete);
     n1.follow(&n2).await;
     n1.catch_up(&n2).await;
     assert_eq!(n1.sql(SUM).await.unwrap(), "1001 501501");

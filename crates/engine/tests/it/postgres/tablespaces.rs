@@ -27,7 +27,7 @@ fn space(node: &Node) -> PathBuf {
 
 async fn copy(node: &Node, primary: &Node) -> Result<(), EngineError> {
     node.engine
-        .copy_from(&primary.upstream(), ReplicationStopped::of(&*node.engine).await, None, &progress())
+        .rebuild_from(&primary.upstream(), ReplicationStopped::of(&*node.engine).await, None, &progress())
         .await
 }
 
@@ -58,7 +58,8 @@ async fn each_copy_has_its_own() {
     // A new copy replaces the old copy and the old copy's tablespaces. A copy that fails leaves nothing.
     let before = space(&n2);
     let stopped_replication = ReplicationStopped::of(&*n2.engine).await;
-    let other = n2.engine.copy_from(&n1.upstream(), stopped_replication, Some(CopyId(1)), &progress()).await;
+    let other =
+        n2.engine.rebuild_from(&n1.upstream(), stopped_replication, Some(CopyId(1)), &progress()).await;
     assert!(matches!(other, Err(EngineError::OtherCluster { .. })), "{other:?}");
     assert_eq!(list(&n2.dir.join("spaces")).len(), 1);
     copy(&n2, &n1).await.unwrap();

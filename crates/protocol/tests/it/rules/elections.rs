@@ -85,7 +85,9 @@ fn the_data_epoch_comes_before_the_offset_and_those_before_preference_and_priori
     assert_eq!(winner(&state, [(2, 10), (2, 10), (2, 11)]), (name(3), false));
     state.members.get_mut(&name(2)).unwrap().priority = 200;
     assert_eq!(winner(&state, [(2, 10), (2, 10), (2, 10)]), (name(2), false));
-    let EpochState::Electing { prefer, .. } = &mut state.epoch_state else { panic!("it is vacant") };
+    let EpochState::Electing { prefer, .. } = &mut state.epoch_state else {
+        panic!("the epoch has a primary")
+    };
     *prefer = Some(name(3));
     assert_eq!(winner(&state, [(2, 10), (2, 10), (2, 10)]), (name(3), false));
     state.members.get_mut(&name(3)).unwrap().priority = 0;
@@ -136,7 +138,7 @@ fn a_lost_copy_does_not_make_the_primary_the_only_proof() {
 /// counts neither as a candidate nor as evidence.
 #[test]
 fn a_node_is_left_out_where_the_others_are_safe_and_enough() {
-    let vacant = |rule: SyncRule| {
+    let electing = |rule: SyncRule| {
         let mut state = open_cluster();
         if rule != *state.leadership().unwrap().target() {
             let (change, epoch) = (change_rule(&state, rule.clone()), state.epoch);
@@ -156,7 +158,7 @@ fn a_node_is_left_out_where_the_others_are_safe_and_enough() {
             Some(Position { epoch: Epoch(1), offset: 99 });
         (state, all)
     };
-    let (state, mut all) = vacant(rule(1, &[2, 3]));
+    let (state, mut all) = electing(rule(1, &[2, 3]));
     let ElectionResult::Elect { primary, rule: first, evidence, .. } = run_election(&state, &all) else {
         panic!("it is safe")
     };
@@ -167,10 +169,10 @@ fn a_node_is_left_out_where_the_others_are_safe_and_enough() {
     };
     all.remove(&name(2));
     waits(&state, &all, "acknowledged by n1 and 1 of its standbys may be only on n1, n2");
-    let (state, mut all) = vacant(rule(1, &[2]));
+    let (state, mut all) = electing(rule(1, &[2]));
     all.remove(&name(3));
     waits(&state, &all, "n2 would have 0 standbys without n1");
-    let (mut state, mut all) = vacant(rule(1, &[2, 3]));
+    let (mut state, mut all) = electing(rule(1, &[2, 3]));
     all.get_mut(&name(2)).unwrap().seal.as_mut().unwrap().position =
         Some(Position { epoch: Epoch(1), offset: 50 });
     state.members.get_mut(&name(2)).unwrap().priority = 0;
@@ -270,7 +272,9 @@ fn a_position_proves_what_is_guarded_until_an_epoch_opens() {
     apply_ok(&mut state, begun);
     assert!(!alone(&state, 12));
     // An election in which a person accepts data loss proves nothing.
-    let EpochState::Electing { accept_loss, .. } = &mut state.epoch_state else { panic!("it is vacant") };
+    let EpochState::Electing { accept_loss, .. } = &mut state.epoch_state else {
+        panic!("the epoch has a primary")
+    };
     *accept_loss = true;
     elect_at(&mut state, 1);
     let begun = begin_epoch(&state);

@@ -98,7 +98,9 @@ fn a_standby_whose_log_was_reset_leads_only_if_a_person_accepts_loss() {
     reset_logs(&mut all, &[2]);
     lose_copies(&mut all, &[1, 3]);
     assert_eq!(winner(&state, &all), None);
-    let EpochState::Electing { accept_loss, .. } = &mut state.epoch_state else { panic!("it is vacant") };
+    let EpochState::Electing { accept_loss, .. } = &mut state.epoch_state else {
+        panic!("the epoch has a primary")
+    };
     *accept_loss = true;
     assert_eq!(winner(&state, &all).map(|(primary, ..)| primary), Some(name(2)));
 }

@@ -156,7 +156,7 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
         assert!(!c.is_alarm(id), "{id} is an alarm before its time");
         assert_eq!(c.trouble(id).is_some(), seconds > 0, "{id}");
         c.pass(1);
-        assert!(c.is_alarm(id), "{id} is no alarm: {:?}", c.state.troubles);
+        assert!(c.is_alarm(id), "{id} is not an alarm: {:?}", c.state.troubles);
         end(&mut c);
         c.pass(QUIET - 1);
         assert!(c.is_alarm(id), "{id} is over too early");
@@ -277,7 +277,7 @@ fn an_alarm_of_the_controller_is_a_trouble_and_leaves_no_event_of_its_own() {
     apply_ok(&mut c.state, raised("the database has failed 5 times"));
     c.pass(31);
     assert_eq!(c.trouble("database-fails").unwrap().text, "the database has failed 5 times");
-    assert_eq!(c.state.last_event, events + 1, "a new text is no event");
+    assert_eq!(c.state.last_event, events + 1, "a new text is not an event");
     apply_ok(&mut c.state, Change::ClearAlarm { alarm });
     c.pass(QUIET);
     assert_eq!(c.steps("database-fails"), [TroubleStep::Raised, TroubleStep::Over]);

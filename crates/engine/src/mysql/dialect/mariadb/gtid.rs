@@ -53,7 +53,8 @@ impl From<Gtid> for LogEnd {
 /// Says which text is no GTID.
 pub(super) fn parse_list(list: &str) -> Result<Vec<Gtid>, String> {
     let texts = list.split(',').map(str::trim).filter(|t| !t.is_empty());
-    let all = texts.map(|text| text.parse::<Gtid>().map_err(|()| format!("{text:?} in {list:?} is no GTID")));
+    let all =
+        texts.map(|text| text.parse::<Gtid>().map_err(|()| format!("{text:?} in {list:?} is not a GTID")));
     Ok(all.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|g| g.domain == DOMAIN).collect())
 }
 

@@ -25,7 +25,7 @@ impl GtidSet {
     /// # Errors
     /// Says which text is no set of GTIDs.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = |part: &str| format!("{part:?} in {text:?} is no set of GTIDs");
+        let wrong = |part: &str| format!("{part:?} in {text:?} is not a set of GTIDs");
         let mut set = Self::default();
         for source in text.split(',').map(str::trim).filter(|s| !s.is_empty()) {
             let mut parts = source.split(':').map(str::trim);

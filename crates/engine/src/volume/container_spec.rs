@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ContainerError;
+use super::placeholders::Placeholders;
+use super::table::{BindMount, ListenTemplate, PartialContainer, PullPolicy, RegistryLogin};
 use crate::EngineError;
-use crate::volume::placeholders::Placeholders;
-use crate::volume::table::{BindMount, ListenTemplate, PartialContainer, PullPolicy, RegistryLogin};
+use crate::container_error::ContainerError;
 
 /// The default path of the volume in the container.
 const DATA: &str = "/data";
@@ -43,7 +43,7 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
-    pub(in crate::volume) fn resolve(
+    pub(super) fn resolve(
         image: &str,
         part: &PartialContainer,
         listen: &ListenTemplate,
@@ -90,7 +90,7 @@ impl ContainerSpec {
 
     /// The values of the placeholders in the container. `{run}` and `{log}` have the same paths inside and
     /// outside.
-    pub(in crate::volume) fn inner(&self, placeholders: &Placeholders) -> Placeholders {
+    pub(super) fn inner(&self, placeholders: &Placeholders) -> Placeholders {
         Placeholders {
             data: self.data_path.clone(),
             address: if self.is_host() { placeholders.address } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) },

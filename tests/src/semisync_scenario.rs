@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 
-use super::{check_mariadb, check_mysql};
 use crate::cluster::{Options, TestDatabase};
+use crate::mariadb::{check_mariadb, check_mysql};
 use crate::scenario::{Scenario, scenario};
 
 /// Creates two tests of each function, one on MariaDB and one on MySQL. Each function takes the database as

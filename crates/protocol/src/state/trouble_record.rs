@@ -1,0 +1,29 @@
+//! A trouble, as the replicated state records it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::NodeName;
+use crate::command::Evidence;
+use crate::trouble::{TroubleCheck, TroubleSeverity};
+
+/// Something that is wrong with the cluster. A trouble that lasts long enough becomes an alarm.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Trouble {
+    /// The node that the trouble is about. `None`: the trouble is about the cluster, or about two nodes.
+    pub about: Option<NodeName>,
+    /// How much the trouble matters.
+    pub severity: TroubleSeverity,
+    /// What is wrong, in one sentence. The text may change while the trouble lasts.
+    pub text: String,
+    /// When the trouble began, in milliseconds since the Unix epoch, by the clock of the consensus leader.
+    /// Distinguishes this trouble from an earlier one with the same id.
+    pub since_ms: u64,
+    /// When the trouble became an alarm, by the same clock. `None`: not an alarm yet.
+    pub alarm_since_ms: Option<u64>,
+    /// The person who takes care of the trouble.
+    pub acknowledged_by: Option<String>,
+    /// What was known when the trouble began.
+    pub evidence: Evidence,
+    /// What the nodes have found when they investigated the trouble.
+    pub checks: Vec<TroubleCheck>,
+}
