@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_engine::{
-    AdoptionResult, CopyId, DataCopy, Engine, EngineError, EpochHistory, FollowOutcome, Inspection,
+    AdoptionResult, CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome, Inspection,
     ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream,
 };
 use trine_platform::BoxStream;
@@ -139,7 +139,7 @@ impl Engine for SimEngine {
                 return Err(EngineError::NotRunning);
             }
             if db.role == Role::Primary || (db.receiver.is_some() && !streams_on) {
-                return Err(failed("it is no sealed standby"));
+                return Err(failed("it is not a sealed standby"));
             }
             if db.timeline() >= epoch.0 {
                 return Err(failed("its log is numbered as far as this"));
@@ -184,8 +184,9 @@ impl Engine for SimEngine {
                 });
             }
             let epoch = history.epoch.0;
-            if db.receiver.as_ref().is_some_and(|r| r.upstream == up && r.epoch == epoch) {
-                return Ok(None);
+            if let Some(receiver) = db.receiver.as_ref().filter(|r| r.upstream == up && r.epoch == epoch) {
+                // The primary refuses a stream with an error only if the logs have diverged.
+                return Ok(receiver.error.clone().map(FollowOutcome::Diverged));
             }
             if let Some(why) = db.divergence_from(history) {
                 db.receiver = None;
@@ -220,11 +221,11 @@ impl Engine for SimEngine {
         self.handle.disk_delay(5, 20).await;
         self.handle.with(|w, i| {
             let db = &mut w.machine(i).db;
-            if let DataCopy::Incomplete(why) = &db.copy {
-                return Err(EngineError::NeedsRebuild(why.clone()));
+            if db.copy == CopyState::Incomplete {
+                return Err(EngineError::NeedsRebuild("a rewind has begun".to_owned()));
             }
             db.kill();
-            db.copy = DataCopy::Incomplete("a rewind has begun".to_owned());
+            db.copy = CopyState::Incomplete;
             w.trace(format!("{} begins to rewind", w.name(i)));
             Ok(())
         })?;
@@ -246,7 +247,7 @@ impl Engine for SimEngine {
         })
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         upstream: &Upstream,
         _: ReplicationStopped,

@@ -12,7 +12,7 @@ use trine_protocol::{
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node, copy_state};
+use crate::node::{FenceReason, Node};
 use crate::peers::HistoryResponse;
 
 /// How long a primary may take to return the history of its log.
@@ -43,7 +43,7 @@ pub(super) async fn follow(
         }
     });
     let seen = node.inspect().await;
-    let missing = copy_state(&seen) != CopyState::Complete;
+    let missing = seen.copy != CopyState::Complete;
     if !missing && seen.role == Some(Role::Primary) {
         node.engine.kill();
         wait_stopped(node).await;
@@ -122,10 +122,6 @@ pub(super) async fn follow(
                 r.sealed = None;
                 r.work = Some("connecting to the primary");
             });
-            if let Some(why) = seen.receiver_error.filter(|error| has_diverged(error)) {
-                tracing::info!(%epoch, %primary, why, "this copy has to be rewound to follow the primary");
-                node.update_reconciler(|r| r.needs = Some(Repair::Rewind));
-            }
             Ok(Outcome::RetrySoon)
         }
         FollowOutcome::TooFarBehind(why) => {
@@ -199,12 +195,6 @@ async fn start(node: &Arc<Node>) -> Result<(), ReconcileError> {
     }
 }
 
-/// Whether the primary has refused the stream because this copy has changes that the primary does not have.
-/// The texts are the untranslated messages of PostgreSQL 13 to 18 (`walsender.c`).
-fn has_diverged(error: &str) -> bool {
-    error.contains("not in this server's history") || error.contains("is ahead of the WAL flush position")
-}
-
 async fn rewind(
     node: &Arc<Node>,
     upstream: &Upstream,
@@ -235,7 +225,7 @@ async fn rebuild(
     upstream: &Upstream,
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {
-    let is_first = copy_state(&node.inspection.borrow()) == CopyState::Missing;
+    let is_first = node.inspection.borrow().copy == CopyState::Missing;
     // Remove the progress of the previous copy.
     node.progress.send_replace(trine_engine::Progress::default());
     node.update_reconciler(|r| {
@@ -247,7 +237,7 @@ async fn rebuild(
     let cut_off = ReplicationStopped::of(&*node.engine).await;
     node.update_reconciler(|r| r.following = None);
     node.engine
-        .copy_from(upstream, cut_off, Some(history.identity), &node.progress)
+        .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
         .await
         .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
     node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
@@ -275,3 +265,6 @@ async fn finish_rebuild_request(node: &Arc<Node>) {
         let _ = tokio::time::timeout(HISTORY_TIMEOUT, states.wait_for(|s| asked(s) != Some(number))).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,12 +1,12 @@
 use tokio::time::sleep;
-use trine_engine::{CopyId, StandbyStatus};
+use trine_engine::{CopyId, CopyState, StandbyStatus};
 use trine_protocol::{Change, Evidence, NodeProblem, Position, ProblemKind, TroubleSeverity};
 
 use super::*;
 use crate::lease::{run_fencing, run_lease_renewal};
 use crate::node::FullReport;
 use crate::observe::own_report;
-use crate::testing::{POSITION, TestNode, name, wait_for};
+use crate::testing::{POSITION, TestNode, finish, name, wait_for};
 
 /// Begins an epoch, waits for the seal, and elects this node with data up to `position`.
 async fn elect(t: &TestNode, epoch: u64, position: Position) {
@@ -161,4 +161,36 @@ async fn a_database_has_more_time_for_its_clean_stop_than_the_length_of_a_lease(
     assert!(!t.engine.calls().contains(&"kill"));
     sleep(Duration::from_secs(3)).await;
     assert!(!t.engine.calls().contains(&"kill"), "killed during its clean stop");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_seed_creates_the_first_copy_and_only_if_consensus_answers() {
+    for (me, copies) in [("n1", 1), ("n2", 0)] {
+        let t = TestNode::new(me).await;
+        t.engine.change(|seen| seen.copy = CopyState::Missing);
+        t.node.inspect().await;
+        t.consensus.set_leader(None);
+        tokio::spawn(run_reconciler(t.node.clone()));
+        let created = || t.engine.calls().iter().filter(|call| **call == "bootstrap").count();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(created(), 0);
+        t.consensus.set_leader(Some("n3"));
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(created(), copies, "{me}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_seed_creates_the_cluster_once_and_then_removes_its_marker() {
+    let t = TestNode::new("n1").await;
+    let marker = t.node.config.seed_marker();
+    std::fs::write(&marker, "").unwrap();
+    t.consensus.edit(|state| *state = trine_protocol::ClusterState::default());
+    let task = tokio::spawn(create(t.node.clone(), t.disk.clone()));
+    sleep(Duration::from_secs(10)).await;
+    assert!(marker.exists() && t.consensus.proposed().is_empty());
+    t.consensus.set_leader(Some("n1"));
+    finish(task).await.unwrap();
+    assert!(matches!(t.consensus.proposed()[..], [Change::Create { .. }]));
+    assert!(!marker.exists());
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_engine::{
-    AdoptionResult, CommitTimes, CopyId, DataCopy, Engine, EngineError, EpochHistory, FollowOutcome,
+    AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome,
     Inspection, Measurements, ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream,
 };
 use trine_platform::BoxStream;
@@ -31,6 +31,8 @@ pub(crate) struct FakeEngine {
     failures: Mutex<BTreeMap<&'static str, EngineError>>,
     deadline: Mutex<Option<Moment>>,
     log_reset: AtomicBool,
+    /// The answer of the next `follow`.
+    follow_outcome: Mutex<Option<FollowOutcome>>,
 }
 
 impl FakeEngine {
@@ -38,7 +40,7 @@ impl FakeEngine {
         let inspection = Inspection {
             position: Some(POSITION),
             timeline: Some(POSITION.epoch.0),
-            ..Inspection::of(DataCopy::Complete, ProcessState::Stopped)
+            ..Inspection::of(CopyState::Complete, ProcessState::Stopped)
         };
         Self {
             inspection: Mutex::new(inspection),
@@ -48,6 +50,7 @@ impl FakeEngine {
             failures: Mutex::default(),
             deadline: Mutex::default(),
             log_reset: AtomicBool::default(),
+            follow_outcome: Mutex::default(),
         }
     }
 
@@ -76,6 +79,11 @@ impl FakeEngine {
     /// Lets the next call of `method` fail.
     pub(crate) fn fail(&self, method: &'static str, error: EngineError) {
         self.failures.lock().unwrap().insert(method, error);
+    }
+
+    /// Sets the answer of the next `follow`.
+    pub(crate) fn answer_follow(&self, outcome: FollowOutcome) {
+        *self.follow_outcome.lock().unwrap() = Some(outcome);
     }
 
     /// Resets the log of the copy: from now on, each seal says so.
@@ -137,7 +145,7 @@ impl Engine for FakeEngine {
 
     async fn bootstrap(&self) -> Result<CopyId, EngineError> {
         self.begin("bootstrap").await?;
-        self.change(|seen| seen.copy = DataCopy::Complete);
+        self.change(|seen| seen.copy = CopyState::Complete);
         Ok(CopyId(1))
     }
 
@@ -189,8 +197,9 @@ impl Engine for FakeEngine {
 
     async fn follow(&self, _: &Upstream, _: &EpochHistory) -> Result<FollowOutcome, EngineError> {
         self.begin("follow").await?;
-        self.change(|seen| seen.streaming = true);
-        Ok(FollowOutcome::Streaming)
+        let outcome = self.follow_outcome.lock().unwrap().take().unwrap_or(FollowOutcome::Streaming);
+        self.change(|seen| seen.streaming = outcome == FollowOutcome::Streaming);
+        Ok(outcome)
     }
 
     async fn rejoin(
@@ -202,15 +211,15 @@ impl Engine for FakeEngine {
         self.begin("rejoin").await
     }
 
-    async fn copy_from(
+    async fn rebuild_from(
         &self,
         _: &Upstream,
         _: ReplicationStopped,
         _: Option<CopyId>,
         _: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
-        self.begin("copy_from").await?;
-        self.change(|seen| seen.copy = DataCopy::Complete);
+        self.begin("rebuild_from").await?;
+        self.change(|seen| seen.copy = CopyState::Complete);
         Ok(())
     }
 

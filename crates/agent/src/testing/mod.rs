@@ -1,5 +1,5 @@
 //! What the unit tests of the agent's duties share: one node of a cluster of three, with a fake engine and
-//! fake consensus. The other two nodes can't be reached.
+//! fake consensus. The other two nodes can't be reached, unless a test asks for a fake primary.
 //!
 //! The tests run on tokio's paused time (`start_paused`). This time moves on only while all tasks wait, and
 //! then at once. So a `sleep` takes no real time, and a wait that never ends fails at once.
@@ -7,6 +7,7 @@
 mod fake_consensus;
 mod fake_disk;
 mod fake_engine;
+mod fake_primary;
 mod fake_receiver;
 mod no_network;
 mod test_clock;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
-use trine_engine::{DataCopy, Inspection, ProcessState};
+use trine_engine::{CopyState, Inspection, ProcessState};
 use trine_metrics::{Metrics, SeriesHistory};
-use trine_platform::{Clock, Disk, FileDisk};
+use trine_platform::{Clock, Disk, FileDisk, Network};
 use trine_protocol::{Epoch, Position};
 use trine_transport::{Authority, Identity, Peers};
 
-use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, wait_for};
+use super::fake_primary::FakePrimary;
+use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
 use crate::config::{Config, Secrets};
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
@@ -43,6 +44,17 @@ impl TestNode {
 
     /// Creates the node `me` with an empty disk. It does not know what it has promised.
     pub(crate) async fn without_promise(me: &str) -> Self {
+        Self::create(me, None).await
+    }
+
+    /// Like [`new`](Self::new), but n1 can be reached, and answers with the history of its log.
+    pub(crate) async fn with_primary(me: &str) -> Self {
+        let new = Self::create(me, Some("n1")).await;
+        new.node.voter.restore_promise(Epoch::ZERO).await.unwrap();
+        new
+    }
+
+    async fn create(me: &str, primary: Option<&str>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let config = config(me, folder.path());
         let clock: Arc<dyn Clock> = Arc::new(TestClock::start());
@@ -55,7 +67,7 @@ impl TestNode {
             clock: clock.clone(),
             engine: engine.clone(),
             consensus: consensus.clone(),
-            peers: Arc::new(unreachable_peers(&config)),
+            peers: Arc::new(peers(&config, primary)),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
             events: Arc::new(EventLog::open(disk.clone())),
             pulse: watch::Sender::new(clock.now()),
@@ -70,7 +82,7 @@ impl TestNode {
             reader: OnceLock::new(),
             instance: OnceLock::new(),
             lease: watch::Sender::default(),
-            inspection: watch::Sender::new(Inspection::of(DataCopy::Missing, ProcessState::Stopped)),
+            inspection: watch::Sender::new(Inspection::of(CopyState::Missing, ProcessState::Stopped)),
             last_streaming: watch::Sender::default(),
             sealed_copy: Mutex::default(),
             reachable_nodes: watch::Sender::new(BTreeSet::new()),
@@ -132,10 +144,16 @@ fn config(me: &str, folder: &Path) -> Config {
     Config::parse(Path::new("trine.toml"), &text).unwrap()
 }
 
-fn unreachable_peers(config: &Config) -> Peers {
+fn peers(config: &Config, primary: Option<&str>) -> Peers {
     let authority = Authority::create(CLUSTER).unwrap();
-    let (cert, key) = authority.issue(&config.node, std::slice::from_ref(&config.me.address)).unwrap();
-    let identity = Identity::load(&authority.to_pem().0, &cert, &key, CLUSTER).unwrap();
+    let identity = |node: &str| {
+        let (cert, key) = authority.issue(&name(node), std::slice::from_ref(&config.me.address)).unwrap();
+        Arc::new(Identity::load(&authority.to_pem().0, &cert, &key, CLUSTER).unwrap())
+    };
+    let network: Arc<dyn Network> = match primary {
+        Some(node) => FakePrimary::start(identity(node)),
+        None => Arc::new(NoNetwork),
+    };
     let addresses = config.members.iter().map(|m| (m.name.clone(), m.socket_address(config.ports.peer)));
-    Peers::new(Arc::new(identity), Arc::new(NoNetwork), addresses.collect())
+    Peers::new(identity(config.node.as_str()), network, addresses.collect())
 }
