@@ -45,8 +45,8 @@ pub enum ConnectError {
     #[error("the peer's certificate is refused: {0}")]
     Peer(CertificateError),
     /// The peer does not support the application protocol.
-    #[error("the peer does not support {0}")]
-    Protocol(&'static str),
+    #[error("the peer does not support {0}: check that both nodes run compatible versions of trine")]
+    Protocol(String),
     /// HTTP/2 could not begin.
     #[error("HTTP/2 could not begin: {0}")]
     Http(hyper::Error),
@@ -59,6 +59,25 @@ pub enum ConnectError {
     /// The runtime of this node is shutting down.
     #[error("this node is stopping")]
     Stopping,
+}
+
+impl ConnectError {
+    /// The peer supports none of these application protocols.
+    pub(crate) fn protocol(offered: &[impl AsRef<[u8]>]) -> Self {
+        let names: Vec<_> = offered.iter().map(|name| String::from_utf8_lossy(name.as_ref())).collect();
+        Self::Protocol(names.join(" or "))
+    }
+}
+
+/// Whether a TLS handshake has failed because the two sides have no application protocol (ALPN) in common.
+pub(crate) fn is_protocol_mismatch(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()),
+        Some(
+            rustls::Error::NoApplicationProtocol
+                | rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)
+        )
+    )
 }
 
 /// Why a call failed.

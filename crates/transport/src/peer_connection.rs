@@ -22,7 +22,7 @@ use trine_platform::{BoxStream, HostPort, Resolver};
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, peer_name};
-use crate::errors::ConnectError;
+use crate::errors::{ConnectError, is_protocol_mismatch};
 use crate::{ALPN_RPC, Identity};
 
 /// While a call waits for its answer and the peer is silent, an HTTP/2 ping is sent at this interval. The
@@ -55,7 +55,7 @@ impl PeerConnection {
         let stream = CountingStream { inner: resolver.connect(address).await?, received: received.clone() };
         let tls = handshake(stream, identity.rpc.clone(), identity, node).await?;
         if tls.get_ref().1.alpn_protocol() != Some(ALPN_RPC) {
-            return Err(ConnectError::Protocol("trine-rpc/1"));
+            return Err(ConnectError::protocol(&[ALPN_RPC]));
         }
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -116,7 +116,13 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<TlsStream<S>, ConnectError> {
     let name = ServerName::try_from(node.as_str().to_owned())
         .map_err(|_| ConnectError::Peer(CertificateError::NoNode(node.to_string())))?;
-    let tls = TlsConnector::from(config).connect(name, stream).await.map_err(ConnectError::Tls)?;
+    let tls = TlsConnector::from(config.clone()).connect(name, stream).await.map_err(|error| {
+        if is_protocol_mismatch(&error) {
+            ConnectError::protocol(&config.alpn_protocols)
+        } else {
+            ConnectError::Tls(error)
+        }
+    })?;
     let found =
         peer_name(tls.get_ref().1.peer_certificates(), identity.cluster_id()).map_err(ConnectError::Peer)?;
     if found == *node {

@@ -217,7 +217,7 @@ impl Peers {
             trine_platform::expect_keepalive(&mut *stream);
             let mut tls = handshake(stream, self.identity.stream.clone(), &self.identity, node).await?;
             if tls.get_ref().1.alpn_protocol() != Some(ALPN_STREAM) {
-                return Err(ConnectError::Protocol("trine-stream/1"));
+                return Err(ConnectError::protocol(&[ALPN_STREAM]));
             }
             tls.write_all(&line).await.map_err(ConnectError::Preface)?;
             tls.flush().await.map_err(ConnectError::Preface)?;

@@ -28,6 +28,7 @@ use trine_platform::{
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, peer_name};
+use crate::errors::is_protocol_mismatch;
 use crate::migrating_stream::MigratingStream;
 use crate::{ALPN_RPC, ALPN_STREAM, CallRefused, Identity, MAX_BODY, MAX_PREFACE, Service};
 
@@ -150,7 +151,11 @@ pub(crate) enum HandshakeError {
     TooSlow,
     #[error("too many connections were in their handshake at the same time")]
     Evicted,
-    #[error("the peer supports none of this port's protocols")]
+    #[error(
+        "the peer supports neither {} nor {}: check that both nodes run compatible versions of trine",
+        ALPN_RPC.escape_ascii(),
+        ALPN_STREAM.escape_ascii()
+    )]
     Protocol,
     #[error("the stream's preface can't be read: {0}")]
     Preface(String),
@@ -212,10 +217,14 @@ impl Shared {
 
     async fn handshake(&self, stream: BoxStream) -> Result<(NodeName, Purpose, Tls), HandshakeError> {
         let stream = stream.move_to_runtime().map_err(HandshakeError::Tls)?;
-        let mut tls = TlsAcceptor::from(self.identity.server.clone())
-            .accept(stream)
-            .await
-            .map_err(HandshakeError::Tls)?;
+        let mut tls =
+            TlsAcceptor::from(self.identity.server.clone()).accept(stream).await.map_err(|error| {
+                if is_protocol_mismatch(&error) {
+                    HandshakeError::Protocol
+                } else {
+                    HandshakeError::Tls(error)
+                }
+            })?;
         let (_, session) = tls.get_ref();
         let node = peer_name(session.peer_certificates(), self.identity.cluster_id())
             .map_err(HandshakeError::Certificate)?;

@@ -530,3 +530,14 @@ async fn cost_of_a_call() {
     println!("one call: {:?}", begun.elapsed() / 1000);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn another_version_of_the_protocol_is_refused_by_name() {
+    let ca = Authority::create("test").unwrap();
+    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+    let stream = TcpNetwork.connect(server.address).await.unwrap();
+    let refused = identity(&ca, "n2").encrypt_as_client(stream, &name("n1"), &[b"trine-rpc/2"]).await;
+    let text = refused.err().unwrap().to_string();
+    assert!(text.starts_with("the peer does not support trine-rpc/2: "), "{text}");
+    server.stop().await;
+}
