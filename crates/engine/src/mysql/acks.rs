@@ -72,10 +72,9 @@ impl Mysql {
             }
             to.write_all(&packet).await?;
             if let Some(received) = received.filter(|_| is_log_request(&packet)) {
-                match self.ack_for_standby(received).await {
-                    Ok(Some(ack)) => to.write_all(&ack).await?,
-                    Ok(None) => {}
-                    Err(error) => tracing::debug!(%error, "can't acknowledge what a standby already has"),
+                // An error ends the connection. The standby connects again, and the agent tries again.
+                if let Some(ack) = self.ack_for_standby(received).await? {
+                    to.write_all(&ack).await?;
                 }
             }
             to.flush().await?;

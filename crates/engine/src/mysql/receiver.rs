@@ -3,8 +3,8 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::io::copy_bidirectional;
@@ -36,7 +36,7 @@ impl ReceiverProxy {
     /// `applied`: the last transaction that this standby has applied. It must have applied everything that it
     /// received before.
     pub(super) async fn open(
-        engine: &Mysql,
+        engine: &Arc<Mysql>,
         upstream: NodeName,
         epoch: Epoch,
         applied: u64,
@@ -49,11 +49,11 @@ impl ReceiverProxy {
         let (replies, reply) = watch::channel(None);
         let progress = watch::channel(StandbyProgress { received: applied, applied, streaming: false }).0;
         let route = ReceiverRoute {
+            engine: Arc::downgrade(engine),
             peers: Arc::clone(&peers),
             upstream: upstream.clone(),
             epoch,
             acknowledges: Arc::clone(&acknowledges),
-            progress: progress.subscribe(),
         };
         let forwarder = forward_connections(listener, route);
         let report = report_progress(peers, upstream, progress.subscribe(), replies);
@@ -90,12 +90,13 @@ impl Mysql {
 }
 
 /// Where the receiver's connections are forwarded to, and what the primary's agent is told of them.
+#[derive(Clone)]
 struct ReceiverRoute {
+    engine: Weak<Mysql>,
     peers: Arc<dyn PeerConnector>,
     upstream: NodeName,
     epoch: Epoch,
     acknowledges: Arc<AtomicBool>,
-    progress: watch::Receiver<StandbyProgress>,
 }
 
 /// Forwards the receiver's connections to the primary's database.
@@ -110,29 +111,26 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
                 continue;
             }
         };
-        let (peers, node) = (Arc::clone(&route.peers), route.upstream.clone());
-        // If the receiver acknowledges, everything that it received before is on disk: see
-        // `restart_receiver`.
-        let (acknowledges, received) =
-            (route.acknowledges.load(Ordering::SeqCst), route.progress.borrow().received);
-        let hello = TunnelHello { epoch: route.epoch, acknowledges, received };
+        let route = route.clone();
         open.spawn(async move {
-            if let Err(error) = forward_connection(receiver, peers, &node, hello).await {
-                tracing::debug!(upstream = %node, %error, "the connection to the primary's log has ended");
+            if let Err(error) = forward_connection(receiver, &route).await {
+                let upstream = &route.upstream;
+                tracing::debug!(%upstream, %error, "the connection to the primary's log has ended");
             }
         });
         while open.try_join_next().is_some() {}
     }
 }
 
-async fn forward_connection(
-    mut receiver: TcpStream,
-    peers: Arc<dyn PeerConnector>,
-    node: &NodeName,
-    hello: TunnelHello,
-) -> io::Result<()> {
+async fn forward_connection(mut receiver: TcpStream, route: &ReceiverRoute) -> io::Result<()> {
     receiver.set_nodelay(true)?;
-    let mut stream = peers.open(node, PeerRequest::Log).await?;
+    let acknowledges = route.acknowledges.load(Ordering::SeqCst);
+    let received = match route.engine.upgrade().filter(|_| acknowledges) {
+        Some(engine) => engine.last_received().await.map_err(io::Error::other)?,
+        None => 0,
+    };
+    let hello = TunnelHello { epoch: route.epoch, acknowledges, received };
+    let mut stream = route.peers.open(&route.upstream, PeerRequest::Log).await?;
     send_json(&mut stream, &hello).await?;
     copy_bidirectional(&mut receiver, &mut stream).await.map(drop)
 }
@@ -176,7 +174,7 @@ async fn report_progress(
 /// Reads the database's progress regularly. Makes the receiver acknowledge only while the primary counts this
 /// standby and the standby has caught up. Stops the receiver if the standby has errant transactions.
 async fn reconcile_receiver(
-    engine: std::sync::Weak<Mysql>,
+    engine: Weak<Mysql>,
     reply: watch::Receiver<Option<TunnelReply>>,
     acknowledges: Arc<AtomicBool>,
     progress: watch::Sender<StandbyProgress>,
@@ -237,6 +235,20 @@ async fn reconcile_receiver(
 }
 
 impl Mysql {
+    /// Returns the last transaction that this standby has received. The receiver must not be connected.
+    ///
+    /// The database is asked each time. The latest report to the primary can be older than the newest
+    /// transactions. Commits may wait for exactly those, and MariaDB does not send them again: the primary's
+    /// agent acknowledges them for this standby only if it knows that this standby has them. If the receiver
+    /// acknowledges, everything that it received before is on disk: see `restart_receiver`.
+    async fn last_received(&self) -> Result<u64, EngineError> {
+        let mut session = self.session().await?;
+        let applied = self.log_end(&mut session).await?.number;
+        let status = self.replication_status(&mut session).await?.unwrap_or_default();
+        self.return_session(session);
+        Ok(status.received.number.max(applied))
+    }
+
     /// Returns whether the receiver no longer acknowledges, although it was set to. It gives up if the
     /// primary does not take an acknowledgement in time.
     async fn has_stopped_acknowledging(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {

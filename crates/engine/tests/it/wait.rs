@@ -7,7 +7,7 @@ use trine_engine::volume::Instance;
 use trine_engine::{Engine, Measurements, ProcessState};
 
 /// How long a state may take. The limit only ends a test that hangs.
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -3,11 +3,13 @@
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use tokio::time::timeout;
 use trine_engine::{Engine, ProcessState, SyncSetting};
 use trine_protocol::NodeName;
 
 use super::node::{APP_PASSWORD, Cluster, Node, wait_until};
 use super::on_both;
+use crate::wait::LIMIT;
 
 on_both!(
     a_commit_that_all_others_wait_for_is_named,
@@ -58,13 +60,16 @@ async fn a_standby_that_counts_late_acknowledges_what_it_has(cluster: Cluster) {
         let before = end(&second).await;
         commits.push(tokio::spawn(async move { app.run(&format!("insert into app.t values ({i})")).await }));
         if i < 2 {
-            wait_until("the standby has it", || async { end(&second).await > before }).await;
+            // There is no pause between two questions. So the standby counts before it has reported that it
+            // has this commit.
+            let received = async { while end(&second).await <= before {} };
+            timeout(LIMIT, received).await.expect("the standby receives the commit");
         }
     }
-    let database = first.engine.inspect().await.database_pid;
     first.engine.set_sync(&counts("n2")).await.unwrap();
+    let database = first.engine.inspect().await.database_pid;
     for commit in commits {
-        commit.await.unwrap();
+        timeout(LIMIT, commit).await.expect("the commit is acknowledged").unwrap();
     }
     let seen = first.engine.inspect().await;
     assert_eq!((seen.process, seen.database_pid), (ProcessState::Running, database), "the primary was ended");
