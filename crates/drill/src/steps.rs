@@ -23,6 +23,10 @@ const AIM_FAILOVER_S: f64 = 5.0;
 /// running for up to 3 s.
 const STABLE_AFTER_FAULT: Duration = Duration::from_secs(3);
 
+/// How long a node may still refuse a step after another node has called the cluster healthy. Each node has
+/// its own view of the cluster, and the reports in a view are up to about one second old.
+const VIEW_DELAY: Duration = Duration::from_secs(3);
+
 /// The pause between two looks at the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -91,7 +95,7 @@ impl StepRunner<'_> {
         self.report.under_way = Some(step.what.clone());
         let began = Instant::now();
         let accepted = match action {
-            Action::Request(request) => match self.cluster.request(request).await {
+            Action::Request(request) => match send_request(self.cluster, request).await {
                 Ok(accepted) => accepted,
                 Err(e) => {
                     // With this code, the cluster may have accepted the request.
@@ -138,6 +142,20 @@ impl StepRunner<'_> {
         });
         back?;
         writing
+    }
+}
+
+/// Sends a request. A request that is refused for safety has changed nothing, and is repeated for
+/// [`VIEW_DELAY`].
+async fn send_request(cluster: &dyn DrillCluster, request: &Request) -> Result<Accepted, ClientError> {
+    let deadline = Instant::now() + VIEW_DELAY;
+    loop {
+        match cluster.request(request).await {
+            Err(ClientError::Refused(why)) if why.code == ErrorCode::Unsafe && Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await;
+            }
+            answer => return answer,
+        }
     }
 }
 
@@ -219,6 +237,7 @@ fn is_healthy(status: &Status) -> bool {
 pub(crate) mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicI32, Ordering};
 
     use async_trait::async_trait;
     use jiff::Timestamp;
@@ -229,8 +248,8 @@ pub(crate) mod tests {
     use crate::session::{DrillDatabase, DrillSession};
     use crate::session_error::{DrillSessionError, DrillStatementError};
 
-    /// A healthy cluster that answers each request with this error.
-    struct RefusingCluster(ErrorCode);
+    /// A healthy cluster that answers this number of requests with this error, and accepts later ones.
+    struct RefusingCluster(ErrorCode, AtomicI32);
 
     #[async_trait]
     impl DrillCluster for RefusingCluster {
@@ -239,6 +258,9 @@ pub(crate) mod tests {
         }
 
         async fn request(&self, _: &Request) -> Result<Accepted, ClientError> {
+            if self.1.fetch_sub(1, Ordering::Relaxed) <= 0 {
+                return Ok(Accepted::default());
+            }
             Err(ApiError { code: self.0, message: "a test".to_owned() }.into())
         }
     }
@@ -313,7 +335,7 @@ pub(crate) mod tests {
         let plan = DrillPlan::new(options, &status()).unwrap();
         let workload = Workload::open(Arc::new(EmptyDatabase), "test").await.unwrap();
         for (code, may_be_done) in [(ErrorCode::Unknown, true), (ErrorCode::Unsafe, false)] {
-            let cluster = RefusingCluster(code);
+            let cluster = RefusingCluster(code, i32::MAX.into());
             let mut report = DrillReport::new(&status(), workload.clients(), Timestamp::UNIX_EPOCH);
             let mut steps = StepRunner {
                 plan: &plan,
@@ -324,6 +346,15 @@ pub(crate) mod tests {
             };
             assert!(steps.run().await.is_err());
             assert_eq!(report.under_way.is_some(), may_be_done, "{code:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_request_that_changed_nothing_is_repeated() {
+        let request = Request::Switchover { to: None };
+        for (code, is_repeated) in [(ErrorCode::Unsafe, true), (ErrorCode::Unknown, false)] {
+            let answer = send_request(&RefusingCluster(code, 1.into()), &request).await;
+            assert_eq!(answer.is_ok(), is_repeated, "{code:?}");
         }
     }
 
