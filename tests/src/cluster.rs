@@ -81,7 +81,7 @@ fn hosts_file(dir: &Path) -> PathBuf {
 }
 
 impl Cluster {
-    /// Starts a cluster, and waits until the cluster is healthy.
+    /// Starts a cluster, and waits until the cluster is healthy (see [`Options::starts_healthy`]).
     ///
     /// # Errors
     /// Something is missing on this machine, or the cluster does not become healthy. The error contains the
@@ -94,13 +94,13 @@ impl Cluster {
                 cluster.init(options).and_then(|()| NAMES.iter().try_for_each(|n| cluster.start_node(n)))
             }
         };
-        let brought_up = brought_up.and_then(|()| cluster.wait_healthy().map(drop));
-        match brought_up {
+        let wait = |()| if options.starts_healthy { cluster.wait_healthy().map(drop) } else { Ok(()) };
+        match brought_up.and_then(wait) {
             Ok(()) => Ok(cluster),
             Err(e) => {
                 let told = cluster.describe();
                 let mut cluster = cluster;
-                cluster.keep = true;
+                cluster.keep_dir();
                 Err(e.context(format!("bringing up a cluster in {}\n{told}", cluster.dir.display())))
             }
         }
@@ -370,6 +370,8 @@ impl Cluster {
     /// Keeps the cluster's directory when the value is dropped, so that a person can look at the files.
     pub fn keep_dir(&mut self) {
         self.keep = true;
+        // The next test removes a directory without this file.
+        let _ = fs::write(self.dir.join("failed"), "");
     }
 }
 

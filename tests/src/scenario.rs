@@ -212,7 +212,6 @@ pub fn scenario_with(
         return;
     }
     s.cluster.keep_dir();
-    let _ = std::fs::write(s.cluster.dir().join("failed"), name);
     eprintln!("{}", s.cluster.describe());
     match outcome {
         Ok(Ok(())) => {}

@@ -146,7 +146,6 @@ pub fn redis_scenario(name: &str, options: Options, body: impl FnOnce(&VolumeSce
         return;
     }
     s.cluster.keep_dir();
-    let _ = fs::write(s.cluster.dir().join("failed"), name);
     eprintln!("{}", s.cluster.describe());
     s.clients.borrow().iter().for_each(|c| eprintln!("clients: {}", c.summary()));
     match outcome {

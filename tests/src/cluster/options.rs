@@ -62,6 +62,9 @@ pub struct Options {
     /// Another version of trine that all agents run at first. In [`Topology::Local`], this version also runs
     /// the commands, because `trine local` starts the agents with its own program.
     pub version: Option<PathBuf>,
+    /// Whether the new cluster becomes healthy without the scenario's help. If not, the scenario begins as
+    /// soon as the agents are started (only in [`Topology::Network`]).
+    pub starts_healthy: bool,
     /// Keep the cluster's directory in every case.
     pub keep: bool,
     /// The log filter of the agents: the value of `TRINE_LOG` (only in [`Topology::Network`]).
@@ -81,6 +84,7 @@ impl Options {
             disks: Vec::new(),
             docker: None,
             version: None,
+            starts_healthy: true,
             keep: false,
             log: None,
         }

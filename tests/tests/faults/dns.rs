@@ -108,6 +108,8 @@ fn start_resolvers(cluster: &Cluster, dir: &Path) -> Result<[NameServer; 3]> {
     let servers = ["1", "2", "3"].map(|n| format!("--server=/db.example.org/10.77.0.{n}"));
     let mut dnsmasq = vec!["--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--user=root"];
     dnsmasq.extend(["--no-resolv", "--no-hosts", "--bind-interfaces", "--listen-address=127.0.0.3"]);
+    // Without this option, dnsmasq keeps asking the node that has answered first, also if that node is lost.
+    dnsmasq.push("--all-servers");
     dnsmasq.extend(servers.iter().map(String::as_str));
     Ok([
         NameServer::start(network, dir, "named", &["-g", "-c", "named.conf"])?,
@@ -169,10 +171,14 @@ fn names_lead_to_the_primary_through_every_resolver() {
     fs::set_permissions(&key_file, Permissions::from_mode(0o600)).unwrap();
     let update = format!("{{ server = {UPDATED:?}, key_name = \"trine\", key_file = {key_file:?} }}");
     let options = Options::network().set("dns.zone=db.example.org").set(&format!("dns.update={update}"));
-    scenario("dns", &options, |s| {
+    scenario("dns", &Options { starts_healthy: false, ..options }, |s| {
         let cluster = &s.cluster;
         let dir = cluster.dir().join("dns");
         fs::create_dir(&dir)?;
+        cluster.wait_status("the missing DNS server to be noticed", SOON * 2, |s| {
+            let troubles = s.more.get("troubles").map(ToString::to_string).unwrap_or_default();
+            s.health == "degraded" && troubles.contains("dns-update-fails")
+        })?;
         let _resolvers = start_resolvers(cluster, &dir)?;
         let status = cluster.wait_healthy()?;
         let old = status.primary.context("a healthy cluster has a primary")?;
