@@ -2,18 +2,21 @@
 # Checks the dependencies' licences, sources and known defects against deny.toml.
 # Usage: check-dependencies.sh [--install]
 #
-# --install gets cargo-deny from crates.io. This takes some minutes.
+# --install gets cargo-deny from conda-forge if the machine has micromamba. Otherwise the script compiles
+# cargo-deny, which takes some minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/trine/cargo-deny
+PATH=$PATH:$tools/bin
 
 if ! cargo deny --version >/dev/null 2>&1; then
     if [ "${1:-}" != --install ]; then
         echo "NOT CHECKED: licences, sources and advisories of dependencies (no cargo-deny: run $0 --install)"
         exit 0
     fi
-    if ! cargo install --locked cargo-deny; then
-        echo "NOT CHECKED: licences, sources and advisories of dependencies (cargo-deny can't be installed)"
-        exit 0
+    if ! command -v micromamba >/dev/null ||
+        ! micromamba create -qy -p "$tools" -c conda-forge cargo-deny; then
+        cargo install --locked --debug --root "$tools" cargo-deny
     fi
 fi
 cargo deny --log-level error check bans licenses sources

@@ -10,10 +10,15 @@ if [ ${#folders[@]} -eq 0 ]; then
     echo "No crate has changed since ${base:0:10}: no unit tests are run"
     exit 0
 fi
-packages=()
+packages=() filter='none()'
 for folder in "${folders[@]}"; do
     packages+=(-p "$(sed -n 's/^name = "\(.*\)"/\1/p' "$folder/Cargo.toml" | head -n 1)")
+    filter+=" or package(${packages[-1]})"
 done
 echo "Unit tests of ${folders[*]}, changed since ${base:0:10}"
 # The unit tests are in the libraries and programs. The tests in the folders tests/ need databases.
+if cargo nextest --version >/dev/null 2>&1; then
+    # With `-p`, cargo chooses other features than for `make test`, and compiles the dependencies again.
+    exec cargo nextest run --workspace --lib --bins --no-tests=pass -E "$filter"
+fi
 exec cargo test "${packages[@]}" --lib --bins

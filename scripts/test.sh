@@ -3,7 +3,7 @@
 # The arguments select fault tests by name.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-say() { printf '\n==> %s\n' "$*"; }
+say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 
 bash scripts/install.sh tests
 # Only Debian's unstable suite has MySQL. The suite changes, and some networks can't reach it.
@@ -31,7 +31,8 @@ bash scripts/check-dependencies.sh
 say "Clippy"
 cargo clippy --workspace --all-targets -- -D warnings
 say "Building"
-cargo build --workspace --bins
+# With `--bins`, cargo leaves out the features that only tests use, and the tests compile everything again.
+cargo build --workspace --all-targets
 
 # Always name the whole workspace, and select tests by expressions: with `-p`, cargo chooses other features
 # and builds dependencies again. After a failure, the other tests still run.
@@ -39,7 +40,7 @@ failed=0
 if cargo nextest --version >/dev/null 2>&1; then
     say "The crates' own tests"
     cargo nextest run --workspace -E 'not package(trine-tests)' --no-fail-fast || failed=1
-    at_once=${TRINE_TESTS_AT_ONCE:-1}
+    at_once=${TRINE_TESTS_AT_ONCE:-2}
     say "Faults on real processes, $at_once at a time"
     bash scripts/as-root.sh cargo nextest run --workspace -E 'package(trine-tests)' "-j$at_once" \
         --no-fail-fast "$@" || failed=1
