@@ -12,16 +12,28 @@ use crate::EngineError;
 /// A client of one kind of database. Each probe is a session of its own, with the role `app`.
 #[async_trait]
 pub trait WriterProbe: Send + Sync + fmt::Debug + 'static {
-    /// The protocol names (ALPN) with which this client can begin directly with TLS. `None`: it can't do so.
-    fn tls_protocols(&self) -> Option<&'static [&'static [u8]]>;
-
     /// Probes the writer endpoint at the other end of `endpoint`, which is a new connection. Sets `connected`
     /// when the database has accepted the session. Takes as long as the database takes: the caller sets the
-    /// deadline.
+    /// deadline. With `tls`, the probe encrypts the connection before it logs in.
     ///
     /// # Errors
     /// [`ProbeError`]: the database does not answer as it should.
-    async fn run(&self, endpoint: BoxStream, connected: &AtomicBool) -> Result<ProbeAnswer, ProbeError>;
+    async fn run(
+        &self,
+        endpoint: BoxStream,
+        tls: Option<&dyn ProbeTls>,
+        connected: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError>;
+}
+
+/// Encrypts the connection of a probe. The database's protocol says at which point this happens.
+#[async_trait]
+pub trait ProbeTls: Send + Sync {
+    /// Performs the client's side of a TLS handshake, with these protocol names (ALPN).
+    ///
+    /// # Errors
+    /// [`ProbeError`]: the handshake fails, or the server is not the expected node.
+    async fn encrypt(&self, stream: BoxStream, protocols: &[&[u8]]) -> Result<BoxStream, ProbeError>;
 }
 
 /// The answer to a probe.
@@ -33,7 +45,7 @@ pub enum ProbeAnswer {
     Answered,
     /// The endpoint has accepted the connection. Only the endpoint knows whether there is a database.
     Accepted,
-    /// The database answers, but the write of an earlier probe still waits for the standbys.
+    /// The database answers, but commits wait for the standbys.
     WritesWait,
     /// The database answers, and refuses the role `app`. The text is the database's message.
     Refused(String),

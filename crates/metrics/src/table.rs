@@ -167,6 +167,9 @@ metrics! {
     "Probes" {
         probe_disk_seconds: Histogram[what] kept
             "The time of a small write to the disk of a folder of the node";
+        probe_database_seconds: Histogram[kind] (if "the node has probed the writer endpoint")
+            "The time of a successful probe of the availability: a connection, a login, and a `commit` on \
+             PostgreSQL or a `read` on other databases";
         probe_peer_seconds: Histogram[peer] kept (if "the cluster has several nodes")
             "The time of a call to another node";
     }
@@ -184,7 +187,7 @@ metrics! {
             "The reads and writes of the disk of this file system";
         disk_bytes: Counter[what, direction] kept (if "the kernel counts them")
             "The bytes read and written there";
-        disk_seconds: Counter[what, direction] (if "the kernel counts them")
+        disk_seconds: Counter[what, direction] kept (if "the kernel counts them")
             "The time of all reads and writes together";
         disk_queue: Gauge[what] kept (if "the kernel counts them") "The reads and writes that are under way";
         network_bytes: Counter[direction] kept

@@ -1,11 +1,16 @@
 //! The cluster counts the seconds in which its clients can't write, and tells planned ones apart.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
 use serde_json::Value;
 use trine_tests::checks::select;
-use trine_tests::{Cluster, Options, now_ns, scenario, wait_for, wait_until};
+use trine_tests::cluster::TestDatabase;
+use trine_tests::health_poller::{HEALTH_PORT, get};
+use trine_tests::mariadb::NodeSession;
+use trine_tests::{Cluster, Options, now_ns, on_both, scenario, scenario_on, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
 /// An open transaction that holds up a switchover for 5 s.
@@ -49,7 +54,7 @@ fn an_outage_is_counted_and_a_switchover_is_planned() {
         let outage = Duration::from_nanos(now_ns() - began).as_secs();
         cluster.query_only(&[]);
         cluster.wait_healthy()?;
-        // The first probe in the outage begins up to 3 s after the loss. After the outage, the first writes
+        // The first probe in the outage begins up to 1 s after the loss. After the outage, the first writes
         // may take longer than half a second.
         let is_right = |lost: u64| (outage.saturating_sub(5)..=outage + 5).contains(&lost);
         let report = wait_report(cluster, &format!("an outage of {outage} s"), |report| {
@@ -76,5 +81,40 @@ fn an_outage_is_counted_and_a_switchover_is_planned() {
             wait_report(cluster, "planned seconds", |report| Ok(lost_seconds(report)?.1 >= planned + 3))?;
         ensure!(lost_seconds(&report)?.0 <= before + 2, "the switchover counts as unplanned: {report}");
         Ok(())
+    });
+}
+
+on_both!(commits_that_wait_are_counted_by_encrypted_probes);
+
+/// The databases of both standbys hang. The primary still answers, but acknowledges no commit.
+fn commits_that_wait_are_counted_by_encrypted_probes(database: TestDatabase) {
+    scenario_on(database, "availability", Options::local().set("endpoint.tls='require'"), |s| {
+        let cluster = &s.cluster;
+        let standbys = cluster.wait_healthy()?.standbys();
+        let address = SocketAddr::new(cluster.node(&standbys[0]).address.parse()?, HEALTH_PORT);
+        wait_until("a successful probe", SOON, || {
+            let metrics = cluster.client_namespace().enter(move || get(address, "/metrics"))?;
+            Ok(metrics.contains("trine_probe_database_seconds_count"))
+        })?;
+        // The rest waits for two reports, and a report is made every 10 s.
+        if !std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") {
+            return Ok(());
+        }
+        let session = NodeSession::of(cluster, &cluster.primary()?)?;
+        let databases: Vec<u32> =
+            standbys.iter().map(|node| cluster.database(node)).collect::<Result<_>>()?;
+        let signal = |signal| databases.iter().try_for_each(|pid| cluster.signal(*pid, signal));
+        let (before, _) = lost_seconds(&wait_report(cluster, "the first report", |_| Ok(true))?)?;
+        signal(Signal::STOP)?;
+        std::thread::scope(|scope| {
+            scope.spawn(move || session.rows("create table app.waits (id int primary key)"));
+            let counted =
+                wait_report(
+                    cluster,
+                    "5 s without writes",
+                    |report| Ok(lost_seconds(report)?.0 >= before + 5),
+                );
+            signal(Signal::CONT).and(counted.map(drop))
+        })
     });
 }

@@ -22,11 +22,12 @@ pub(super) fn summary(node: &Node) -> Option<AvailabilitySummary> {
 /// # Errors
 /// [`ApiError`]: the availability is not measured, or not counted yet.
 pub(super) async fn report(node: &Node, month: Option<Month>) -> Result<AvailabilityReport, ApiError> {
-    let present = node.availability.report.borrow().clone().ok_or_else(|| {
-        ApiError::failed(
-            "the availability is not known yet; if this lasts, the agent's log says why it is not measured",
-        )
-    })?;
+    let present = node
+        .availability
+        .report
+        .borrow()
+        .clone()
+        .ok_or_else(|| ApiError::failed("the availability is not known yet; try again in 10 s"))?;
     match month.filter(|month| month.to_string() != present.summary.month) {
         None => Ok((*present).clone()),
         Some(month) => {

@@ -6,16 +6,17 @@ use async_trait::async_trait;
 use tokio_postgres::{Config, Error, NoTls, SimpleQueryMessage};
 use trine_platform::BoxStream;
 
-use crate::{EngineError, ProbeAnswer, ProbeError, WriterProbe};
+use crate::{EngineError, ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 
 /// The options of a probe's session, whatever the role `app` is set to.
 const OPTIONS: &str = "-c synchronous_commit=on -c search_path=pg_catalog";
 
 /// Commits an empty message: about 100 bytes of log, and no table. If the write of an earlier probe still
 /// waits for the standbys, there is no second write: its session would stay until the standbys are back, and
-/// such sessions would use up all connections.
+/// such sessions would use up all connections. The probes of other nodes in the same second do not count.
 const WRITE: &str = "select pg_logical_emit_message(true, 'trine', '') where not exists (select from \
-    pg_stat_get_activity(null) where application_name = 'trine_probe' and wait_event = 'SyncRep')";
+    pg_stat_get_activity(null) where application_name = 'trine_probe' and wait_event = 'SyncRep' \
+    and query_start < now() - interval '0.5 s')";
 
 /// The beginnings of the error codes with which a database that is up refuses a role: its login, its database
 /// and its rights.
@@ -39,11 +40,15 @@ impl PostgresProbe {
 
 #[async_trait]
 impl WriterProbe for PostgresProbe {
-    fn tls_protocols(&self) -> Option<&'static [&'static [u8]]> {
-        Some(PROTOCOLS)
-    }
-
-    async fn run(&self, endpoint: BoxStream, connected: &AtomicBool) -> Result<ProbeAnswer, ProbeError> {
+    async fn run(
+        &self,
+        mut endpoint: BoxStream,
+        tls: Option<&dyn ProbeTls>,
+        connected: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError> {
+        if let Some(tls) = tls {
+            endpoint = tls.encrypt(endpoint, PROTOCOLS).await?;
+        }
         let (client, connection) = match self.0.connect_raw(endpoint, NoTls).await {
             Ok(session) => session,
             Err(error) => return refusal(error),

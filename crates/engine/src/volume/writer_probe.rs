@@ -9,7 +9,7 @@ use trine_platform::BoxStream;
 
 use super::checks::read_answer;
 use super::spec::{Check, CheckMethod};
-use crate::{ProbeAnswer, ProbeError, WriterProbe};
+use crate::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 
 /// A client that sends the database's own health check through the endpoint. It writes nothing.
 #[derive(Debug)]
@@ -17,11 +17,15 @@ pub(super) struct VolumeProbe(pub(super) Check);
 
 #[async_trait]
 impl WriterProbe for VolumeProbe {
-    fn tls_protocols(&self) -> Option<&'static [&'static [u8]]> {
-        Some(&[])
-    }
-
-    async fn run(&self, mut endpoint: BoxStream, connected: &AtomicBool) -> Result<ProbeAnswer, ProbeError> {
+    async fn run(
+        &self,
+        mut endpoint: BoxStream,
+        tls: Option<&dyn ProbeTls>,
+        connected: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError> {
+        if let Some(tls) = tls {
+            endpoint = tls.encrypt(endpoint, &[]).await?;
+        }
         // A program checks the database of its own machine, and can't use this connection.
         let CheckMethod::Connect { send, expect: Some(expect) } = &self.0.how else {
             return Ok(ProbeAnswer::Accepted);

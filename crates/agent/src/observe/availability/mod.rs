@@ -11,12 +11,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_availability::{MinuteVerdict, Month};
-use trine_engine::WriterProbe;
 use trine_platform::{Network, RateLimitedLog, RelayThreads};
 
 pub(crate) use collector::{MinutesRequest, MonthCollector, minutes_for_peer};
 
-use crate::config::ClientTls;
 use crate::node::Node;
 use prober::Prober;
 
@@ -43,7 +41,7 @@ pub(crate) async fn run_availability_monitor(
     network: Arc<dyn Network>,
     threads: RelayThreads,
 ) {
-    let Some(probe) = usable_probe(&node) else { return std::future::pending().await };
+    let Some(probe) = node.engine.writer_probe() else { return std::future::pending().await };
     loop {
         let prober = Prober::new(node.clone(), network.clone(), probe.clone());
         let counted = count_minutes(node.clone());
@@ -58,19 +56,6 @@ pub(crate) async fn run_availability_monitor(
     }
 }
 
-/// The client for probes. `None`: the availability can't be measured.
-fn usable_probe(node: &Node) -> Option<Arc<dyn WriterProbe>> {
-    let probe = node.engine.writer_probe()?;
-    if node.config.endpoint.tls == ClientTls::Require && probe.tls_protocols().is_none() {
-        tracing::warn!(
-            "the availability is not measured: endpoint.tls requires encryption, and the probes of this \
-             database do not support it"
-        );
-        return None;
-    }
-    Some(probe)
-}
-
 /// The present minute, by the wall clock.
 fn present_minute(node: &Node) -> u64 {
     node.clock.wall().as_secs() / 60
@@ -79,6 +64,13 @@ fn present_minute(node: &Node) -> u64 {
 /// Saves the minutes of this node, and counts those of all nodes, again and again.
 async fn count_minutes(node: Arc<Node>) {
     let failures = RateLimitedLog::new(LOG_INTERVAL);
+    // Prometheus sees the first increase of a counter only if the counter was 0 before.
+    for kind in ["planned", "unplanned"] {
+        node.metrics.unavailable_seconds.with([kind]).add(0.0);
+    }
+    for verdict in ["up", "down", "unknown"] {
+        node.metrics.availability_minutes.with([verdict]).add(0.0);
+    }
     // The next minute for the metrics.
     let mut next = present_minute(&node);
     let mut collector = MonthCollector::new(Month::of(next));

@@ -1,19 +1,21 @@
 //! Probes the writer endpoint as a client does: each probe is a new connection and, on PostgreSQL, a commit.
 
 use std::error::Error;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 use trine_availability::{ProbeOutcome, ProbeRecord};
-use trine_endpoint::Destination;
-use trine_engine::{ProbeAnswer, WriterProbe};
-use trine_platform::{Network, RateLimitedLog, Resolver, error_chain};
-use trine_protocol::ClusterState;
+use trine_endpoint::{Destination, Permit};
+use trine_engine::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
+use trine_protocol::{ClusterState, NodeName};
 
 use crate::config::{ClientTls, MemberConfig};
 use crate::node::{Node, ProbeFailures};
@@ -55,15 +57,14 @@ impl Prober {
         Self { node, resolver, probe, first: 0, is_served: true, is_planned: false, refusals }
     }
 
-    /// Probes once a second, in turns with the other nodes. While a probe fails, every node probes each
-    /// second.
+    /// Probes once a second, unless this node can leave it to the standbys.
     pub(super) async fn run(mut self) {
         // A cluster whose first epoch has never been open has no clients yet.
         let mut has_served = matches!(self.node.availability.oldest().await, Ok(Some(_)));
         loop {
             sleep(time_to_probe(self.node.clock.wall())).await;
             has_served |= self.node.state().is_open();
-            if has_served && (!self.is_served || is_my_turn(&self.node)) {
+            if has_served && (!self.is_served || !can_leave_to_standbys(&self.node)) {
                 let probe = self.probe().await;
                 self.node.availability.record(&probe);
             }
@@ -72,15 +73,24 @@ impl Prober {
 
     /// Probes once.
     pub(super) async fn probe(&mut self) -> ProbeRecord {
+        let before = self.node.state();
         // An outage that has begun by itself stays unplanned, even if a person then asks for a failover.
-        self.is_planned = is_change_requested(&self.node.state()) && (self.is_served || self.is_planned);
+        self.is_planned = is_change_requested(&before) && (self.is_served || self.is_planned);
         let began = self.node.clock.now();
         let began_ms = self.node.clock.wall_ms();
         let (connected, first_error) = (AtomicBool::new(false), OnceLock::new());
         let asked = self.first_answer(&connected, &first_error);
         let answer = timeout(PROBE_TIMEOUT, asked).await.ok().flatten();
-        let lasted = self.node.clock.now().since(began).as_millis();
-        let outcome = match &answer {
+        let lasted = self.node.clock.now().since(began);
+        let kind = match &answer {
+            Some((_, ProbeAnswer::Written)) => Some("commit"),
+            Some((_, ProbeAnswer::Answered)) => Some("read"),
+            _ => None,
+        };
+        if let Some(kind) = kind {
+            self.node.metrics.probe_database_seconds.with([kind]).observe(lasted);
+        }
+        let mut outcome = match &answer {
             Some((_, ProbeAnswer::Written | ProbeAnswer::Answered)) => ProbeOutcome::Served,
             Some((_, ProbeAnswer::Accepted)) if self.has_route() => ProbeOutcome::Served,
             Some((_, ProbeAnswer::Refused(why))) => {
@@ -106,12 +116,14 @@ impl Prober {
         // This node's own endpoint is the last resort: the next probe begins with another one again.
         let own = self.node.config.members.len().saturating_sub(1);
         self.first = answer.map(|(place, _)| place).filter(|place| *place < own).unwrap_or(0);
-        ProbeRecord {
-            began_ms,
-            ended_ms: began_ms.saturating_add(u64::try_from(lasted).unwrap_or(u64::MAX)),
-            outcome,
-            planned: self.is_planned,
+        let ended_ms = began_ms.saturating_add(u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX));
+        // A probe that meets a change of the primary counts at least one second. Otherwise, every second
+        // failover would end in time for the probe, and would not show.
+        let has_met_change = !before.is_open() || self.node.state().epoch != before.epoch;
+        if outcome == ProbeOutcome::Served && has_met_change && ended_ms / 1000 == began_ms / 1000 {
+            outcome = ProbeOutcome::NotWritten;
         }
+        ProbeRecord { began_ms, ended_ms, outcome, planned: self.is_planned }
     }
 
     /// The nodes in the order in which this node uses their endpoints: itself last.
@@ -168,12 +180,9 @@ impl Prober {
             stream.flush().await?;
         }
         // Without encryption, an impostor could ask for the password of `app`.
-        if config.endpoint.tls != ClientTls::Off
-            && let Some(protocols) = self.probe.tls_protocols()
-        {
-            stream = self.node.peers.identity().encrypt_as_client(stream, &member.name, protocols).await?;
-        }
-        Ok(self.probe.run(stream, connected).await?)
+        let tls: &dyn ProbeTls = &NodeTls { node: &self.node, server: &member.name };
+        let tls = (config.endpoint.tls != ClientTls::Off).then_some(tls);
+        Ok(self.probe.run(stream, tls, connected).await?)
     }
 
     /// Whether the endpoints take this node for a proxy, because of its address.
@@ -192,21 +201,33 @@ impl Prober {
     }
 }
 
+/// TLS that accepts only the certificate of the node `server`.
+struct NodeTls<'a> {
+    node: &'a Node,
+    server: &'a NodeName,
+}
+
+#[async_trait]
+impl ProbeTls for NodeTls<'_> {
+    async fn encrypt(&self, stream: BoxStream, protocols: &[&[u8]]) -> Result<BoxStream, ProbeError> {
+        let encrypted = self.node.peers.identity().encrypt_as_client(stream, self.server, protocols).await;
+        encrypted.map_err(|error| ProbeError::Connection(io::Error::other(error)))
+    }
+}
+
 /// The time until the next probe is due.
 fn time_to_probe(wall: Duration) -> Duration {
     let ms = u64::from(wall.subsec_millis());
     Duration::from_millis(if ms < PROBE_AT_MS { PROBE_AT_MS - ms } else { 1000 + PROBE_AT_MS - ms })
 }
 
-/// Whether this node probes in this second. The nodes that the controller hears take turns, so that all of
-/// them together make one connection and one commit a second. A node that hears nothing of the others probes
-/// each second.
-fn is_my_turn(node: &Node) -> bool {
+/// Whether this node is a primary with a lease, and hears of other nodes. These nodes probe each second, and
+/// they outlive the primary. So the primary saves the processor time of a login.
+fn can_leave_to_standbys(node: &Node) -> bool {
     let cluster_view = node.cluster_view.borrow();
-    let place = cluster_view.reports.keys().position(|name| name == node.me());
-    let Some(place) = place.filter(|_| cluster_view.is_recent(node.clock.now())) else { return true };
-    let second = usize::try_from(node.clock.wall().as_secs()).unwrap_or(0);
-    second % cluster_view.reports.len() == place
+    node.serving.valid()
+        && cluster_view.is_recent(node.clock.now())
+        && cluster_view.reports.keys().any(|name| name != node.me())
 }
 
 /// Whether a person has asked for another primary, and this request has not ended.

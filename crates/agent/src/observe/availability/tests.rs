@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_availability::{MinuteRecord, ProbeOutcome, ProbeRecord};
-use trine_engine::{ProbeAnswer, ProbeError};
+use trine_engine::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_metrics::{Instrument, Reading};
 use trine_platform::{BoxStream, Listener};
 use trine_protocol::{OperatorRequest, ProblemKind};
@@ -15,7 +15,7 @@ use trine_protocol::{OperatorRequest, ProblemKind};
 use super::*;
 use crate::node::ClusterView;
 use crate::observe::own_report;
-use crate::testing::{TestNode, name, wait_for, wait_until};
+use crate::testing::{POSITION, TestNode, name, wait_for, wait_until};
 
 /// Accepts all connections, except those to nodes that are lost.
 #[derive(Debug, Default)]
@@ -47,11 +47,12 @@ struct FakeClient {
 
 #[async_trait]
 impl WriterProbe for FakeClient {
-    fn tls_protocols(&self) -> Option<&'static [&'static [u8]]> {
-        None
-    }
-
-    async fn run(&self, _: BoxStream, _: &AtomicBool) -> Result<ProbeAnswer, ProbeError> {
+    async fn run(
+        &self,
+        _: BoxStream,
+        _: Option<&dyn ProbeTls>,
+        _: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError> {
         let _ = self.has_primary.subscribe().wait_for(|has_primary| *has_primary).await;
         Ok(ProbeAnswer::Written)
     }
@@ -63,11 +64,13 @@ struct FakeTlsClient;
 
 #[async_trait]
 impl WriterProbe for FakeTlsClient {
-    fn tls_protocols(&self) -> Option<&'static [&'static [u8]]> {
-        Some(&[])
-    }
-
-    async fn run(&self, _: BoxStream, _: &AtomicBool) -> Result<ProbeAnswer, ProbeError> {
+    async fn run(
+        &self,
+        stream: BoxStream,
+        tls: Option<&dyn ProbeTls>,
+        _: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError> {
+        tls.unwrap().encrypt(stream, &[]).await?;
         Ok(ProbeAnswer::Written)
     }
 }
@@ -89,6 +92,22 @@ impl TestProber {
 
     fn prober(&self) -> Prober {
         Prober::new(self.t.node.clone(), self.network.clone(), self.client.clone())
+    }
+
+    /// From now on, the node hears of all three nodes.
+    fn hear_all_nodes(&self) {
+        let node = self.t.node.clone();
+        tokio::spawn(async move {
+            loop {
+                let reports = ["n1", "n2", "n3"].into_iter().map(|n| (name(n), own_report(&node))).collect();
+                node.cluster_view.send_replace(ClusterView {
+                    from: None,
+                    reports,
+                    at: Some(node.clock.now()),
+                });
+                sleep(Duration::from_millis(500)).await;
+            }
+        });
     }
 
     /// The last parts of the addresses to which this node has connected.
@@ -138,20 +157,40 @@ async fn nothing_is_probed_before_the_cluster_has_ever_been_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nodes_take_turns() {
-    let p = TestProber::new().await;
-    let reports: Vec<_> = {
-        let (n2, n3) = (TestNode::new("n2").await, TestNode::new("n3").await);
-        [("n1", &p.t), ("n2", &n2), ("n3", &n3)].map(|(n, t)| (name(n), own_report(&t.node))).into()
-    };
-    tokio::spawn(p.prober().run());
-    for _ in 0..60 {
-        let (reports, at) = (reports.iter().cloned().collect(), Some(p.t.node.clock.now()));
-        p.t.node.cluster_view.send_replace(ClusterView { from: None, reports, at });
+async fn a_standby_counts_a_short_failover_whenever_it_begins() {
+    for begins_ms in (3050..6050).step_by(200) {
+        let mut p = TestProber::new().await;
+        p.t = TestNode::new("n2").await;
+        p.t.consensus.begin_epoch(5);
+        p.t.consensus.elect("n1", POSITION);
+        p.t.consensus.open();
+        p.hear_all_nodes();
+        tokio::spawn(p.prober().run());
+        sleep(Duration::from_millis(begins_ms)).await;
+        assert_eq!(p.merged().await.without_writes(), 0);
+        p.client.has_primary.send_replace(false);
+        sleep(Duration::from_millis(600)).await;
+        p.t.consensus.begin_epoch(6);
         sleep(Duration::from_millis(500)).await;
+        p.t.consensus.elect("n3", POSITION);
+        p.t.consensus.open();
+        p.client.has_primary.send_replace(true);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(p.merged().await.without_writes().count_ones(), 1, "from {begins_ms} ms on");
+        let probes = p.t.node.metrics.probe_database_seconds.with(["commit"]).reading();
+        assert!(matches!(probes, Reading::Histogram(read) if read.count >= 5));
     }
-    let connections = p.connections().len();
-    assert!((9..=11).contains(&connections), "{connections} connections in 30 s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_leaves_the_probes_to_the_standbys_while_it_has_its_lease() {
+    let p = TestProber::new().await;
+    p.hear_all_nodes();
+    tokio::spawn(p.prober().run());
+    sleep(Duration::from_secs(59)).await;
+    assert!(p.connections().is_empty());
+    sleep(Duration::from_secs(3)).await;
+    assert!(!p.connections().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
