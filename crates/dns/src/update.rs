@@ -6,7 +6,6 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use hickory_proto::ProtoError;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use tokio::time::timeout;
-use trine_platform::{Clock, Network};
+use trine_platform::{Clock, HostPort, Network, Resolver};
 use trine_protocol::Epoch;
 
 use crate::key::UpdateKey;
@@ -31,9 +30,9 @@ const MESSAGE_ID: u16 = 1;
 /// Writes the names of a cluster to another DNS server.
 pub struct DnsUpdater {
     zone: DnsZone,
-    server: SocketAddr,
+    server: HostPort,
     key: UpdateKey,
-    network: Arc<dyn Network>,
+    resolver: Resolver,
     clock: Arc<dyn Clock>,
 }
 
@@ -89,22 +88,22 @@ impl fmt::Debug for DnsUpdater {
 }
 
 impl DnsUpdater {
-    /// Creates an updater of this server.
+    /// Creates an updater of this server. A host name is looked up again for each connection.
     #[must_use]
     pub fn new(
         zone: DnsZone,
-        server: SocketAddr,
+        server: HostPort,
         key: UpdateKey,
         network: Arc<dyn Network>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { zone, server, key, network, clock }
+        Self { zone, server, key, resolver: Resolver::new(network), clock }
     }
 
     /// The address of the DNS server.
     #[must_use]
-    pub const fn server(&self) -> SocketAddr {
-        self.server
+    pub const fn server(&self) -> &HostPort {
+        &self.server
     }
 
     /// Writes the names for the epoch of `view`, which must have a primary. `false`: the server already has
@@ -184,7 +183,7 @@ impl DnsUpdater {
     async fn send(&self, message: &Message) -> Result<Vec<u8>, UpdateError> {
         let message = message.to_vec()?;
         let exchange = async {
-            let mut stream = self.network.connect(self.server).await?;
+            let mut stream = self.resolver.connect(&self.server).await?;
             write_message(&mut stream, &message).await?;
             read_message(&mut stream, usize::from(u16::MAX)).await
         };

@@ -1,8 +1,7 @@
 //! Checks `[dns]`.
 
-use std::net::{IpAddr, SocketAddr};
-
 use toml::Spanned;
+use trine_platform::HostPort;
 
 use super::check::Checker;
 use super::file::{DnsTable, DnsUpdateTable};
@@ -99,9 +98,9 @@ impl Checker<'_> {
 
     fn dns_update(&self, t: &DnsUpdateTable) -> Result<DnsUpdateConfig, ConfigError> {
         let server = t.server.get_ref();
-        let address = server.parse::<IpAddr>().map(|address| SocketAddr::new(address, DNS_PORT));
-        let address = address.or_else(|_| server.parse::<SocketAddr>()).map_err(|_| {
-            let allowed = "use an IP address, with or without a port, such as 10.0.0.2:53 or [fd00::2]:53";
+        let address = parse_server(server).ok_or_else(|| {
+            let allowed = "use an IP address or a host name, with or without a port, such as 10.0.0.2, \
+                           [fd00::2]:53 or ns.example.org:53";
             self.value_error(&t.server, "dns.update.server", server, allowed)
         })?;
         let key_name = t.key_name.get_ref().trim_end_matches('.');
@@ -117,6 +116,15 @@ impl Checker<'_> {
         }
         Ok(DnsUpdateConfig { server: address, key_name: key_name.to_owned(), key_file: key_file.clone() })
     }
+}
+
+/// Parses a host with or without a port.
+fn parse_server(text: &str) -> Option<HostPort> {
+    if let Ok(host) = text.parse() {
+        return Some(HostPort { host, port: DNS_PORT });
+    }
+    let (host, port) = text.rsplit_once(':')?;
+    Some(HostPort { host: host.parse().ok()?, port: port.parse().ok()? })
 }
 
 /// Whether a text can be a label of a host's name.

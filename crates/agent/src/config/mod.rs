@@ -251,7 +251,7 @@ pub struct DnsConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsUpdateConfig {
     /// The address of the server.
-    pub server: SocketAddr,
+    pub server: HostPort,
     /// The name of the key that signs the updates.
     pub key_name: String,
     /// The file with the key, in the format of BIND. Only its owner may read it.

@@ -45,7 +45,13 @@ impl Dns {
                 let path = &update.key_file;
                 let key = UpdateKey::parse(&read_secret_file(path)?, &update.key_name)
                     .map_err(|source| AgentError::DnsKey { path: path.clone(), source })?;
-                Some(DnsUpdater::new(zone.clone(), update.server, key, network.clone(), clock.clone()))
+                Some(DnsUpdater::new(
+                    zone.clone(),
+                    update.server.clone(),
+                    key,
+                    network.clone(),
+                    clock.clone(),
+                ))
             }
         };
         let sockets = match dns.port {

@@ -119,7 +119,7 @@ mod tests {
         let key = "key trine { algorithm hmac-sha256; secret \"c2VjcmV0\"; };";
         DnsUpdater::new(
             DnsZone::new(settings).unwrap(),
-            SocketAddr::from(([10, 0, 0, 9], 53)),
+            SocketAddr::from(([10, 0, 0, 9], 53)).into(),
             UpdateKey::parse(key, "trine").unwrap(),
             Arc::new(NoNetwork),
             t.node.clock.clone(),

@@ -231,8 +231,16 @@ fn names_in_dns_are_checked() {
     let update = "[dns]\nzone = \"db.test\"\nport = 0\n\
                   update = { server = \"10.0.0.9\", key_name = \"trine\", key_file = \"/etc/trine.key\" }";
     let update = |from: &str, to: &str| with(&update.replace(from, to));
-    let server = parse(&update("", "")).unwrap().dns.unwrap().update.unwrap().server;
-    assert_eq!(server.to_string(), "10.0.0.9:53");
+    for (text, expected) in [
+        ("10.0.0.9", "10.0.0.9:53"),
+        ("fd00::2", "[fd00::2]:53"),
+        ("[fd00::2]:54", "[fd00::2]:54"),
+        ("ns.test", "ns.test:53"),
+        ("ns.test:54", "ns.test:54"),
+    ] {
+        let server = parse(&update("10.0.0.9", text)).unwrap().dns.unwrap().update.unwrap().server;
+        assert_eq!(server.to_string(), expected);
+    }
     let zone = "[dns]\nzone = \"db.test\"\n";
     for (text, words) in [
         (with("[dns]\nzone = \"db..test\""), ["dns.zone", "db.example.org"]),
@@ -245,7 +253,7 @@ fn names_in_dns_are_checked() {
         (with(zone).replace("\"demo\"", "\"Console\""), ["the name console", "the primary"]),
         (with(zone).replace("\"n3\"", "\"demo-ro\""), ["the name demo-ro", "the readers"]),
         (with(zone).replace("10.0.0.3", "db3.db.test"), ["dns.zone", "the host name db3.db.test"]),
-        (update("10.0.0.9", "ns.test"), ["dns.update.server", "IP address"]),
+        (update("10.0.0.9", "ns.test:dns"), ["dns.update.server", "IP address"]),
         (update("\"trine\"", "\"my key\""), ["dns.update.key_name", "my key"]),
         (update("/etc/", ""), ["dns.update.key_file", "absolute"]),
         (update("key_name", "key"), ["key", "key_name"]),

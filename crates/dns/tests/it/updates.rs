@@ -11,7 +11,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType, TSigResponseC
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use trine_dns::{DnsUpdater, DnsView, UpdateError, UpdateKey};
-use trine_platform::{BootClock, Clock, TcpNetwork};
+use trine_platform::{BootClock, Clock, HostPort, TcpNetwork};
 use trine_protocol::Epoch;
 
 use super::{view, zone};
@@ -99,7 +99,7 @@ fn respond(records: &Records, request: &[u8]) -> Vec<u8> {
 
 fn updater(server: SocketAddr, key: &str) -> DnsUpdater {
     let key = UpdateKey::parse(key, "trine").unwrap();
-    DnsUpdater::new(zone(), server, key, Arc::new(TcpNetwork), Arc::new(BootClock))
+    DnsUpdater::new(zone(), server.into(), key, Arc::new(TcpNetwork), Arc::new(BootClock))
 }
 
 fn in_epoch(epoch: u64, primary: usize) -> DnsView {
@@ -171,4 +171,14 @@ async fn a_late_update_is_refused_by_the_server() {
     let error = updater.write(&in_epoch(7, 0), false).await.unwrap_err().to_string();
     assert_eq!(error, "it refuses the update: RR Set does not exist");
     assert!(addresses(&records, "prod.db.test.").is_empty());
+}
+
+#[tokio::test]
+async fn the_server_may_have_a_host_name() {
+    let records = Records::default();
+    let server = HostPort { host: "localhost".parse().unwrap(), port: start(records.clone()).await.port() };
+    let key = UpdateKey::parse(KEY, "trine").unwrap();
+    let updater = DnsUpdater::new(zone(), server, key, Arc::new(TcpNetwork), Arc::new(BootClock));
+    assert!(updater.write(&in_epoch(7, 0), false).await.unwrap());
+    assert_eq!(addresses(&records, "prod.db.test."), ["10.0.0.1"]);
 }
