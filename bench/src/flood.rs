@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 use trine_tests::cluster::PEER_PORT;
+use trine_tests::health_poller::HEALTH_PORT;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::{Cluster, Options};
 
@@ -36,6 +37,8 @@ const TICK: Duration = Duration::from_millis(5);
 const CONNECTORS: usize = 256;
 /// The number of concurrent clients of the API.
 const API_CLIENTS: usize = 64;
+/// The number of connections that scrape the metrics once in each tick: 10,000 scrapes per second.
+const SCRAPERS: usize = 50;
 
 #[derive(Args)]
 pub(crate) struct FloodArguments {
@@ -57,10 +60,11 @@ enum Flood {
     HalfOpen(u16),
     Handshakes(u16),
     Requests,
+    Scrapes,
 }
 
 /// What the neighbour does, one after another: the text for people, and the floods at the same time.
-const SCENARIOS: [(&str, &[Flood]); 13] = [
+const SCENARIOS: [(&str, &[Flood]); 14] = [
     ("nothing", &[]),
     ("connections without a pause, peer port", &[Flood::Connections(PEER_PORT)]),
     ("connections without a pause, API", &[Flood::Connections(API_PORT)]),
@@ -72,6 +76,7 @@ const SCENARIOS: [(&str, &[Flood]); 13] = [
     ("2,000 handshakes a second, API", &[Flood::Handshakes(API_PORT)]),
     ("2,000 handshakes a second, writer endpoint", &[Flood::Handshakes(WRITER_PORT)]),
     ("64 callers of the API without a token", &[Flood::Requests]),
+    ("up to 10,000 scrapes a second, health port", &[Flood::Scrapes]),
     (
         "half-open on all three ports, handshakes on the peer port, and callers",
         &[
@@ -98,7 +103,8 @@ pub(crate) fn run(a: &FloodArguments, results: &mut Results) -> Result<()> {
     let _lock = lock_machine()?;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum })?;
-    let cluster = Cluster::up("bench-flood", &Options { log: Some(LOG_FILTER), ..Options::network() })?;
+    let options = Options { log: Some(LOG_FILTER), ..Options::network() }.set("metrics.public=true");
+    let cluster = Cluster::up("bench-flood", &options)?;
     let status = cluster.wait_healthy()?;
     let primary = status.primary.context("a healthy cluster has a primary")?;
     let node = cluster.nodes().iter().find(|n| n.name == primary).context("the primary is a node")?;
@@ -163,7 +169,9 @@ pub(crate) fn run(a: &FloodArguments, results: &mut Results) -> Result<()> {
             rows,
             data: json!(data),
         },
-    )
+    )?;
+    ensure!(epoch == status.epoch, "a flood has ended epoch {}: the epoch is now {epoch}", status.epoch);
+    Ok(())
 }
 
 /// Returns how much of the lease was left at a renewal, in seconds. `line` is a line of the agent's log.
@@ -218,6 +226,13 @@ async fn run_flood(flood: Flood, to: FloodTarget) -> Result<()> {
                 while tasks.try_join_next().is_some() {}
             }
         }
+        Flood::Scrapes => {
+            let mut scrapers: JoinSet<_> = (0..SCRAPERS).map(|_| scrape(to.clone())).collect();
+            while let Some(ended) = scrapers.join_next().await {
+                ended??;
+                scrapers.spawn(scrape(to.clone()));
+            }
+        }
         Flood::Requests => {
             let url = trine_api::api_url(SocketAddr::new(to.address, API_PORT));
             let client = trine_api::Client::new(&[url], Some("wrong".to_owned()), Some(&to.ca))?;
@@ -234,6 +249,27 @@ async fn run_flood(flood: Flood, to: FloodTarget) -> Result<()> {
         }
     }
     while tasks.join_next().await.is_some() {}
+    Ok(())
+}
+
+/// Scrapes the metrics in each tick, or as fast as the node answers, until the node closes the connection.
+async fn scrape(to: FloodTarget) -> Result<()> {
+    let mut stream = BufReader::new(TcpStream::connect((to.address, HEALTH_PORT)).await?);
+    let (mut ticks, mut body) = (interval(TICK), Vec::new());
+    while stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: trine\r\n\r\n").await.is_ok() {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            let Ok(1..) = stream.read_line(&mut head).await else { return Ok(()) };
+        }
+        ensure!(head.starts_with("HTTP/1.1 200"), "a scrape is answered with {head}");
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        body.resize(length.context("an answer without a length")?.parse()?, 0);
+        if stream.read_exact(&mut body).await.is_err() {
+            break;
+        }
+        to.answered.fetch_add(1, Relaxed);
+        ticks.tick().await;
+    }
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::namespace::run as run_program;
+use trine_tests::notification_receiver::NotificationReceiver;
 use trine_tests::sql::SecretsFile;
 use trine_tests::{Cluster, Options};
 
@@ -66,7 +67,9 @@ struct AgentAtRest {
 
 pub(crate) fn run(a: &ObservabilityArguments, results: &mut Results) -> Result<()> {
     let _lock = lock_machine()?;
-    let cluster = Cluster::up("bench-observability", &Options::local())?;
+    let options = Options::local().set(&NotificationReceiver::setting("127.0.0.1"));
+    let cluster = Cluster::up("bench-observability", &options)?;
+    let _receiver = NotificationReceiver::start(&cluster)?;
     let time = Duration::from_secs(a.seconds);
     let agents = measure_at_rest(&cluster, time)?;
     save_at_rest(&agents, time, results)?;
@@ -118,8 +121,9 @@ fn save_at_rest(agents: &[AgentAtRest], time: Duration, results: &mut Results) -
         "Observability: agents at rest",
         Section {
             how: format!(
-                "A cluster of `trine local up` (PostgreSQL) without any client, {} s after its start. \
-                 Processor time of each agent over {} s, and its memory after that.",
+                "A cluster of `trine local up` (PostgreSQL) with a target for notifications and without any \
+                 client, {} s after its start. Processor time of each agent over {} s, and its memory \
+                 after that.",
                 SETTLE.as_secs(),
                 time.as_secs()
             ),

@@ -1,11 +1,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use rustix::io::Errno;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use trine_endpoint::Permit;
+use trine_platform::{LostWork, RelayThreads};
 use trine_protocol::{Epoch, Grant, Moment, ProblemKind};
 
 use super::*;
@@ -80,6 +82,45 @@ fn a_task_that_does_not_yield_delays_no_renewal() {
             assert!(t.node.clock.now().since(began) < Duration::from_secs(60), "renewed: {renewals:?}");
             std::thread::yield_now();
         }
+        tasks.shutdown().await;
+    });
+}
+
+/// The handlers of requests run on relay threads. The lease is renewed every 0.1 s, so in the soak tests the
+/// handler spins for 20 s.
+#[test]
+fn handlers_that_panic_or_spin_stop_no_renewal() {
+    let renewals =
+        if std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") { 200 } else { 10 };
+    let heartbeat = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let control = Builder::new_current_thread().enable_all().build().unwrap();
+    control.block_on(async {
+        let t = TestNode::new("n1").await;
+        t.lead(5).await;
+        t.consensus.edit(|state| state.electorate = BTreeSet::from([name("n1")]));
+        let mut tasks = JoinSet::new();
+        start_lease_tasks(&t.node, &t.disk, heartbeat.handle(), &mut tasks);
+        let relays = RelayThreads::start(1).unwrap();
+        let panicked: Result<(), _> = relays.run(async { panic!("a defect of a handler") }).await;
+        assert!(matches!(panicked, Err(LostWork::Panicked(_))));
+
+        let (begin, begun) = tokio::sync::oneshot::channel();
+        let (stop, stopped) = mpsc::channel::<()>();
+        let handler = relays.reserve().handle().spawn(async move {
+            begin.send(()).unwrap();
+            while stopped.try_recv() == Err(TryRecvError::Empty) {
+                std::hint::spin_loop();
+            }
+        });
+        begun.await.unwrap();
+        let mut lease = *t.node.lease.borrow();
+        for _ in 0..renewals {
+            lease = wait_for(t.node.lease.subscribe(), |renewed| *renewed > lease).await;
+        }
+        assert!(!handler.is_finished() && t.node.serving.valid());
+        assert!(!t.engine.calls().contains(&"kill"));
+        drop(stop);
+        handler.await.unwrap();
         tasks.shutdown().await;
     });
 }
