@@ -16,18 +16,12 @@ use trine_tests::{Cluster, Options, scenario, wait_for, wait_until};
 /// The figures of the database are up to 15 s old, and a rate needs two of them.
 const SOON: Duration = Duration::from_secs(90);
 
-/// The panels and annotations that may be empty on this cluster.
-const MAY_BE_EMPTY: [&str; 5] = [
-    // A healthy cluster has none.
-    "Alarms",
-    // The expression looks for changes at every fifth minute.
-    "Last change of the primary",
-    // The first minute counts when it has been over for two minutes.
-    "Seconds without a write",
-    // The kernel has no statistics for some file systems.
-    "Time of a disk operation",
-    "Traffic of the disk",
-];
+/// The beginnings of the names of metrics that this cluster may lack. A healthy cluster has no alarms, and
+/// the kernel has no statistics for some file systems.
+const MAY_BE_ABSENT: [&str; 2] = ["trine_alarm", "trine_disk_"];
+
+/// The list of all metrics. Another test compares this page with the code.
+const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
 
 /// The beginnings of the names of alerts that say something about the machine of the tests.
 const ALERTS_ABOUT_THE_MACHINE: [&str; 3] = ["TrineDisk", "TrineCommitsSlow", "TrineLeaseMargin"];
@@ -51,6 +45,8 @@ fn dashboard_expressions(cluster: &str) -> Result<Vec<(String, String)>> {
     let mut add = |name: &Value, expression: &Value| {
         let (name, expression) = name.as_str().zip(expression.as_str()).context("a query without a text")?;
         let expression = expression.replace("$cluster", cluster).replace("$__rate_interval", "5m");
+        // A subquery with steps of five minutes would miss the short life of this cluster.
+        let expression = expression.replace("[30d:5m]", "[5m:1s]");
         found.push((name.to_owned(), expression));
         anyhow::Ok(())
     };
@@ -61,6 +57,13 @@ fn dashboard_expressions(cluster: &str) -> Result<Vec<(String, String)>> {
         add(&annotation["name"], &annotation["expr"])?;
     }
     Ok(found)
+}
+
+/// The names of the metrics in an expression.
+fn metrics_of(expression: &str) -> impl Iterator<Item = &str> {
+    expression
+        .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+        .filter(|word| word.starts_with("trine_"))
 }
 
 /// Checks the metrics of a node with `promtool`.
@@ -114,8 +117,13 @@ fn each_panel_has_data_and_a_healthy_cluster_has_no_alerts() {
         for (panel, expression) in &empty {
             prometheus.query(expression).with_context(|| format!("{panel}: {expression}"))?;
         }
-        empty.retain(|(panel, _)| !MAY_BE_EMPTY.contains(&panel.as_str()));
         let has_data = |expression: &str| prometheus.query(expression).is_ok_and(|found| !found.is_empty());
+        let is_absent = |metric: &str| {
+            MAY_BE_ABSENT.iter().any(|name| metric.starts_with(name))
+                && METRICS_PAGE.contains(&format!("| `{metric}` |"))
+                && !has_data(metric)
+        };
+        empty.retain(|(_, expression)| !metrics_of(expression).all(is_absent));
         wait_until("data for each panel", SOON, || {
             empty.retain(|(_, expression)| !has_data(expression));
             ensure!(empty.is_empty(), "without data: {empty:#?}");
@@ -126,8 +134,7 @@ fn each_panel_has_data_and_a_healthy_cluster_has_no_alerts() {
         ensure!(!rules.is_empty(), "Prometheus has no rules");
         wait_until("metrics for each rule, and no alert", SOON, || {
             for (alert, expression) in &rules {
-                let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-                for metric in words.filter(|word| word.starts_with("trine_") && *word != WITHOUT_SERIES) {
+                for metric in metrics_of(expression).filter(|metric| *metric != WITHOUT_SERIES) {
                     ensure!(!prometheus.query(metric)?.is_empty(), "{alert}: there is no {metric}");
                 }
                 let found = prometheus.query(expression)?;
