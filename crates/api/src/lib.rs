@@ -53,6 +53,7 @@ mod scrape;
 mod server;
 mod server_config;
 mod server_state;
+mod settings;
 mod status;
 mod stream;
 mod tls;
@@ -74,6 +75,7 @@ pub use request_monitor::{RequestMonitor, RequestProgress};
 pub use requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
 pub use server::{ApiServer, tls_unless_loopback};
 pub use server_config::ServerConfig;
+pub use settings::SettingsView;
 pub use status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,

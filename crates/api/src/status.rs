@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
-use crate::{AvailabilitySummary, TroubleView};
+use crate::{AvailabilitySummary, SettingsView, TroubleView};
 
 /// The status of the whole cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -56,6 +56,9 @@ pub struct Status {
     /// The availability in the present month. `None`: it is not measured, or not counted yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability: Option<AvailabilitySummary>,
+    /// The main settings. `None`: the cluster is not created yet, or the agent is too old to send them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<SettingsView>,
     /// The latest operator requests and their results, oldest first.
     #[serde(default)]
     pub requests: Vec<RequestStatus>,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use trine_api::{
     Endpoints, EventView, Health, NodeRole, NodeState, NodeStatus, RequestState, RequestStatus, Sessions,
-    Status, SyncStatus,
+    SettingsView, Status, SyncStatus,
 };
 use trine_engine::OffsetUnit;
-use trine_protocol::{ClusterState, Event, NodeName, ProblemKind, SyncSetting, sync_setting};
+use trine_protocol::{ClusterState, Durability, Event, NodeName, ProblemKind, SyncSetting, sync_setting};
 
-use crate::config::MemberConfig;
+use crate::config::{Config, MemberConfig};
 use crate::node::{ClusterView, Node};
 
 /// The status of the whole cluster, from the controller's latest view and this node's own state.
@@ -98,9 +98,24 @@ pub(crate) fn status(node: &Node) -> Status {
         alarms: super::troubles::alarms(&state),
         troubles: super::troubles::troubles(&state),
         availability: super::availability::summary(node),
+        settings: (!state.members.is_empty()).then(|| settings(&state, config)),
         requests: state.request_log.iter().map(request_status).collect(),
         last_event: state.last_event,
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+    }
+}
+
+/// The settings in force. Consensus decides the lease and the durability, whatever this node's file says.
+fn settings(state: &ClusterState, config: &Config) -> SettingsView {
+    let durability = match state.settings.durability {
+        Durability::Strict => "strict",
+        Durability::Available => "available",
+    };
+    SettingsView {
+        lease_ms: state.settings.lease_ms,
+        durability: durability.to_owned(),
+        dns_zone: config.dns.as_ref().map(|dns| dns.zone.clone()),
+        notification_targets: config.notify.iter().map(|target| target.name.clone()).collect(),
     }
 }
 

@@ -24,6 +24,12 @@ export class FakeCluster {
             agent_version: "0.1.0",
             troubles: [],
             availability: null,
+            settings: {
+                lease_ms: 1000,
+                durability: "strict",
+                dns_zone: "db.example.com",
+                notification_targets: ["pager", "chat"],
+            },
         };
         this.events = [];
         this.drills = [];

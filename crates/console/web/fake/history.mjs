@@ -32,8 +32,10 @@ const SERIES = {
     'trine_standby_lag_bytes{standby="n2",stage="flushed"}': (t) => 4000 * noise(t / 1000, 8),
     'trine_standby_lag_bytes{standby="n2",stage="replayed"}': (t) => 26_000 * load(t) * noise(t / 1000, 9),
     'trine_standby_lag_bytes{standby="n3",stage="replayed"}': (t) => 41_000 * load(t) * noise(t / 1000, 10),
-    'trine_probe_disk_seconds{what="data"}': (t) => 0.0006 + 0.0006 * load(t) * noise(t / 1000, 11),
-    'trine_probe_disk_seconds{what="wal"}': (t) => 0.0005 + 0.0004 * noise(t / 1000, 12),
+    'trine_probe_disk_seconds{what="state"}': (t) => 0.0005 + 0.0004 * noise(t / 1000, 12),
+    'trine_disk_operations_total{what="data",direction="write"}': () => 500,
+    'trine_disk_seconds_total{what="data",direction="write"}': (t) =>
+        0.3 + 0.3 * load(t) * noise(t / 1000, 11),
     'trine_probe_peer_seconds{peer="n2"}': (t, slow) =>
         0.0004 + 0.0002 * noise(t / 1000, 13) + (slow ? 0.041 : 0),
     'trine_probe_peer_seconds{peer="n3"}': (t, slow) =>

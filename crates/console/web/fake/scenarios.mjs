@@ -12,6 +12,7 @@ function lived() {
         at: now - 40 * DAY_MS,
         node: "n1",
     });
+    cluster.event("availability", "n1 is open: a commit has passed the sync rule", { at: now - 40 * DAY_MS });
     cluster.event("configuration-change", "the sync rule is now 1 of (n2, n3)", {
         at: now - 40 * DAY_MS + 9000,
         node: "n1",

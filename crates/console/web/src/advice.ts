@@ -53,6 +53,10 @@ const ADVICE: Record<string, Advice> = {
     "disk-space": {
         todo: "Free some space on NODE, or give it a larger disk. Everything else happens by itself.",
     },
+    "disk-fails": {
+        todo: "Check the disk of NODE. If it is broken, get a new one, and run `trine node replace NODE`.",
+        command: "journalctl -k -n 100",
+    },
     "copies-differ": {
         todo: "Run `trine doctor`: it says which tables differ. If the primary is right, rebuild NODE.",
         action: "rebuild",
@@ -76,6 +80,16 @@ const ADVICE: Record<string, Advice> = {
     lag: { todo: "Open the page Performance of NODE: is its disk slow, or does somebody write a lot?" },
     "member-lists": {
         todo: "Make [[members]] in trine.toml the same on both nodes, and restart their agents.",
+    },
+    "writer-endpoint": {
+        todo: "The text says why clients can't connect. See whether all connections are in use.",
+    },
+    "dns-update-fails": {
+        todo: "Check the other DNS server and the key. Until then, clients may not find the primary.",
+    },
+    "notifications-waiting": {
+        todo: "Check the target that the text names. The agent tries again by itself.",
+        command: "trine notify test",
     },
 };
 

@@ -12,6 +12,8 @@ export interface Step {
 export interface Incident {
     title: string;
     planned: boolean;
+    /** Whether a new cluster gets its first primary. That is no change of the primary. */
+    isCreation: boolean;
     /**
      * In milliseconds since the Unix epoch: the last sign of the old primary, or the start of the switchover.
      */
@@ -30,18 +32,19 @@ const isLast = (event: EventView) => event.kind === "availability";
 export function group(events: EventView[]): (Incident | EventView)[] {
     const found: (Incident | EventView)[] = [];
     let open: EventView[] = [];
+    // A cluster is new until its first primary is open.
+    let isNew = false;
     for (const event of events) {
-        if (open.length === 0 && !isFirst(event)) {
-            found.push(event);
-            continue;
-        }
-        open.push(event);
+        isNew ||= event.kind === "creation";
+        if (open.length === 0 && !isFirst(event)) found.push(event);
+        else open.push(event);
         if (isLast(event)) {
-            found.push(incident(open));
+            if (open.length > 0) found.push(incident(open, isNew));
             open = [];
+            isNew = false;
         }
     }
-    if (open.length > 0) found.push(incident(open));
+    if (open.length > 0) found.push(incident(open, isNew));
     return found;
 }
 
@@ -49,7 +52,7 @@ export function isIncident(item: Incident | EventView): item is Incident {
     return "steps" in item;
 }
 
-function incident(events: EventView[]): Incident {
+function incident(events: EventView[], isCreation: boolean): Incident {
     const first = events[0] as EventView;
     const last = events.at(-1) as EventView;
     const planned = events.some((event) => event.text.startsWith("switchover "));
@@ -61,20 +64,22 @@ function incident(events: EventView[]): Incident {
         latest = Math.max(latest, Date.parse(event.time) - beganMs);
         return { event, atMs: latest };
     });
-    const isOver = isLast(last);
     return {
-        title: title(events, planned, isOver),
+        title: title(events, planned, isCreation),
         planned,
+        isCreation,
         beganMs,
         silenceMs,
         steps,
-        lengthMs: isOver ? latest : null,
+        lengthMs: isLast(last) ? latest : null,
     };
 }
 
-function title(events: EventView[], planned: boolean, isOver: boolean): string {
-    const from = events.find((event) => / begins: /.test(event.text))?.node;
-    const to = isOver ? events.at(-1)?.node : null;
+function title(events: EventView[], planned: boolean, isCreation: boolean): string {
+    const from = isCreation ? null : events.find((event) => / begins: /.test(event.text))?.node;
+    const opened = events.find(isLast);
+    // The events of a new cluster and of older versions have no node. The text begins with its name.
+    const to = opened?.node ?? opened?.text.split(" ")[0];
     const what = planned ? "Switchover" : "Failover";
     if (!to) return from ? `${what}: ${from} no longer leads` : "A primary is being elected";
     if (!from) return `${to} becomes the primary`;

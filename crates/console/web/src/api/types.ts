@@ -24,6 +24,12 @@ export interface Status {
     agent_version: string;
     troubles?: Trouble[];
     availability?: AvailabilitySummary | null;
+    settings?: {
+        lease_ms: number;
+        durability: string;
+        dns_zone: string | null;
+        notification_targets: string[];
+    };
 }
 
 export interface NodeStatus {

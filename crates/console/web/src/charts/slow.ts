@@ -3,7 +3,7 @@
 import { duration } from "../format";
 import type { Verdict } from "../verdict";
 import type { Measured } from "./history";
-import { type Line, answerTimes, commitParts, processorParts } from "./table";
+import { type Line, answerTimes, commitParts, diskTimes, processorParts } from "./table";
 
 /**
  * A commit that takes less than this is never called slow. The same holds for half of it, for a part of a
@@ -73,11 +73,10 @@ function remoteCause({ times, metrics }: Measured): string {
 
 /** Why this node takes long, and what to look at. */
 function localCause({ times, metrics }: Measured): string {
-    const disks = (metrics["trine_probe_disk_seconds"] ?? []).map(({ values }) => ({ name: "disk", values }));
-    const disk = levels(disks, times).find((one) => isHigh(one, FLOOR_S / 2));
+    const disk = levels(diskTimes(metrics), times).find((one) => isHigh(one, FLOOR_S / 2));
     if (disk) {
         const advice = "See what else uses it. A switchover takes the load away from it.";
-        return `The disk is slow: a small write takes ${ms(disk.recent)}. ${advice}`;
+        return `The ${disk.name} disk is slow: a write takes ${ms(disk.recent)}. ${advice}`;
     }
     const busy = levels(processorParts(metrics), times).reduce((sum, part) => sum + part.recent, 0);
     return busy > FULL

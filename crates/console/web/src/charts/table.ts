@@ -31,7 +31,7 @@ const seconds = (value: number) => duration(value * 1000);
 const perSecond = (value: number) => `${value < 10 ? Number(value.toFixed(1)) : Math.round(value)} /s`;
 
 /** Combines series value by value. A missing value makes the result missing. */
-function combine(parts: Series[], by: (values: number[]) => number): (number | null)[] {
+function combine(parts: Series[], by: (values: number[]) => number | null): (number | null)[] {
     return (parts[0]?.values ?? []).map((_, index) => {
         const values = parts.map((part) => part.values[index] ?? null);
         return values.includes(null) ? null : by(values as number[]);
@@ -56,6 +56,20 @@ export function commitParts(found: Record<string, Series[]>): Line[] {
         { name: "in the database", values: local.values },
         { name: "until a standby has it", values: replication.values },
     ];
+}
+
+/**
+ * The time of a write to each disk. The agent probes only the disk of its own state. The data may be on
+ * another disk, whose writes the kernel measures.
+ */
+export function diskTimes(found: Record<string, Series[]>): Line[] {
+    const probes = eachOf("trine_probe_disk_seconds", "what", (what) => what)(found);
+    const parts = ["trine_disk_seconds_total", "trine_disk_operations_total"]
+        .flatMap((metric) => found[metric] ?? [])
+        .filter(({ labels }) => labels["what"] === "data" && labels["direction"] === "write");
+    if (parts.length < 2) return probes;
+    const values = combine(parts, ([time = 0, writes]) => (writes ? time / writes : null));
+    return [{ name: "data", values }, ...probes];
 }
 
 const CPU_PARTS: [string, string[]][] = [
@@ -138,10 +152,10 @@ export const CHARTS: Chart[] = [
     },
     {
         question: "Is the disk slow?",
-        about: "The time of a small write that must be on the disk, in each of the node's folders.",
-        metrics: ["trine_probe_disk_seconds"],
+        about: "Data: an average write to the database's disk. State: a small write of the agent.",
+        metrics: ["trine_probe_disk_seconds", "trine_disk_seconds_total", "trine_disk_operations_total"],
         format: seconds,
-        lines: eachOf("trine_probe_disk_seconds", "what", (what) => what),
+        lines: diskTimes,
     },
     {
         question: "Is the network slow?",

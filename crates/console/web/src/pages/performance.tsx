@@ -107,6 +107,7 @@ function marksOf(measured: Measured | ApiFailure | null): (Mark & { event: strin
     if (measured === null || measured instanceof ApiFailure) return [];
     const from = measured.times[0] ?? 0;
     return group(events.value)
+        .filter((item) => !isIncident(item) || !item.isCreation)
         .map((item) => {
             const first = isIncident(item)
                 ? item.steps[0]?.event

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 
 import { ApiFailure, api } from "../api/client";
 import type { Findings, Status } from "../api/types";
-import { count, list, moment } from "../format";
+import { count, duration, list, moment } from "../format";
 import { now, servedBy, status } from "../state/cluster";
 import { access, logOut, session } from "../state/session";
 import { LoginForm } from "./login";
@@ -110,6 +110,7 @@ function FindingList({ found }: { found: Findings }) {
 
 function ClusterFacts({ known }: { known: Status }) {
     const { acks, standbys } = known.sync;
+    const { settings } = known;
     return (
         <Facts
             rows={[
@@ -122,6 +123,10 @@ function ClusterFacts({ known }: { known: Status }) {
                         ? "no standby has to acknowledge"
                         : `${acks} of ${list(standbys)} must have a commit`,
                 ],
+                ["Durability", settings?.durability],
+                ["Lease", settings && duration(settings.lease_ms)],
+                ["DNS zone", settings && (settings.dns_zone ?? "none")],
+                ["Notification targets", settings && (list(settings.notification_targets) || "none")],
                 ["Automatic repair", known.paused === null ? "on" : `paused: ${known.paused}`],
                 ["Voters", list(known.nodes.filter((n) => n.voter).map((n) => n.name))],
                 ["Version of trine", known.agent_version],

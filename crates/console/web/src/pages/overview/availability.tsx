@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 
 import { api } from "../../api/client";
 import type { Availability, AvailabilitySummary, Status } from "../../api/types";
-import { duration, moment, monthName, percent } from "../../format";
+import { count, duration, moment, monthName, percent } from "../../format";
 import { now } from "../../state/cluster";
 import { hrefOf } from "../../state/route";
 import { Section } from "../../ui/parts";
@@ -24,7 +24,7 @@ export function AvailabilityMonth({ known }: { known: Status }) {
         void load();
         const timer = setInterval(load, REFRESH_MS);
         return () => clearInterval(timer);
-    }, [month]);
+    }, [month, summary?.seconds_without_writes, summary?.planned_seconds]);
     if (!summary) return null;
     const outages = [...(loaded?.outages ?? [])].sort((a, b) => b.to_ms - b.from_ms - (a.to_ms - a.from_ms));
     return (
@@ -33,6 +33,10 @@ export function AvailabilityMonth({ known }: { known: Status }) {
                 {summary.percent === null ? "Not measured yet" : percent(summary.percent)}
             </p>
             <p>{pauses(summary)}</p>
+            <p class="quiet number">
+                {count(summary.up_minutes, "minute")} up, {summary.down_minutes.toLocaleString("en")} down,
+                {" "}{summary.unknown_minutes.toLocaleString("en")} unknown
+            </p>
             {loaded && <Days days={loaded.days} outages={loaded.outages} />}
             {outages.length > 0 && (
                 <ul class="plain">
@@ -60,7 +64,9 @@ export function AvailabilityMonth({ known }: { known: Status }) {
 function pauses({ seconds_without_writes, planned_seconds }: AvailabilitySummary): string {
     const [failures, planned] = [seconds_without_writes, planned_seconds].map((s) => duration(s * 1000));
     if (seconds_without_writes === 0) {
-        return planned_seconds === 0 ? "Writes never paused." : `Writes paused for ${planned}, as planned.`;
+        return planned_seconds === 0
+            ? "No whole second without writes was measured."
+            : `Writes paused for ${planned}, as planned.`;
     }
     const rest = planned_seconds === 0 ? "" : `, and for ${planned} as planned`;
     return `Writes paused for ${failures} in failures${rest}.`;
@@ -93,7 +99,7 @@ function Days({ days, outages }: Pick<Availability, "days" | "outages">) {
         >
             {marks.map(({ date, failed, pause, height, unknown_minutes }, index) => (
                 <g key={date} transform={`translate(${index * 10})`}>
-                    <title>{`${date}: ${pause === 0 ? "no pause" : duration(pause * 1000)}`}</title>
+                    <title>{`${date}: ${pause === 0 ? "no pause measured" : duration(pause * 1000)}`}</title>
                     <rect
                         class={pause === 0 && unknown_minutes > 720 ? "day unknown" : "day"}
                         width={WIDTH}

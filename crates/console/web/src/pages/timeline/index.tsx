@@ -100,7 +100,7 @@ function judgeDay(): Verdict {
     const open = status.value ? alarmsOf(status.value).filter((alarm) => alarm.acknowledged_by === null) : [];
     const recent = group(events.value)
         .filter(isIncident)
-        .filter((item) => now.value - item.beganMs < DAY_MS);
+        .filter((item) => !item.isCreation && now.value - item.beganMs < DAY_MS);
     const unplanned = recent.filter((item) => !item.planned);
     const lost = recent.reduce((sum, item) => sum + (item.lengthMs ?? now.value - item.beganMs), 0);
     const times = recent.length === 1 ? "once" : `${recent.length} times`;
