@@ -7,5 +7,9 @@ export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
 cargo build --release --workspace --bins
-[ $# -gt 0 ] || set -- all
+if [ $# -eq 0 ]; then
+    TRINE_BIN=$CARGO_TARGET_DIR/release/trine bash scripts/console.sh --first-paint ||
+        echo "NOT MEASURED: the first paint of the web console"
+    set -- all
+fi
 exec bash scripts/as-root.sh "$CARGO_TARGET_DIR/release/trine-bench" "$@"

@@ -3,13 +3,13 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 
-import { closeBrowser, isReal, open } from "./target.mjs";
+import { closeBrowser, open } from "./target.mjs";
 
 after(closeBrowser);
 
 const live = (page, node) => page.getByText(`Live from ${node}`).waitFor();
 
-test("a broken stream resumes without a gap", { skip: isReal }, async (t) => {
+test("a broken stream resumes without a gap", async (t) => {
     const { page, server } = await open(t, { place: "timeline" });
     await live(page, "n1");
     server.breakConnections();
@@ -19,26 +19,7 @@ test("a broken stream resumes without a gap", { skip: isReal }, async (t) => {
         assert.equal(await page.getByText(`while the stream was broken, ${i}`).count(), 1);
 });
 
-const canKill = !isReal || process.env.TRINE_CONSOLE_KILL;
-test("the page goes on with another node when its own node dies", { skip: !canKill }, async (t) => {
-    const { page, server, status } = await open(t, { place: "timeline?words=epoch" });
-    const { answered_by: served, cluster } = await status();
-    await live(page, served);
-    if (isReal) server.killNode(served);
-    else server.kill("127.0.0.1");
-    await page.getByText(`${served} does not answer.`).waitFor();
-    await page.getByText(`${served} no longer answers. This page goes on with`).waitFor();
-    assert.notEqual(new URL(page.url()).origin, server.url());
-    // The visitor is logged in and at the same place, and the code is in no address.
-    assert.equal(new URL(page.url()).hash, "#/timeline?words=epoch");
-    assert.equal(await page.getByLabel("Search in the events").inputValue(), "epoch");
-    await page.goto(`${new URL(page.url()).origin}/#/overview?act=pause`);
-    await page.getByRole("dialog").getByLabel("Reason, for the others").waitFor();
-    assert.match(await page.title(), new RegExp(cluster));
-    if (isReal) server.startNode(served);
-});
-
-test("a request is followed across the death of the node that accepted it", { skip: isReal }, async (t) => {
+test("a request is followed across the death of the node that accepted it", async (t) => {
     const { page, server } = await open(t);
     await page.getByRole("button", { name: "Switch over …" }).click();
     const panel = page.getByRole("dialog");
@@ -53,7 +34,7 @@ test("a request is followed across the death of the node that accepted it", { sk
     await panel.getByText("Done: switchover.").waitFor();
 });
 
-test("a node that hangs is left too, and a hanging successor is skipped", { skip: isReal }, async (t) => {
+test("a node that hangs is left too, and a hanging successor is skipped", async (t) => {
     const { page, server } = await open(t);
     await live(page, "n1");
     // The consensus leader is asked first. It accepts the connection, and never answers.
@@ -62,7 +43,7 @@ test("a node that hangs is left too, and a hanging successor is skipped", { skip
     await live(page, "n3");
 });
 
-test("a page without any node says how old it is, and recovers", { skip: isReal }, async (t) => {
+test("a page without any node says how old it is, and recovers", async (t) => {
     const { page, server } = await open(t);
     await live(page, "n1");
     for (const address of ["127.0.0.1", "127.0.0.2", "127.0.0.3"]) server.hang(address);
@@ -71,7 +52,7 @@ test("a page without any node says how old it is, and recovers", { skip: isReal 
     await live(page, "n1");
 });
 
-test("an expired session asks for the token, and then shows the same place", { skip: isReal }, async (t) => {
+test("on another machine, an expired session hides everything until the next login", async (t) => {
     const { page, server, token } = await open(t, { place: "nodes" });
     await live(page, "n1");
     server.sessions.clear();
@@ -98,7 +79,6 @@ test("a login link works once, and its code leaves the address at once", async (
     await page.goto(url);
     await page.getByText("Live from").waitFor();
     assert.ok(!page.url().includes("login"));
-    if (isReal) return;
     await context.clearCookies();
     await page.goto("about:blank");
     await page.goto(url);
@@ -106,7 +86,7 @@ test("a login link works once, and its code leaves the address at once", async (
     assert.equal(page.url(), `${server.url()}/#/overview`);
 });
 
-test("on the node's own machine, looking needs no login, and changes do", { skip: isReal }, async (t) => {
+test("on the node's own machine, looking needs no login, and changes do", async (t) => {
     const { page, server, token } = await open(t, { login: false });
     server.open = true;
     await page.reload();

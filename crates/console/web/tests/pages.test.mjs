@@ -7,19 +7,11 @@ import { createRequire } from "node:module";
 import { after, test } from "node:test";
 
 import { SCENARIOS } from "../fake/scenarios.mjs";
-import { closeBrowser, isReal, open } from "./target.mjs";
+import { PAGES, closeBrowser, open, visit } from "./target.mjs";
 
-const PAGES = ["overview", "timeline", "performance", "nodes", "drills", "settings"];
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 after(closeBrowser);
-
-/** Goes to another page of the console, and waits until it has its data. */
-async function visit(page, place) {
-    await page.evaluate((hash) => (location.hash = hash), `#/${place}`);
-    await page.locator(`nav a[aria-current][href="#/${place}"]`).waitFor();
-    await page.waitForFunction(() => !document.querySelector("main h1")?.textContent.startsWith("Reading"));
-}
 
 /** The serious findings of axe-core, as text. */
 async function barriers(page) {
@@ -31,18 +23,15 @@ async function barriers(page) {
     );
 }
 
-test("each page has one first sentence, no barriers and no errors, light and dark", async (t) => {
-    const { page, problems } = await open(t);
+test("no page has barriers, light and dark", async (t) => {
+    const { page } = await open(t);
     for (const place of PAGES) {
         await visit(page, place);
-        assert.equal(await page.locator("h1").count(), 1);
-        assert.match(await page.locator("h1").innerText(), /\.$/);
         for (const colorScheme of ["light", "dark"]) {
             await page.emulateMedia({ colorScheme });
             assert.deepEqual(await barriers(page), [], `${place}, ${colorScheme}`);
         }
     }
-    assert.deepEqual(problems, []);
 });
 
 test("the panel has no barriers, and the keyboard opens and closes it", async (t) => {
@@ -67,7 +56,7 @@ const HEADLINES = {
     hostile: "Writes work. One thing needs you.",
 };
 
-for (const scenario of isReal ? ["healthy"] : Object.keys(SCENARIOS)) {
+for (const scenario of Object.keys(SCENARIOS)) {
     test(`${scenario}: the first sentence says it, and all pages fit a phone of 360 pixels`, async (t) => {
         const { page, problems } = await open(t, {
             scenario,
@@ -86,13 +75,29 @@ for (const scenario of isReal ? ["healthy"] : Object.keys(SCENARIOS)) {
     });
 }
 
-test("slow commits are named with their cause", { skip: isReal }, async (t) => {
+test("slow commits are named with their cause", async (t) => {
     const { page } = await open(t, { scenario: "slow", place: "performance" });
     await page.getByRole("heading", { level: 1, name: /^Commits are slow/ }).waitFor();
     await page.getByText("The network to all other nodes is slow").waitFor();
 });
 
-test("texts from outside are never markup", { skip: isReal }, async (t) => {
+test("the disk chart shows the disk of the data, too", async (t) => {
+    const { page } = await open(t, { place: "performance" });
+    for (const disk of ["data", "state"])
+        await page.getByText(new RegExp(`^${disk}\\s*[\\d.]+ ms`)).waitFor();
+});
+
+test("each alarm in docs/operations.md has its own advice", () => {
+    const read = (path) => readFileSync(new URL(path, import.meta.url), "utf8");
+    const table = /^\| id \| what is wrong.*?\n\n/ms.exec(read("../../../../docs/operations.md"))[0];
+    const ids = table.match(/^\|[^|]*/gm).flatMap((cell) => cell.match(/(?<=`)[a-z-]+/g) ?? []);
+    const advice = read("../src/advice.ts");
+    const missing = ids.filter((id) => !new RegExp(`^ +"?${id}"?: \\{`, "m").test(advice));
+    // Only notifications have this alarm.
+    assert.deepEqual(missing, ["no-majority"]);
+});
+
+test("texts from outside are never markup", async (t) => {
     const { page, problems } = await open(t, { scenario: "hostile" });
     for (const place of PAGES) {
         await visit(page, place);
@@ -106,31 +111,27 @@ test("texts from outside are never markup", { skip: isReal }, async (t) => {
     assert.deepEqual(problems, []);
 });
 
-test(
-    "the timeline draws a failover in steps, filters, and exports all events",
-    { skip: isReal },
-    async (t) => {
-        const { page } = await open(t, { place: "timeline" });
-        const failover = page.getByRole("article", { name: "Failover from n1 to n2" });
-        assert.match(
-            await failover.innerText(),
-            /900 ms without a primary[\s\S]*silent\s+613 ms[\s\S]*is open[\s\S]*900 ms/,
-        );
-        await failover.getByRole("button", { name: /epoch \d+ begins/ }).click();
-        await failover.getByText("standby, has not renewed a lease for 613 ms").waitFor();
+test("the timeline draws a failover in steps, filters, and exports all events", async (t) => {
+    const { page } = await open(t, { place: "timeline" });
+    const failover = page.getByRole("article", { name: "Failover from n1 to n2" });
+    assert.match(
+        await failover.innerText(),
+        /900 ms without a primary[\s\S]*silent\s+613 ms[\s\S]*is open[\s\S]*900 ms/,
+    );
+    await failover.getByRole("button", { name: /epoch \d+ begins/ }).click();
+    await failover.getByText("standby, has not renewed a lease for 613 ms").waitFor();
 
-        await page.getByRole("button", { name: "People" }).click();
-        await page.getByText("request 16: switchover to n1").waitFor();
-        assert.equal(await failover.count(), 0);
-        await page.getByLabel("Search in the events").fill("nothing like this");
-        await page.getByText("No event matches.").waitFor();
+    await page.getByRole("button", { name: "People" }).click();
+    await page.getByText("request 16: switchover to n1").waitFor();
+    assert.equal(await failover.count(), 0);
+    await page.getByLabel("Search in the events").fill("nothing like this");
+    await page.getByText("No event matches.").waitFor();
 
-        const download = page.waitForEvent("download");
-        await page.getByRole("button", { name: "Export JSON" }).click();
-        const { events } = JSON.parse(readFileSync(await (await download).path(), "utf8"));
-        assert.deepEqual(
-            events.map(({ number }) => number),
-            events.map((_, index) => index + 1),
-        );
-    },
-);
+    const download = page.waitForEvent("download");
+    await page.getByRole("button", { name: "Export JSON" }).click();
+    const { events } = JSON.parse(readFileSync(await (await download).path(), "utf8"));
+    assert.deepEqual(
+        events.map(({ number }) => number),
+        events.map((_, index) => index + 1),
+    );
+});

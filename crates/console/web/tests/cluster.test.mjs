@@ -1,0 +1,203 @@
+// Each page and each action on a real cluster. The tests share the cluster, and run in this order.
+
+import assert from "node:assert/strict";
+import { createHash, createHmac } from "node:crypto";
+import { after, test } from "node:test";
+
+import { consoleOf, read, settled, trine } from "./local-cluster.mjs";
+import { PAGES, closeBrowser, open, panelOf, visit } from "./target.mjs";
+
+after(closeBrowser);
+
+/** Waits for a healthy cluster, and opens the console of its primary. */
+async function openPrimary(t, place) {
+    const status = await settled();
+    return { ...status, ...(await open(t, { real: consoleOf(status.primary), place })) };
+}
+
+test("the creation of a cluster is no change of the primary", async (t) => {
+    const { page } = await openPrimary(t, "timeline");
+    await page.getByRole("article", { name: "n1 becomes the primary" }).waitFor();
+    // A very busy machine may have caused a real change.
+    const { events } = await read("/v1/events");
+    if (events.filter(({ kind }) => kind === "availability").length === 1)
+        await page.getByText("The primary has not changed").waitFor();
+});
+
+// This test waits a minute for an alarm. It comes early, so that the tests of the other files use that time.
+test("the primary's node is killed", async (t) => {
+    const { primary, standby, cluster } = await settled();
+    const { page: watcher } = await open(t, { real: consoleOf(standby), place: "timeline" });
+    const { page, server } = await open(t, { real: consoleOf(primary), place: "timeline?words=epoch" });
+    await watcher.getByText(`Live from ${standby}`).waitFor();
+    await page.getByText(`Live from ${primary}`).waitFor();
+    // The page gets a login code for each other node in advance.
+    await page.waitForFunction(
+        () => performance.getEntriesByName(`${location.origin}/v1/login-link`).length >= 2,
+    );
+    t.after(() => trine("local", "start-node", primary));
+    await trine("local", "kill-node", primary);
+
+    await t.test("another node's timeline draws the failover without a reload", async () => {
+        const failover = watcher.getByRole("article", { name: `Failover from ${primary} to` }).first();
+        assert.match(await failover.innerText(), /without a primary.*silent.*is primary in.*is open/s);
+        await failover.getByRole("button", { name: /may have failed/ }).first().click();
+        await failover.getByText(/has not renewed a lease for \d+ ms/).first().waitFor();
+    });
+
+    await t.test("the page of the killed node goes on with another node, at the same place", async () => {
+        await page.getByText(`${primary} no longer answers. This page goes on with`).waitFor();
+        assert.notEqual(new URL(page.url()).origin, server.url());
+        // The login code is not in the address.
+        assert.equal(new URL(page.url()).hash, "#/timeline?words=epoch");
+        assert.equal(await page.getByLabel("Search in the events").inputValue(), "epoch");
+        assert.match(await page.title(), new RegExp(cluster));
+    });
+
+    await t.test("the visitor is still logged in there, and acknowledges the alarm", async () => {
+        await visit(page, "overview");
+        const alarm = page.getByRole("article", { name: `Alarm: ${primary}: no report` });
+        await alarm.getByRole("button", { name: "I take care of it …" }).click();
+        await panelOf(page).getByText(`trine alarms acknowledge agent-unreachable/${primary}`).waitFor();
+        await panelOf(page).getByRole("button", { name: "I take care of it" }).click();
+        await visit(watcher, "overview");
+        await watcher.getByText(/takes care of it/).first().waitFor();
+    });
+});
+
+test("an expired session asks for the token, and then goes on with the action", async (t) => {
+    const { page, context, token, cluster_id, server } = await openPrimary(t, "nodes");
+    const [cookie] = await context.cookies();
+    /** Signs the cookie as a node does, with an earlier time. Returns whether the node accepts it. */
+    const age = async (minutes) => {
+        const at = Date.now() - minutes * 60_000;
+        const text = `${cookie.value.split(".")[0]}.${at}.${at}`;
+        const key = createHash("sha256").update(`trine console\n${cluster_id}\n${token}`).digest();
+        const signature = createHmac("sha256", key).update(`session\n${text}`).digest().subarray(0, 16);
+        cookie.value = `${text}.${signature.toString("base64url")}`;
+        const headers = { cookie: `${cookie.name}=${cookie.value}`, connection: "close" };
+        return (await (await fetch(`${server.url()}/v1/session`, { headers })).json()).logged_in;
+    };
+    assert.equal(await age(20), true);
+    assert.equal(await age(31), false);
+    await context.addCookies([cookie]);
+    await page.getByRole("button", { name: "Rebuild …" }).first().click();
+    const panel = panelOf(page);
+    await panel.getByText("Your session has ended.").waitFor();
+    await panel.getByLabel("Token").fill(token);
+    await panel.getByRole("button", { name: "Log in" }).click();
+    await panel.getByRole("button", { name: /^Rebuild n/ }).waitFor();
+});
+
+test("a switchover is previewed, done, and followed to its end", async (t) => {
+    const { page, standby } = await openPrimary(t);
+    await page.getByRole("button", { name: "Switch over …" }).click();
+    const panel = panelOf(page);
+    await panel.getByLabel("New primary").selectOption(standby);
+    await panel.getByText("What will happen").waitFor();
+    await panel.getByText(`trine switchover --to ${standby}`).waitFor();
+    await panel.getByRole("button", { name: `Switch over to ${standby}` }).click();
+    await panel.getByText(/^Done: switchover/).waitFor();
+    await panel.getByText(new RegExp(`${standby} is open`)).waitFor();
+    await panel.getByRole("button", { name: "Close" }).last().click();
+    await page
+        .getByRole("article", { name: `Node ${standby}` })
+        .getByText("Primary", { exact: true })
+        .waitFor();
+});
+
+test("a failover says first that sessions end", async (t) => {
+    const { page, primary } = await openPrimary(t);
+    await page.getByRole("button", { name: "Fail over …" }).click();
+    await panelOf(page)
+        .getByText(/sessions.* end/i)
+        .first()
+        .waitFor();
+    await panelOf(page).getByRole("button", { name: "Fail over", exact: true }).click();
+    await panelOf(page)
+        .getByText(/^Done: failover/)
+        .waitFor();
+    assert.notEqual((await settled()).primary, primary);
+});
+
+test("a drill with the primary needs the name of the cluster", async (t) => {
+    const { page } = await openPrimary(t, "drills");
+    await page.getByRole("button", { name: "Start a drill …" }).click();
+    await panelOf(page)
+        .getByLabel(/^Include the primary/)
+        .check();
+    const button = panelOf(page).getByRole("button", { name: "Start the drill with the primary" });
+    const name = panelOf(page).getByLabel(/^Type .* to confirm$/);
+    await name.fill("another");
+    assert.ok(await button.isDisabled());
+    await name.fill((await settled()).cluster);
+    assert.ok(await button.isEnabled());
+});
+
+test("repair is paused with a reason, and resumed", async (t) => {
+    const { page, primary } = await openPrimary(t);
+    await page.getByRole("button", { name: "Pause repair …" }).click();
+    const button = panelOf(page).getByRole("button", { name: "Pause automatic repair" });
+    await panelOf(page).getByText("What will happen").waitFor();
+    assert.ok(await button.isDisabled());
+    await panelOf(page).getByLabel("Reason, for the others").fill("it's new disks");
+    await panelOf(page).getByText(`trine pause --reason 'it'\\''s new disks'`).waitFor();
+    await button.click();
+    await panelOf(page).getByRole("button", { name: "Close" }).last().click();
+    await page.getByRole("heading", { level: 1, name: "Writes work. Automatic repair is paused." }).waitFor();
+    assert.equal((await read("/v1/status", primary)).paused, "it's new disks");
+
+    await page.getByRole("button", { name: "Resume repair …" }).click();
+    await panelOf(page).getByRole("button", { name: "Resume automatic repair" }).click();
+    await page.getByRole("button", { name: "Pause repair …", includeHidden: true }).waitFor();
+    assert.equal((await read("/v1/status", primary)).paused, null);
+});
+
+test("a node is rebuilt, and its copy is seen", async (t) => {
+    const { page, standby } = await openPrimary(t, "nodes");
+    await page
+        .getByRole("article", { name: `Node ${standby}` })
+        .getByRole("button", { name: "Rebuild …" })
+        .click();
+    await panelOf(page)
+        .getByRole("button", { name: `Rebuild ${standby}`, exact: true })
+        .click();
+    await panelOf(page).getByText(`Done: rebuild ${standby}.`).waitFor();
+    await settled();
+});
+
+test("a drill is started, watched, and reported", async (t) => {
+    const { page } = await openPrimary(t, "drills");
+    await page.getByRole("button", { name: "Start a drill …" }).click();
+    await panelOf(page).getByRole("button", { name: "Start the drill" }).click();
+    await panelOf(page).getByRole("button", { name: "Watch the drill" }).click();
+    await page.getByRole("heading", { level: 1, name: "A drill is under way." }).waitFor();
+    // On a busy machine, the drill may miss its aim for the pause.
+    await page.getByRole("heading", { level: 1, name: /^The last drill/ }).waitFor();
+    assert.equal(await page.getByRole("article").count(), 1);
+    await page
+        .getByText(/^None of [\d,]+ acknowledged rows was lost/)
+        .first()
+        .waitFor();
+});
+
+test("each page shows the cluster's own data, without errors", async (t) => {
+    const { page, problems } = await openPrimary(t);
+    const texts = {
+        overview: /\d+ minutes? up, \d+ down, [\d,]+ unknown/,
+        timeline: /Switchover from n\d to n\d/,
+        performance: /state\s*[\d.]+ m?s/,
+        nodes: /127\.0\.0\.3/,
+        drills: /acknowledged rows/,
+        settings: /Durability\s*strict\s*Lease\s*5 s\s*DNS zone\s*trine\.test\s*Notification targets\s*pager/,
+    };
+    for (const place of PAGES) {
+        await visit(page, place);
+        await page.locator("main", { hasText: texts[place] }).waitFor();
+        assert.match(await page.locator("h1").innerText(), /\.$/);
+    }
+    await page.getByRole("button", { name: "Examine the databases" }).click();
+    await page.getByRole("heading", { level: 1, name: /are ready|should be solved/ }).waitFor();
+    assert.doesNotMatch(JSON.stringify(await read("/v1/status")), /a-secret/);
+    assert.deepEqual(problems, []);
+});
