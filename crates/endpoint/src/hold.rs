@@ -7,13 +7,14 @@ use std::sync::atomic::{Ordering::Relaxed, Ordering::SeqCst, fence};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 use trine_protocol::Moment;
 
 use crate::counters::{BusySession, HeldSession};
 use crate::keyed_counter::KeyedCount;
+use crate::login_queue::LoginTurn;
 use crate::shared::EndpointContext;
 use crate::{Backend, Conn, Route, Target, WireProtocol};
 
@@ -31,7 +32,7 @@ pub(crate) struct DatabaseConnection {
     pub(crate) busy: BusySession,
     pub(crate) load: KeyedCount<Target>,
     /// The client's turn to log in. `None`: the protocol is unknown.
-    pub(crate) turn: Option<OwnedSemaphorePermit>,
+    pub(crate) turn: Option<LoginTurn>,
 }
 
 /// Why no database was reached.
@@ -56,6 +57,8 @@ pub(crate) struct WaitingClient<'a> {
     pub(crate) received: &'a mut Vec<u8>,
     pub(crate) routes: &'a mut watch::Receiver<Route>,
     pub(crate) deadline: Moment,
+    /// How much longer the client may wait for turns to log in, over all of its attempts.
+    pub(crate) turn_wait_left: &'a mut Duration,
     /// The number of failed attempts.
     pub(crate) failed: u32,
     /// Why the last attempt failed.
@@ -71,7 +74,7 @@ impl WaitingClient<'_> {
         let mut pause = self.failed > 0;
         loop {
             let route = self.routes.borrow_and_update().clone();
-            let targets = self.shared.order_targets(&route);
+            let targets = route.open_targets();
             if targets.is_empty() || pause {
                 pause = false;
                 held.get_or_insert_with(|| HeldSession::begin(&shared.counters, &*shared.clock));
@@ -87,9 +90,17 @@ impl WaitingClient<'_> {
                 }
                 continue;
             }
-            for target in targets {
+            let turn = match shared.wire {
+                WireProtocol::Raw => None,
+                WireProtocol::Postgres | WireProtocol::MySql => match self.wait_for_turn().await? {
+                    None => continue,
+                    turn => turn,
+                },
+            };
+            // The loads of the targets change while the client waits for its turn.
+            for target in shared.order_targets(&route) {
                 match self.dial(&route, &target).await? {
-                    DialOutcome::Connected(r) => return Ok(*r),
+                    DialOutcome::Connected(r) => return Ok(DatabaseConnection { turn, ..*r }),
                     DialOutcome::Outdated => break,
                     DialOutcome::Failed(e) => {
                         self.shared.counters.failed_dials.fetch_add(1, Relaxed);
@@ -108,13 +119,6 @@ impl WaitingClient<'_> {
 
     async fn dial(&mut self, route: &Route, target: &Target) -> Result<DialOutcome, HoldError> {
         let shared = self.shared;
-        let turn = match shared.wire {
-            WireProtocol::Raw => None,
-            WireProtocol::Postgres | WireProtocol::MySql => match self.wait_for_turn().await? {
-                None => return Ok(DialOutcome::Outdated),
-                turn => turn,
-            },
-        };
         // The session is counted before the route is checked again. A switchover first pauses the endpoint
         // and then reads the count. So either the count includes this session, or this session sees the
         // pause.
@@ -147,7 +151,7 @@ impl WaitingClient<'_> {
                     target,
                     busy,
                     load,
-                    turn,
+                    turn: None,
                 }))
             }
             Ok(Err(e)) => DialOutcome::Failed(e),
@@ -161,20 +165,24 @@ impl WaitingClient<'_> {
     /// Waits until the client's address may begin another login. `None`: there is a newer route.
     ///
     /// A client that waits for a route has no turn, so any number of clients can wait for a failover.
-    async fn wait_for_turn(&mut self) -> Result<Option<OwnedSemaphorePermit>, HoldError> {
+    async fn wait_for_turn(&mut self) -> Result<Option<LoginTurn>, HoldError> {
         let shared = self.shared;
         let queue = shared.login_queues.of(self.from, shared.limits.max_logins_per_address);
         let pending = shared.add_login(self.from);
         let mut routes = self.routes.clone();
-        tokio::select! {
+        let (began, left) = (Instant::now(), *self.turn_wait_left);
+        let entered = queue.enter(shared.limits.login_eviction_age());
+        let outcome = tokio::select! {
             biased;
             () = shared.stop.wait() => Err(HoldError::Stopped),
             () = pending.evicted() => Err(HoldError::TooManyLogins),
-            turn = queue.acquire_owned() => turn.map(Some).map_err(|_| HoldError::Stopped),
+            turn = entered => turn.map(Some).map_err(|_| HoldError::Stopped),
             () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => Err(HoldError::ClientGone),
             changed = routes.changed() => changed.map(|()| None).map_err(|_| HoldError::Stopped),
-            () = tokio::time::sleep(shared.limits.login_timeout) => Err(HoldError::TooManyLogins),
-        }
+            () = tokio::time::sleep(left) => Err(HoldError::TooManyLogins),
+        };
+        *self.turn_wait_left = left.saturating_sub(began.elapsed());
+        outcome
     }
 
     /// Waits until the route changes, but no longer than `most` and the client's deadline.

@@ -65,8 +65,8 @@ impl EndpointLimits {
     /// limit. One more connection ends the oldest one from the address with the most of them.
     pub(crate) const MAX_STARTING: usize = 256;
 
-    /// When [`Self::max_connections`] is reached, a client that has not logged in for this long is
-    /// disconnected to make room for the next one.
+    /// When [`Self::max_connections`] or [`Self::max_logins_per_address`] is reached, a client that has not
+    /// logged in for this long is disconnected to make room for the next one.
     pub(crate) fn login_eviction_age(&self) -> Duration {
         self.login_timeout / 6
     }

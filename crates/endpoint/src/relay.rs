@@ -7,7 +7,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::AsyncWrite;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use trine_platform::PendingConnection;
@@ -17,6 +16,7 @@ use crate::conn::begins_tls;
 use crate::counters::{BusySession, Counters};
 use crate::flow::{Flow, SendError};
 use crate::idle_detector::IdleDetector;
+use crate::login_queue::LoginTurn;
 use crate::session_end::SessionEnd;
 use crate::session_log::SessionLog;
 use crate::session_monitor::{Decision, SessionMonitor};
@@ -80,7 +80,7 @@ pub(crate) struct Relay<'a> {
 /// bytes.
 struct PendingLogin {
     _pending: PendingConnection,
-    _turn: Option<OwnedSemaphorePermit>,
+    turn: Option<LoginTurn>,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     deadline: Option<Pin<Box<Sleep>>>,
     log: SessionLog,
@@ -93,6 +93,9 @@ impl PendingLogin {
         if let Some(deadline) = &mut self.deadline
             && deadline.as_mut().poll(cx).is_ready()
         {
+            return Poll::Ready(());
+        }
+        if self.turn.as_mut().is_some_and(|turn| turn.poll_evicted(cx).is_ready()) {
             return Poll::Ready(());
         }
         self.evicted.as_mut().poll(cx)
@@ -155,13 +158,13 @@ impl<'a> Relay<'a> {
     pub(crate) fn require_login(
         &mut self,
         pending: PendingConnection,
-        turn: Option<OwnedSemaphorePermit>,
+        turn: Option<LoginTurn>,
         limit: Option<Duration>,
         log: SessionLog,
     ) {
         let deadline = limit.map(|limit| Box::pin(tokio::time::sleep(limit)));
         let evicted = Box::pin(pending.evicted());
-        self.login = Some(PendingLogin { evicted, _pending: pending, _turn: turn, deadline, log });
+        self.login = Some(PendingLogin { evicted, _pending: pending, turn, deadline, log });
     }
 
     fn has_logged_in(&self) -> bool {
@@ -267,8 +270,9 @@ impl<'a> Relay<'a> {
     }
 
     fn drop_lost_tracker(&mut self) {
-        if self.tracker.as_ref().is_some_and(Tracker::is_lost) {
-            self.tracker = None;
+        if let Some(lost) = self.tracker.take_if(|t| t.is_lost()) {
+            // With compression, the end of the login is the last thing that the tracker sees.
+            self.only_opening &= !lost.state().is_authenticated;
         }
     }
 

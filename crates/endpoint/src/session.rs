@@ -1,7 +1,9 @@
 //! One connection to an endpoint, from its first byte to its last.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -157,6 +159,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
     let mut routes = shared.routes.clone();
     let deadline = shared.clock.now() + shared.limits.hold_timeout;
     let (mut failed, mut failure) = (0, None);
+    let mut turn_wait_left = shared.limits.login_timeout;
     loop {
         let mut waiting = WaitingClient {
             shared,
@@ -165,6 +168,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             received: &mut received,
             routes: &mut routes,
             deadline,
+            turn_wait_left: &mut turn_wait_left,
             failed,
             failure,
         };
@@ -206,7 +210,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             (client, failure) = (encrypted, None);
             continue;
         }
-        let DatabaseConnection { backend, route, target, busy, load, turn } = connection;
+        let DatabaseConnection { backend, route, target, busy, load, mut turn } = connection;
         let mut server = backend.conn;
         let log = SessionLog { endpoint: shared.kind, client: from, database: target.clone() };
         let mut session_monitor = RouteMonitor {
@@ -224,9 +228,11 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         let outcome = match &shared.tls {
             Some(tls) if shared.wire == WireProtocol::MySql => {
                 let mysql_login = MySqlLogin { shared, from, session_monitor: &mut session_monitor, tls };
+                let turn_lost = poll_fn(|cx| turn.as_mut().map_or(Poll::Pending, |t| t.poll_evicted(cx)));
                 tokio::select! {
                     outcome = mysql_login.begin(client, &mut server) => outcome,
                     () = login.evicted() => LoginOutcome::Closed,
+                    () = turn_lost => LoginOutcome::Closed,
                 }
             }
             _ => LoginOutcome::Session {

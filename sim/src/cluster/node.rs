@@ -128,6 +128,7 @@ impl Folders {
             endpoint: EndpointConfig {
                 hold: Duration::from_secs(30),
                 max_connections: 100,
+                max_logins_per_address: 16,
                 reader_uses_primary: true,
                 reader_max_lag: None,
                 tls: ClientTls::Offer,

@@ -66,6 +66,7 @@ pub(super) fn serve(
     let config = &node.config;
     let limits = EndpointLimits {
         max_connections: config.endpoint.max_connections,
+        max_logins_per_address: config.endpoint.max_logins_per_address,
         hold_timeout: config.endpoint.hold,
         require_tls: config.endpoint.tls == ClientTls::Require,
         proxies: config.endpoint.proxies.clone(),

@@ -109,6 +109,7 @@ pub(super) struct TimingTable {
 pub(super) struct EndpointTable {
     pub(super) hold_ms: Option<Spanned<i64>>,
     pub(super) max_connections: Option<Spanned<i64>>,
+    pub(super) max_logins_per_address: Option<Spanned<i64>>,
     pub(super) reader_uses_primary: Option<bool>,
     pub(super) reader_max_lag_ms: Option<Spanned<i64>>,
     pub(super) tls: Option<ClientTls>,

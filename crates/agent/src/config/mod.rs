@@ -200,6 +200,8 @@ pub struct EndpointConfig {
     pub hold: Duration,
     /// The maximum number of connections of one endpoint. 1000 by default.
     pub max_connections: usize,
+    /// The maximum number of clients of one address that log in at a time at one endpoint. 16 by default.
+    pub max_logins_per_address: usize,
     /// Whether the reader endpoint leads to the primary when no standby can be read from, or when all such
     /// standbys exceed `reader_max_lag`. `true` by default.
     pub reader_uses_primary: bool,

@@ -93,6 +93,13 @@ impl Checker<'_> {
             self.millis(t.reader_max_lag_ms.as_ref(), "endpoint.reader_max_lag_ms", 60_000, 0..=86_400_000)?;
         Ok(EndpointConfig {
             hold: self.millis(t.hold_ms.as_ref(), "endpoint.hold_ms", 30_000, 0..=3_600_000)?,
+            max_logins_per_address: self.number(
+                t.max_logins_per_address.as_ref(),
+                "endpoint.max_logins_per_address",
+                16,
+                1..=100_000,
+                "",
+            )?,
             max_connections: self.number(
                 t.max_connections.as_ref(),
                 "endpoint.max_connections",

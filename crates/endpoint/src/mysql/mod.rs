@@ -334,12 +334,12 @@ impl ProtocolState {
     fn authentication(&mut self, packet: &Packet<'_>) -> Option<()> {
         match *packet.head.first()? {
             reply::OK => {
+                self.is_authenticated = true;
                 if !self.capabilities.can_be_followed() {
                     return None;
                 }
                 self.status = reply::ok(packet)?;
                 self.phase = Phase::Commands;
-                self.is_authenticated = true;
                 self.start_response();
             }
             reply::ERR => {

@@ -93,6 +93,23 @@ async fn ask(client: &mut Peer, server: &mut Peer, sql: &str, status: u8) {
 }
 
 #[tokio::test]
+async fn a_compressed_session_gives_up_its_turn_with_the_login() {
+    let limits = EndpointLimits { max_logins_per_address: 1, ..setup().limits };
+    let tls = Some(crate::startup::certificate().0);
+    let env = Setup { limits, tls, ..setup() }.run(Route::local(Epoch(1))).await;
+    let db = env.database(Target::Local).await;
+    let (mut client, mut server) = (env.connect().await, db.accept().await);
+    server.send(&greeting()).await;
+    client.expect(&greeting()).await;
+    client.send(&response(1 << 5)).await;
+    server.expect(&response(1 << 5)).await;
+    server.send(&ok(2, 2)).await;
+    client.expect(&ok(2, 2)).await;
+    let _next = session(&env, &db).await;
+    ask(&mut client, &mut server, "still there", 2).await;
+}
+
+#[tokio::test]
 async fn sessions_stop_between_transactions_and_go_on_after() {
     let env = setup().run(Route::local(Epoch(1))).await;
     let db = env.database(Target::Local).await;

@@ -137,6 +137,17 @@ async fn the_clients_of_one_address_take_turns_to_log_in_after_a_failover() {
 }
 
 #[tokio::test]
+async fn a_silent_client_loses_its_turn_to_one_that_waits() {
+    let login_timeout = Duration::from_secs(3);
+    let limits = EndpointLimits { max_logins_per_address: 1, login_timeout, ..Setup::default().limits };
+    let env = Setup { limits, ..Setup::default() }.run(Route::local(Epoch(1))).await;
+    let db = env.database(Target::Local).await;
+    // Without eviction, the third client would have to wait for two login timeouts.
+    let _clients = [env.client().await, env.client().await, env.client().await];
+    let _servers = [db.begin().await, db.begin().await, db.begin().await];
+}
+
+#[tokio::test]
 async fn a_client_that_gets_no_turn_is_told_why() {
     let login_timeout = Duration::from_millis(30);
     let limits = EndpointLimits { max_logins_per_address: 0, login_timeout, ..Setup::default().limits };
