@@ -29,6 +29,7 @@ use trine_platform::BoxStream;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Postgres;
+use super::message_limit::MAX_MESSAGE_MIB;
 use super::session::PgSession;
 use crate::compare::{ComparedTable, Comparison, Content, PartRead, Reader, RemoteReader, serve};
 use crate::{EngineError, PeerRequest, Role, Verification};
@@ -45,6 +46,8 @@ const CATALOG: &str = "pg_catalog";
 /// How often a statement is tried again. A standby cancels a statement that blocks the replay of the log.
 const MAX_RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long the agent waits for a part. A function of `app` can defeat `statement_timeout`.
+const READ_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long commits may still wait on the primary although standbys already have them.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -110,6 +113,8 @@ impl TablePart {
     async fn read(&self, client: &Client) -> Result<Content, tokio_postgres::Error> {
         let name = format!("{}.{}", quoted(&self.schema), quoted(&self.table));
         let mut content = Content::default();
+        // The rollback undoes the settings that functions of `app` change.
+        client.batch_execute("begin read only").await?;
         // The entries 0 and 1 have a meaning of their own.
         match self.extent {
             Extent::Pages { from, to } => {
@@ -130,6 +135,7 @@ impl TablePart {
                 }
             }
         }
+        client.batch_execute("rollback").await?;
         Ok(content)
     }
 }
@@ -141,7 +147,7 @@ fn page_hashes(table: &str, from: u32, to: u32) -> String {
         "select split_part(substr(t.ctid::text, 2), ',', 1)::bigint, \
          bit_xor(hashtextextended(textin(record_out(t.*)) collate \"C\", hashtextextended(t.ctid::text \
          collate \"C\", 0))) from only {table} t where t.ctid >= '({from},0)'::tid and \
-         t.ctid < '({to},0)'::tid group by 1"
+         t.ctid < '({to},0)'::tid group by 1 limit {PAGES_PER_READ}"
     )
 }
 
@@ -225,7 +231,8 @@ impl PgContentReader {
                     Login::Superuser => ("trine", self.password.as_str()),
                     Login::App => ("app", self.app_password.as_str()),
                 };
-                let session = PgSession::login(&self.sockets, self.port, account, database).await?;
+                let session =
+                    PgSession::login_with_message_limit(&self.sockets, self.port, account, database).await?;
                 session.run(ACTION, SESSION_SETTINGS).await?;
                 session
             }
@@ -249,7 +256,12 @@ impl PgContentReader {
         let mut tries = 0;
         loop {
             let session = self.session_in(&part.database, part.login()).await?;
-            match part.read(&session.client).await {
+            let answer = timeout(READ_TIMEOUT, part.read(&session.client)).await;
+            if !matches!(answer, Ok(Ok(_))) {
+                // The session is still in its transaction.
+                self.current = None;
+            }
+            match answer.map_err(|_| EngineError::Timeout(ACTION))? {
                 Err(e) if is_transient(e.code()) && tries < MAX_RETRIES => tries += 1,
                 answer => return answer.map_err(EngineError::sql(ACTION)),
             }
@@ -354,6 +366,10 @@ impl Reader for PgContentReader {
         };
         match self.read(&part).await {
             Ok(content) => Ok(PartRead::Read { part, content, rest }),
+            Err(e @ EngineError::Timeout(ACTION)) => Ok(PartRead::NotRead(e.chain())),
+            Err(EngineError::Sql { source, .. }) if source.is_closed() => Ok(PartRead::NotRead(format!(
+                "a row is longer than {MAX_MESSAGE_MIB} MiB, or the database has closed the connection"
+            ))),
             Err(e) => match sql_state(&e) {
                 Some(code) if is_missing(code) => Ok(PartRead::Dropped),
                 Some(_) => Ok(PartRead::NotRead(e.chain())),

@@ -16,6 +16,7 @@ mod hba;
 mod inspect;
 mod log_start;
 mod measure;
+mod message_limit;
 mod paths;
 mod position;
 mod private_run;

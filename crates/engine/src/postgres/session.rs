@@ -4,10 +4,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
+use tokio_postgres::tls::NoTlsStream;
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
 
+use super::message_limit::MessageLimit;
 use crate::EngineError;
 
 /// A connection to the database. Dropping the session closes the connection.
@@ -50,14 +54,31 @@ impl PgSession {
     pub(super) async fn login(
         sockets: &Path,
         port: u16,
-        (role, password): (&str, &str),
+        account: (&str, &str),
         database: &str,
     ) -> Result<Self, EngineError> {
-        let mut config = Config::new();
-        config.host_path(sockets).port(port).user(role).password(password).dbname(database);
-        config.application_name("trine_agent").options(OPTIONS);
-        let connect = timeout(CONNECT_TIMEOUT, config.connect(NoTls)).await;
-        let (client, mut connection) = connect
+        Self::start(config(account, database).host_path(sockets).port(port).connect(NoTls)).await
+    }
+
+    /// Like [`Self::login`], for sessions that read what users control. A long message ends the session.
+    pub(super) async fn login_with_message_limit(
+        sockets: &Path,
+        port: u16,
+        account: (&str, &str),
+        database: &str,
+    ) -> Result<Self, EngineError> {
+        let path = sockets.join(format!(".s.PGSQL.{port}"));
+        let socket = UnixStream::connect(&path).await;
+        let (reader, writer) = socket.map_err(EngineError::io("connect to", path))?.into_split();
+        let stream = tokio::io::join(MessageLimit::new(reader), writer);
+        Self::start(config(account, database).connect_raw(stream, NoTls)).await
+    }
+
+    async fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        connect: impl Future<Output = Result<(Client, Connection<S, NoTlsStream>), tokio_postgres::Error>>,
+    ) -> Result<Self, EngineError> {
+        let (client, mut connection) = timeout(CONNECT_TIMEOUT, connect)
+            .await
             .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
             .map_err(EngineError::sql("accept the agent's connection"))?;
         let notices = Arc::new(Mutex::new(Vec::new()));
@@ -67,7 +88,7 @@ impl PgSession {
                 if let AsyncMessage::Notice(n) = message {
                     let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
                     if heard.len() < 100 {
-                        heard.push(n.message().to_owned());
+                        heard.push(n.message().chars().take(1000).collect::<String>());
                     }
                 }
             }
@@ -84,6 +105,12 @@ impl PgSession {
     pub(super) async fn run(&self, action: &'static str, statements: &str) -> Result<(), EngineError> {
         self.client.batch_execute(statements).await.map_err(EngineError::sql(action))
     }
+}
+
+fn config((role, password): (&str, &str), database: &str) -> Config {
+    let mut config = Config::new();
+    config.user(role).password(password).dbname(database).application_name("trine_agent").options(OPTIONS);
+    config
 }
 
 /// A string as an SQL literal.

@@ -263,7 +263,12 @@ impl MysqlContentReader {
                 None => return Ok(PartRead::Dropped),
             }
         }
-        if part.is_whole() && part.bytes() > MAX_KEYLESS_BYTES {
+        let bytes = match part.bytes() {
+            // The first query for the size may have failed.
+            0 if part.is_whole() => self.sizes(part.schema(), part.table()).await?.0,
+            bytes => bytes,
+        };
+        if part.is_whole() && bytes > MAX_KEYLESS_BYTES {
             return Ok(PartRead::NotRead("it is large, and has no key to read it in parts".to_owned()));
         }
         let (content, last) = self.read(&part, part.at_once()).await?;

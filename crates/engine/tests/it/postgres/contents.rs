@@ -26,6 +26,8 @@ const TRAPS: &str = "
     create statistics s on (i + folded()) from by_statistics;
     create table by_constraint as select 1 i;
     alter table by_constraint add check (i >= folded());
+    create table long_row as select repeat('x', 17000000);
+    alter table long_row force row level security;
     create table by_view as select 1 i;
     create view spare as select '(0,1)'::tid ctid, attack();
     alter database app set constraint_exclusion = on;
@@ -72,7 +74,8 @@ async fn no_function_of_app_runs_as_a_superuser() {
         }
         let seen = seen.borrow().clone();
         assert!(seen.copies == Some(2) && seen.differences.is_empty(), "{seen:?}");
-        assert!(seen.left_out.iter().all(|table| table.contains("by_view")), "{seen:?}");
+        let left_out: Vec<_> = seen.left_out.iter().filter(|table| !table.contains("by_view")).collect();
+        assert!(left_out.len() == 1 && left_out[0].contains("long_row"), "{seen:?}");
         app.batch_execute(&format!("{SWAP}; alter role app password 'changed'")).await.unwrap();
     }
 }
