@@ -107,10 +107,18 @@ pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiErr
     let primary = node.state().primary().cloned();
     let found = merge_findings(results, primary.as_ref(), node.config.volume.is_some());
     if found.examined.is_empty() {
-        let whys: Vec<String> = found.findings.iter().flat_map(|f| f.places.clone()).collect();
-        return Err(ApiError::failed(format!("no node's database could be examined: {}", whys.join("; "))));
+        let lines: Vec<String> = found.findings.iter().map(finding_line).collect();
+        return Err(ApiError::failed(format!("no node's database could be examined:\n{}", lines.join("\n"))));
     }
     Ok(found)
+}
+
+/// A finding as one line of an error message.
+fn finding_line(finding: &ClusterFinding) -> String {
+    let nodes = finding.nodes.iter().map(ToString::to_string);
+    let details = nodes.chain(finding.places.iter().cloned()).collect::<Vec<_>>().join("; ");
+    let details = if details.is_empty() { details } else { format!(" ({details})") };
+    format!("- {}{details}: {}", finding.what, finding.remedy)
 }
 
 async fn request_findings(node: &Node, whom: &NodeName) -> Result<NodeFindings, String> {

@@ -256,7 +256,8 @@ fn unarchived_findings(files: Vec<String>) -> Option<Finding> {
         "the log of a former primary waits in unarchived/",
         files,
         "The archive may lack these files. A restore ends at the first file that is missing.",
-        "make archive_command work on this node. The agent then archives the files, and removes them.",
+        "make archive_command work on this node. The agent then archives the files, and removes them. If \
+         you have switched archiving off, copy the files to the archive if you need them, and delete them.",
     )
 }
 
