@@ -18,8 +18,16 @@ if [ -n "$twice" ]; then
 fi
 
 # rustfmt does not break long strings and comments. Raw strings and those of JSON can't be broken.
-long=$(git ls-files '*.rs' '*.sh' Makefile .ci contrib ':!*.json' |
+code=$(git ls-files '*.rs' '*.sh' Makefile .ci contrib ':!*.json' |
     xargs awk 'length($0) > 110 && !/r#"/ { print FILENAME ":" FNR }')
+# In Markdown, only prose counts: no code, tables, headings, single words, generated pages or results.
+prose=$(git ls-files '*.md' ':!bench/results' ':!docs/'{commands,messages,metrics}.md | xargs awk '
+    FNR == 1 { fenced = paragraph = 0 }
+    /^ *(```|~~~)/ { fenced = !fenced }
+    fenced || /^ *($|[|<]|#+ |```|~~~)/ || (!paragraph && /^    /) { paragraph = 0; next }
+    { paragraph = 1 }
+    length($0) > 110 && NF > 1 { print FILENAME ":" FNR }')
+long=$(printf '%s\n' "$code" "$prose" | sed '/^$/d')
 if [ -n "$long" ]; then
     echo "error: these lines have more than 110 columns:" >&2
     echo "$long" >&2
