@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(budget, Budget { writes: 1, epochs: 2, ..Budget::NOTHING });
         assert_eq!(budget.to_string(), "writes=1,epochs=2");
         assert!("writes".parse::<Budget>().unwrap_err().contains("NAME=COUNT"));
-        assert!("writes=x".parse::<Budget>().unwrap_err().contains("no number"));
+        assert!("writes=x".parse::<Budget>().unwrap_err().contains("not a number"));
         assert!("wishes=1".parse::<Budget>().unwrap_err().contains("there are writes, epochs"));
     }
 }

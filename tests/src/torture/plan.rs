@@ -221,8 +221,9 @@ mod tests {
         for step in TorturePlan::new(4, TestedEngine::Redis).take(2000) {
             let of_all = step.faults.iter().filter(|f| !f.kind.leaves_a_majority()).count();
             let of_one = step.faults.iter().filter(|f| NODE_FAULTS.contains(&f.kind)).count();
-            assert!(of_all == 0 || of_one == 0, "{step:?}");
-            assert!(of_all <= 1 && step.faults.len() <= 3, "{step:?}");
+            let of_users = step.faults.iter().filter(|f| USER_FAULTS.contains(&f.kind)).count();
+            assert!(of_all == 0 || of_one + of_users == 0, "{step:?}");
+            assert!(of_all <= 1 && of_users <= 1 && step.faults.len() - of_users <= 3, "{step:?}");
             assert!(of_one == 0 || step.on != FaultTarget::Cluster, "{step:?}");
         }
     }
