@@ -66,7 +66,7 @@ impl Cluster {
     pub(crate) fn new(dialect: Dialect) -> Option<Self> {
         LOGS.get_or_init(|| {
             let filter = tracing_subscriber::EnvFilter::from_default_env();
-            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().init();
+            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
         });
         let server = match dialect {
             Dialect::MariaDb => PathBuf::from("/usr/sbin/mariadbd"),
@@ -211,7 +211,9 @@ impl Node {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for engine in self.engines.0.lock().unwrap().values() {
+        // A standby that connects again needs the lock, and would block a thread of the runtime meanwhile.
+        let engines = self.engines.0.lock().unwrap().clone();
+        for engine in engines.values() {
             engine.kill();
             for _ in 0..1000 {
                 if *engine.process().borrow() == ProcessState::Stopped {

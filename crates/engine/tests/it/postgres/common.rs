@@ -96,7 +96,7 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         LOGS.call_once(|| {
             let filter = tracing_subscriber::EnvFilter::from_default_env();
-            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().init();
+            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
         });
         let dir = tempfile::Builder::new().prefix("trine-e-").tempdir_in("/tmp").unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
