@@ -32,6 +32,13 @@ impl Flow {
         self.unsent.is_empty() && !self.unflushed
     }
 
+    /// Keeps the bytes of a read, of which none has been written.
+    pub(crate) fn withhold(&mut self, bytes: &[u8]) {
+        self.unsent = bytes.to_vec();
+        self.offset = 0;
+        self.untouched = true;
+    }
+
     /// Writes `fresh`, or the bytes that are left from an earlier call. `fresh` must be empty while bytes are
     /// left. `Ready(Ok)`: all bytes are written and flushed. `gate` is called before every write and every
     /// flush.

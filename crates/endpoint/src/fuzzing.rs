@@ -24,7 +24,9 @@ pub fn postgres_startup(bytes: &[u8]) {
 
 /// Follows a PostgreSQL session. For the format of `bytes`, see [`pieces`].
 pub fn postgres_session(bytes: &[u8]) {
-    follow([Tracker::new(WireProtocol::Postgres), Tracker::new(WireProtocol::Postgres)], bytes);
+    // The tracker of a replication session does all that another tracker does, and filters the session.
+    let tracker = || Tracker::of_client(WireProtocol::Postgres, b"\0\0\0\0\0\x03\0\0replication\0true\0\0");
+    follow([tracker(), tracker()], bytes);
 }
 
 /// Parses the start of a MySQL session for which the endpoint provides TLS. For the format of `bytes`, see
@@ -102,6 +104,6 @@ fn follow(trackers: [Option<Tracker>; 2], bytes: &[u8]) {
         }
         assert!(first == second, "both get the same bytes");
         assert_eq!((whole.state(), whole.is_idle()), (single.state(), single.is_idle()));
-        assert_eq!(whole.wants_reserved_account(), single.wants_reserved_account());
+        assert_eq!(whole.refusal(), single.refusal());
     }
 }

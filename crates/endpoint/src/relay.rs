@@ -20,7 +20,7 @@ use crate::login_queue::LoginTurn;
 use crate::session_end::SessionEnd;
 use crate::session_log::SessionLog;
 use crate::session_monitor::{Decision, SessionMonitor};
-use crate::tracker::{SessionState, Tracker};
+use crate::tracker::{SessionRefusal, SessionState, Tracker};
 
 /// The maximum size of one read, in bytes. All sessions of a thread read into one shared buffer, and the
 /// bytes are written from there at once. So a session needs memory only for bytes that the other side has not
@@ -63,8 +63,8 @@ pub(crate) struct Relay<'a> {
     timer: Option<(Pin<Box<Sleep>>, u64)>,
     /// The state of a pause, for sessions without a tracker.
     idle_detector: IdleDetector,
-    /// The client has asked for an account of the cluster.
-    wants_reserved_account: bool,
+    /// Why no further bytes of the client may be forwarded.
+    refusal: Option<SessionRefusal>,
     /// Nothing more that the client sends is forwarded: the client receives the binary log, and only standbys
     /// of the cluster may acknowledge commits.
     drops_acks: bool,
@@ -113,10 +113,10 @@ impl<'a> Relay<'a> {
         busy: BusySession,
         counters: &'a Counters,
     ) -> Self {
-        let mut wants_reserved_account = false;
+        let mut refusal = None;
         if let Some(t) = &mut tracker {
             t.on_client_bytes(&mut opening);
-            wants_reserved_account = t.wants_reserved_account();
+            refusal = t.refusal();
         }
         let tracker = tracker.filter(|t| !t.is_lost());
         Self {
@@ -134,7 +134,7 @@ impl<'a> Relay<'a> {
             half_closed,
             timer: None,
             idle_detector: IdleDetector::default(),
-            wants_reserved_account,
+            refusal,
             drops_acks: false,
             offers_tls: false,
             client_hello: Vec::new(),
@@ -286,8 +286,8 @@ impl<'a> Relay<'a> {
         if self.up.shut {
             return Ok(());
         }
-        if self.wants_reserved_account {
-            return Err(Event::End(SessionEnd::Reserved));
+        if let Some(refusal) = self.refusal {
+            return Err(Event::End(SessionEnd::Refused(refusal)));
         }
         let mut len = 0;
         for _ in 0..MAX_READS {
@@ -337,15 +337,14 @@ impl<'a> Relay<'a> {
             if let (Some(t), Some(bytes)) = (&mut self.tracker, buf.get_mut(..len)) {
                 t.on_client_bytes(bytes);
                 self.drops_acks = t.receives_log();
-                if t.wants_reserved_account() {
-                    return Err(Event::End(SessionEnd::Reserved));
+                if let Some(refusal) = t.refusal() {
+                    return Err(Event::End(SessionEnd::Refused(refusal)));
                 }
             }
             self.drop_lost_tracker();
         }
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
-            self.up.unsent = bytes.to_vec();
-            self.up.offset = 0;
+            self.up.withhold(bytes);
         }
         cx.waker().wake_by_ref();
         Ok(())
@@ -394,13 +393,16 @@ impl<'a> Relay<'a> {
                     self.cut = true;
                     len = most;
                 }
+                if let Some(refusal) = t.refusal() {
+                    // These bytes stay unsent, so the client gets the refusal as the answer to its request.
+                    self.down.withhold(bytes);
+                    return Err(Event::End(SessionEnd::Refused(refusal)));
+                }
             }
             self.drop_lost_tracker();
         }
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
-            self.down.unsent = bytes.to_vec();
-            self.down.offset = 0;
-            self.down.untouched = true;
+            self.down.withhold(bytes);
         }
         cx.waker().wake_by_ref();
         Ok(())

@@ -238,7 +238,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             _ => LoginOutcome::Session {
                 client,
                 received: received.clone(),
-                tracker: Tracker::new(shared.wire),
+                tracker: Tracker::of_client(shared.wire, &received),
                 is_greeted: false,
             },
         };
@@ -304,7 +304,9 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         match ended {
             SessionEnd::RouteChanged => shared.counters.ended_by_route.fetch_add(1, Relaxed),
             SessionEnd::PermitLost => shared.counters.ended_by_permit.fetch_add(1, Relaxed),
-            SessionEnd::LoginTimeout => shared.counters.refused.fetch_add(1, Relaxed),
+            SessionEnd::LoginTimeout | SessionEnd::Refused(_) => {
+                shared.counters.refused.fetch_add(1, Relaxed)
+            }
             SessionEnd::SyncCancelled => shared.counters.ended_by_sync_cancel.fetch_add(1, Relaxed),
             _ => 0,
         };

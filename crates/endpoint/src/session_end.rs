@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::postgres::ReplicationRefusal;
 use crate::termination::{TerminationMessage, TerminationReason};
-use crate::tracker::SessionState;
+use crate::tracker::{SessionRefusal, SessionState};
 use crate::{Conn, Destination, EndpointKind, Route, Target};
 
 /// The maximum number of bytes that the endpoint still reads from a client after the last message. Then it
@@ -27,8 +28,8 @@ pub(crate) enum SessionEnd {
     PermitLost,
     /// The wait for the standbys was cancelled.
     SyncCancelled,
-    /// The client has asked for an account of the cluster.
-    Reserved,
+    /// The client has tried what no client of an endpoint may do.
+    Refused(SessionRefusal),
     /// The client's connection is not encrypted, but must be.
     Unencrypted,
     /// The client has begun a TLS handshake in a protocol that has no request for TLS. See
@@ -81,7 +82,8 @@ pub(crate) fn termination_message(
             TerminationReason::Shutdown,
             "terminating connection: trine is being stopped on this node".to_owned(),
         ),
-        SessionEnd::Reserved => return Some(reserved()),
+        SessionEnd::Refused(SessionRefusal::ReservedAccount) => return Some(reserved()),
+        SessionEnd::Refused(SessionRefusal::Replication(why)) => return Some(replication_refused(why)),
         SessionEnd::SyncCancelled => (
             TerminationReason::Unresolved,
             "the wait for the standbys was cancelled: the transaction may not stay committed (trine)"
@@ -117,6 +119,26 @@ pub(crate) fn reserved() -> TerminationMessage {
         message: "trine: the cluster's own accounts can't be used through an endpoint".to_owned(),
         detail: None,
         hint: Some("Use \"trine sql\" on the database's machine."),
+    }
+}
+
+/// The message for a replication client that could acknowledge commits in the place of a standby.
+fn replication_refused(why: ReplicationRefusal) -> TerminationMessage {
+    let (message, hint) = match why {
+        ReplicationRefusal::StandbyName => (
+            "trine: this application_name is reserved for the cluster's standbys",
+            "Choose an application_name that does not end with an underscore and 16 hexadecimal digits.",
+        ),
+        ReplicationRefusal::UnexpectedMessage => (
+            "trine: the replication client has sent an unexpected message",
+            "Send status updates only after CopyBothResponse, and a command only after ReadyForQuery.",
+        ),
+    };
+    TerminationMessage {
+        reason: TerminationReason::Forbidden,
+        message: message.to_owned(),
+        detail: None,
+        hint: Some(hint),
     }
 }
 

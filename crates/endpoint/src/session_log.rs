@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use tracing::debug;
 
 use crate::session_end::SessionEnd;
+use crate::tracker::SessionRefusal;
 use crate::{EndpointKind, Target};
 
 /// Identifies one session: its endpoint, its client and its database.
@@ -39,7 +40,10 @@ fn why(ended: SessionEnd) -> &'static str {
         SessionEnd::RouteChanged => "the endpoint no longer uses this database",
         SessionEnd::PermitLost => "the primary's lease has run out, or the standby is being promoted",
         SessionEnd::SyncCancelled => "the wait for the standbys was cancelled",
-        SessionEnd::Reserved => "the account is reserved for the cluster",
+        SessionEnd::Refused(SessionRefusal::ReservedAccount) => "the account is reserved for the cluster",
+        SessionEnd::Refused(SessionRefusal::Replication(_)) => {
+            "the client could acknowledge commits in the place of a standby"
+        }
         SessionEnd::Unencrypted | SessionEnd::BeginsTls => "the connection is not encrypted",
         SessionEnd::LoginTimeout => "the client did not log in in time",
         SessionEnd::Stopped => "the endpoint is stopping",

@@ -21,6 +21,15 @@ impl Tracker {
         }
     }
 
+    /// Like [`Self::new`], for a client of this endpoint that has sent `opening` so far. Another node's
+    /// endpoint has already filtered the sessions that it forwards.
+    pub(crate) fn of_client(wire: WireProtocol, opening: &[u8]) -> Option<Self> {
+        match wire {
+            WireProtocol::Postgres => Some(Self::Postgres(postgres::PostgresTracker::filtered(opening))),
+            WireProtocol::MySql | WireProtocol::Raw => Self::new(wire),
+        }
+    }
+
     /// Creates the tracker of a MySQL session whose client has already received `greeting`. `encrypted`: the
     /// endpoint provides TLS for the client.
     pub(crate) fn greeted(greeting: &[u8], encrypted: bool) -> Self {
@@ -57,12 +66,12 @@ impl Tracker {
         }
     }
 
-    /// Returns whether the client has asked for an account of the cluster. For PostgreSQL this is always
-    /// false: the account is in the startup packet, which is checked before the session begins.
-    pub(crate) fn wants_reserved_account(&self) -> bool {
+    /// Returns why the session must end. No further bytes of the client may be forwarded then. The account of
+    /// a PostgreSQL session is in the startup packet, which is checked before the session begins.
+    pub(crate) fn refusal(&self) -> Option<SessionRefusal> {
         match self {
-            Self::Postgres(_) => false,
-            Self::MySql(t) => t.wants_reserved_account(),
+            Self::Postgres(t) => t.refusal().map(SessionRefusal::Replication),
+            Self::MySql(t) => t.wants_reserved_account().then_some(SessionRefusal::ReservedAccount),
         }
     }
 
@@ -119,6 +128,15 @@ impl Tracker {
             },
         }
     }
+}
+
+/// What a client has tried that no client of an endpoint may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionRefusal {
+    /// The client has asked for an account of the cluster.
+    ReservedAccount,
+    /// The client could acknowledge commits in the place of a PostgreSQL standby.
+    Replication(postgres::ReplicationRefusal),
 }
 
 /// The state of a session at one moment.

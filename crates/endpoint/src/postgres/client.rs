@@ -15,8 +15,9 @@ pub(super) struct ClientScanner {
 }
 
 impl ClientScanner {
-    /// Calls `seen` with the kind of each message that begins in `bytes`.
-    pub(super) fn scan(&mut self, mut bytes: &[u8], mut seen: impl FnMut(u8)) {
+    /// Calls `seen` with the kind of each message that begins in `bytes`, and with the length of its body.
+    /// `None`: the length is not valid, and no later message is found.
+    pub(super) fn scan(&mut self, mut bytes: &[u8], mut seen: impl FnMut(u8, Option<usize>)) {
         loop {
             if self.lost {
                 return;
@@ -36,7 +37,7 @@ impl ClientScanner {
                 None => self.lost = true,
             }
             if self.started {
-                seen(kind);
+                seen(kind, body(length));
             }
             self.started = true;
         }

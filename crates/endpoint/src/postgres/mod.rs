@@ -3,13 +3,16 @@
 mod client;
 mod header;
 mod message;
+mod replication_filter;
 mod server;
 mod startup;
 
 pub(crate) use message::fatal;
+pub(crate) use replication_filter::ReplicationRefusal;
 pub(crate) use startup::{PostgresStartupError, StartupRequest, is_reserved, read_startup};
 
 use client::ClientScanner;
+use replication_filter::ReplicationFilter;
 use server::ServerScanner;
 
 /// Returns whether a server's first message says that the server refuses connections for now, because it is
@@ -38,6 +41,8 @@ pub(crate) struct PostgresTracker {
     backend: u32,
     /// The status in the last `ReadyForQuery`: `I` between transactions. 0: there was none yet.
     status: u8,
+    /// Set if the client has asked for a replication session.
+    replication: Option<Box<ReplicationFilter>>,
 }
 
 impl PostgresTracker {
@@ -46,19 +51,35 @@ impl PostgresTracker {
         Self { queries: 1, ..Self::default() }
     }
 
+    /// Like [`Self::new`], and also filters the session if `startup` asks for replication.
+    pub(crate) fn filtered(startup: &[u8]) -> Self {
+        let replication = startup::is_replication(startup).then(|| Box::new(ReplicationFilter::new()));
+        Self { replication, ..Self::new() }
+    }
+
+    /// Returns why this replication session must end.
+    pub(crate) fn refusal(&self) -> Option<ReplicationRefusal> {
+        self.replication.as_ref()?.refusal()
+    }
+
     /// Reads bytes on their way to the server.
     pub(crate) fn on_client_bytes(&mut self, bytes: &[u8]) {
-        let Self { client, queries, syncs, unsynced, copy_in, terminated, .. } = self;
-        client.scan(bytes, |kind| match kind {
-            b'Q' | b'F' => *queries += 1,
-            b'S' if !*copy_in => {
-                *syncs += 1;
-                *unsynced = false;
+        let Self { client, queries, syncs, unsynced, copy_in, terminated, replication, .. } = self;
+        client.scan(bytes, |kind, length| {
+            if let Some(filter) = replication {
+                filter.on_client_message(kind, length);
             }
-            b'P' | b'B' | b'E' | b'D' | b'C' | b'H' => *unsynced = true,
-            b'c' | b'f' => *copy_in = false,
-            b'X' => *terminated = true,
-            _ => {}
+            match kind {
+                b'Q' | b'F' => *queries += 1,
+                b'S' if !*copy_in => {
+                    *syncs += 1;
+                    *unsynced = false;
+                }
+                b'P' | b'B' | b'E' | b'D' | b'C' | b'H' => *unsynced = true,
+                b'c' | b'f' => *copy_in = false,
+                b'X' => *terminated = true,
+                _ => {}
+            }
         });
     }
 
@@ -66,29 +87,34 @@ impl PostgresTracker {
     /// cancelled. Only the first `n` bytes, up to the end of a message, may be forwarded, and nothing after
     /// them.
     pub(crate) fn on_server_bytes(&mut self, bytes: &[u8]) -> Option<usize> {
-        let Self { server, queries, syncs, copy_in, backend, status, .. } = self;
-        server.scan(bytes, |kind, payload| match kind {
-            b'Z' => {
-                *status = payload;
-                *copy_in = false;
-                // The order of the requests does not matter. It only matters whether any is unanswered.
-                if *queries > 0 {
-                    *queries -= 1;
-                } else {
-                    *syncs = syncs.saturating_sub(1);
-                }
+        let Self { server, queries, syncs, copy_in, backend, status, replication, .. } = self;
+        server.scan(bytes, |kind, payload| {
+            if let Some(filter) = replication {
+                filter.on_server_message(kind, payload);
             }
-            b'G' => {
-                *copy_in = true;
-                if *queries == 0 {
-                    // This is a COPY of the extended protocol. The server does not answer the `Sync` that
-                    // came right after the `Execute`.
-                    *syncs = 0;
+            match kind {
+                b'Z' => {
+                    *status = payload;
+                    *copy_in = false;
+                    // The order of the requests does not matter. It only matters whether any is unanswered.
+                    if *queries > 0 {
+                        *queries -= 1;
+                    } else {
+                        *syncs = syncs.saturating_sub(1);
+                    }
                 }
+                b'G' => {
+                    *copy_in = true;
+                    if *queries == 0 {
+                        // This is a COPY of the extended protocol. The server does not answer the `Sync` that
+                        // came right after the `Execute`.
+                        *syncs = 0;
+                    }
+                }
+                b'E' => *copy_in = false,
+                b'K' => *backend = *backend << 8 | u32::from(payload),
+                _ => {}
             }
-            b'E' => *copy_in = false,
-            b'K' => *backend = *backend << 8 | u32::from(payload),
-            _ => {}
         })
     }
 

@@ -29,6 +29,8 @@ enum BodyPart {
     Status,
     /// `BackendKeyData`: the number of bytes that are left of the process ID.
     Backend(u8),
+    /// `ParameterStatus`: all bytes matter.
+    Parameter,
     /// A notice: the next byte names a field.
     Field,
     /// A notice: the current field does not matter.
@@ -39,9 +41,9 @@ enum BodyPart {
 
 impl ServerScanner {
     /// Calls `seen(kind, payload)` for the messages that matter: for `ReadyForQuery` with the status, for
-    /// each byte of the process ID in `BackendKeyData` with that byte, and for `CopyInResponse` and
-    /// `ErrorResponse` with 0. `Some(n)`: the warning of a cancelled wait for the standbys has arrived, and
-    /// only the first `n` bytes may be forwarded.
+    /// each byte of `ParameterStatus` and of the process ID in `BackendKeyData` with that byte, and for
+    /// `CopyInResponse`, `CopyBothResponse` and `ErrorResponse` with 0. `Some(n)`: the warning of a cancelled
+    /// wait for the standbys has arrived, and only the first `n` bytes may be forwarded.
     ///
     /// `n` is the end of the warning. If a `CommandComplete` of the same answer begins before that in `all`,
     /// `n` is the beginning of the `CommandComplete`: in the extended protocol, this message comes before the
@@ -86,7 +88,8 @@ impl ServerScanner {
                 }
                 b'N' => BodyPart::Field,
                 b'K' => BodyPart::Backend(4),
-                b'G' | b'E' => {
+                b'S' => BodyPart::Parameter,
+                b'G' | b'W' | b'E' => {
                     seen(kind, 0);
                     BodyPart::Pass
                 }
@@ -106,6 +109,10 @@ impl ServerScanner {
                 BodyPart::Backend(left) => {
                     seen(b'K', first);
                     self.body_part = if left > 1 { BodyPart::Backend(left - 1) } else { BodyPart::Pass };
+                    body = rest;
+                }
+                BodyPart::Parameter => {
+                    seen(b'S', first);
                     body = rest;
                 }
                 BodyPart::Field => {

@@ -146,13 +146,20 @@ async fn read_rest(conn: &mut Conn, head: [u8; 8]) -> Result<StartupRequest, Pos
 /// Returns whether this startup packet asks for an account of the cluster. If there are several `user`
 /// parameters, PostgreSQL uses the last one, but this function checks all of them.
 pub(crate) fn is_reserved(packet: &[u8]) -> bool {
+    parameters(packet).any(|(name, value)| name == b"user" && reserved::is_reserved(value))
+}
+
+/// Returns whether this startup packet may ask for a replication session. An unusual spelling of "false"
+/// counts as such a request.
+pub(super) fn is_replication(packet: &[u8]) -> bool {
+    parameters(packet)
+        .any(|(name, value)| name == b"replication" && !matches!(value, b"false" | b"off" | b"no" | b"0"))
+}
+
+/// The names and values in a startup packet.
+fn parameters(packet: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut texts = packet.get(8..).unwrap_or_default().split(|b| *b == 0);
-    while let (Some(name), Some(value)) = (texts.next(), texts.next()) {
-        if name == b"user" && reserved::is_reserved(value) {
-            return true;
-        }
-    }
-    false
+    std::iter::from_fn(move || Some((texts.next()?, texts.next()?)))
 }
 
 fn code(head: &[u8; 8]) -> (usize, u32) {

@@ -1,6 +1,7 @@
 //! Tests an endpoint in front of a real PostgreSQL.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -9,11 +10,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
-use trine_endpoint::{Backend, Dialer, Endpoint, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
+use tokio::sync::watch;
+use trine_endpoint::{
+    Backend, Counters, Dialer, Endpoint, EndpointKind, EndpointLimits, Route, Target, WireProtocol,
+};
 use trine_platform::{BootClock, RelayThreads};
 use trine_protocol::Epoch;
 
 use crate::common::{fatal, msg, packet, query, show, within};
+
+/// The name in the sync rule.
+const STANDBY: &str = "n2_0123456789abcdef";
 
 /// The path of a PostgreSQL program, from the newest installed package. Without a package, the program is
 /// searched for in `PATH`.
@@ -59,7 +66,8 @@ impl Postgres {
         let server = command("postgres")
             .arg("-D")
             .arg(&data)
-            .args(["-c", "listen_addresses=", "-c", "fsync=off", "-c", "synchronous_standby_names=nobody"])
+            .args(["-c", "listen_addresses=", "-c", "fsync=off"])
+            .args(["-c", &format!("synchronous_standby_names={STANDBY}")])
             .args(["-c", "synchronous_commit=local"])
             .arg("-k")
             .arg(dir.path())
@@ -97,10 +105,16 @@ struct Client {
 }
 
 impl Client {
-    async fn connect(on: std::net::SocketAddr) -> Self {
+    /// Sends a startup packet with these further parameters.
+    async fn open(on: SocketAddr, parameters: &str) -> Self {
         let mut stream = TcpStream::connect(on).await.unwrap();
-        stream.write_all(&packet(196_608, b"user\0app\0database\0postgres\0\0")).await.unwrap();
-        let mut c = Self { stream, cancel: vec![] };
+        let startup = format!("user\0app\0database\0postgres\0{parameters}\0");
+        stream.write_all(&packet(196_608, startup.as_bytes())).await.unwrap();
+        Self { stream, cancel: vec![] }
+    }
+
+    async fn connect(on: SocketAddr) -> Self {
+        let mut c = Self::open(on, "").await;
         let answer = c.until_ready().await;
         let at = answer.windows(5).position(|w| w == [b'K', 0, 0, 0, 12]).unwrap();
         c.cancel = packet(80_877_102, &answer[at + 5..at + 13]);
@@ -134,10 +148,10 @@ impl Client {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
+/// Starts a database and its writer endpoint.
+async fn start() -> (Postgres, watch::Sender<Route>, SocketAddr, Arc<Counters>) {
     let pg = tokio::task::spawn_blocking(Postgres::start).await.unwrap();
-    let (_routes, rx) = tokio::sync::watch::channel(Route::local(Epoch(1)));
+    let (routes, rx) = watch::channel(Route::local(Epoch(1)));
     let dialer = Arc::new(Socket(pg.socket()));
     let limits =
         EndpointLimits { termination_timeout: Duration::from_millis(200), ..EndpointLimits::default() };
@@ -148,6 +162,12 @@ async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
     let on = listener.local_addr().unwrap();
     let counters = endpoint.counters();
     tokio::spawn(async move { endpoint.run(listener, &RelayThreads::inline(), Default::default()).await });
+    (pg, routes, on, counters)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
+    let (_pg, _routes, on, counters) = start().await;
 
     // The connection waits until the database is up. Then it works like a direct connection.
     let mut watcher = Client::connect(on).await;
@@ -197,4 +217,52 @@ async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
     canceller.write_all(&client.cancel).await.unwrap();
     let text = show(&client.until_ready().await);
     assert!(text.contains("C57014"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_client_acknowledges_under_the_name_of_a_standby() {
+    let (_pg, _routes, on, _) = start().await;
+    let mut watcher = Client::connect(on).await;
+    // Other sessions may have any name.
+    watcher.query(&format!("set application_name = '{STANDBY}'")).await;
+    let mut writer = Client::connect(on).await;
+    writer.stream.write_all(&query("set synchronous_commit = on; create table t (i int)")).await.unwrap();
+    let waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";
+    let mut commit_waits = async || show(&watcher.query(waiting).await).contains("\\x00\\x00\\x00\\x011C");
+    while !commit_waits().await {}
+
+    let stream = query("START_REPLICATION 0/1000000");
+    // A status update which says that all of the log is written, flushed and applied.
+    let ack = msg(b'd', &[&b"r"[..], &[0x7f; 24], &[0; 9]].concat());
+    let rename = query(&format!("set application_name = '{}'", STANDBY.to_uppercase()));
+    let attempts = [
+        (format!("replication\0true\0application_name\0{STANDBY}"), vec![], "is reserved"),
+        (format!("replication\0ON\0options\0-c application_name={STANDBY}"), vec![], "is reserved"),
+        ("replication\0database".to_owned(), rename.clone(), "is reserved"),
+        ("replication\0database".to_owned(), [&rename[..], &stream, &ack].concat(), "unexpected"),
+    ];
+    for (parameters, then, refusal) in attempts {
+        let mut tool = Client::open(on, &format!("{parameters}\0")).await;
+        if !then.is_empty() {
+            tool.until_ready().await;
+            tool.stream.write_all(&then).await.unwrap();
+        }
+        let mut all = vec![];
+        within(tool.stream.read_to_end(&mut all)).await.unwrap();
+        assert!(show(&all).contains(refusal), "{parameters:?}: {}", show(&all));
+    }
+
+    // A tool with a name of its own streams and reports its position, but no commit waits for the tool.
+    let mut tool = Client::open(on, "replication\0database\0application_name\0n2\0").await;
+    tool.until_ready().await;
+    tool.stream.write_all(&stream).await.unwrap();
+    assert_eq!(tool.message().await.unwrap()[0], b'W');
+    tool.stream.write_all(&[ack, msg(b'c', b"")].concat()).await.unwrap();
+    tool.until_ready().await;
+    // The server remembers this position. The tool must not stream again under a standby's name.
+    tool.stream.write_all(&[rename, stream].concat()).await.unwrap();
+    let mut all = vec![];
+    within(tool.stream.read_to_end(&mut all)).await.unwrap();
+    assert!(show(&all).contains("unexpected"), "{}", show(&all));
+    assert!(commit_waits().await);
 }

@@ -247,8 +247,10 @@ impl Default for LiveSettings {
     }
 }
 
-/// The name of a standby that does not exist: the names of nodes contain no underscore.
-const NO_STANDBY: &str = "trine_nobody";
+/// A name that no connection can have. PostgreSQL cuts an `application_name` to 63 bytes (`NAMEDATALEN`), but
+/// not the names in the sync rule.
+const NO_STANDBY: &str = "trine_has_no_standby_that_may_acknowledge_so_all_commits_have_to_wait";
+const _: () = assert!(NO_STANDBY.len() > 63);
 
 /// The sync rule as PostgreSQL writes it, with the names that the standbys have on this primary.
 pub(super) fn sync_names(setting: &SyncSetting, suffix: &StandbyNameSuffix) -> String {
@@ -456,16 +458,16 @@ mod tests {
         let sync_names = |setting: &SyncSetting| sync_names(setting, &StandbyNameSuffix::of("e1"));
         assert_eq!(sync_names(&any), "ANY 1 (\"n-3_e1\", \"n2_e1\")");
         assert_eq!(sync_names(&SyncSetting::Alone), "");
-        assert_eq!(sync_names(&SyncSetting::Wait), "ANY 1 (trine_nobody)");
+        assert_eq!(sync_names(&SyncSetting::Wait), format!("ANY 1 ({NO_STANDBY})"));
         // A rule that no set of standbys can meet must block commits. It must never become a rule that any
         // standby meets.
         assert_eq!(
             sync_names(&SyncSetting::Any { acks: 2, standbys: names(&["n2"]) }),
-            "ANY 1 (trine_nobody)"
+            format!("ANY 1 ({NO_STANDBY})")
         );
         assert_eq!(
             sync_names(&SyncSetting::Any { acks: 0, standbys: names(&["n2"]) }),
-            "ANY 1 (trine_nobody)"
+            format!("ANY 1 ({NO_STANDBY})")
         );
     }
 }

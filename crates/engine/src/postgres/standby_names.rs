@@ -5,9 +5,10 @@
 //! database has a random suffix for the names of its standbys, and sends this suffix only to the agents of
 //! the other nodes (with [`EpochHistory`](crate::EpochHistory)).
 //!
-//! `show synchronous_standby_names` shows the suffix to everybody who can log in. If somebody has a role with
-//! `replication` and uses such a name on purpose, the next inspection finds the connection, ends it, and
-//! reports it.
+//! `show synchronous_standby_names` shows the suffix to everybody who can log in. So the endpoints refuse
+//! replication sessions whose name ends with an underscore and 16 hexadecimal digits, and the suffix must
+//! keep this form. Only root and the database's user reach the database in another way. If they use such a
+//! name, the next inspection finds the connection, ends it, and reports it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

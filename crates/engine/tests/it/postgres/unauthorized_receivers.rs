@@ -99,3 +99,19 @@ async fn who_takes_a_standbys_name_on_purpose_is_ended_and_named() {
     // The program does not prevent a change of the sync rule either.
     n1.engine.set_sync(&SyncSetting::Alone).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nobody_can_have_the_name_in_the_rule_without_standbys() {
+    let cluster = Cluster::new();
+    let mut config = cluster.config("n1");
+    config.hba.push("local replication tool scram-sha-256".into());
+    let n1 = cluster.primary_with(config).await;
+    n1.sql("create role tool replication login password 'tool'").await.unwrap();
+    n1.engine.set_sync(&SyncSetting::Wait).await.unwrap();
+    let rule = n1.sql("show synchronous_standby_names").await.unwrap();
+    let _thief = receive(&n1, rule.split(['(', ')']).nth(1).unwrap());
+    let priority = "select sync_priority from pg_stat_replication where state = 'streaming'";
+    wait_until("the tool streams", || async { !n1.sql(priority).await.unwrap().is_empty() }).await;
+    assert_eq!(n1.sql(priority).await.unwrap(), "0");
+    assert!(hangs(n1.sql("create table t (i int)")).await);
+}
