@@ -59,6 +59,8 @@ safeguards! {
     "crash" with "writes=1,epochs=1,crashes=1" breaks NO_LOST_COMMIT;
     an_acknowledged_entry_is_on_disk: without AcksBeforeFlush,
     "crash" with "writes=1,epochs=1,crashes=1" breaks NO_LOST_COMMIT;
+    only_a_member_acknowledges: without ForeignReceiverCounts,
+    "failovers" with "writes=1,epochs=1" breaks NO_LOST_COMMIT;
     a_node_leads_with_what_it_was_elected_with: without LeadsWithLess,
     "crash" with "writes=1,epochs=1,crashes=1" breaks NO_LOST_COMMIT;
     a_wiped_voter_asks: without WipedVoterDoesNotAsk,

@@ -22,7 +22,10 @@ impl ModelCluster {
         let Db::Primary(db) = &s.nodes[i].db else { return };
         let epoch = db.epoch;
         s.remaining.writes -= 1;
-        self.append(s, i, epoch);
+        let length = self.append(s, i, epoch);
+        if self.has_mutant(Mutant::ForeignReceiverCounts) {
+            self.confirm_flushed(s, (i + 1) % s.nodes.len(), length);
+        }
     }
 
     /// Appends an entry and returns the new length of the log.

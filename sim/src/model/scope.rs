@@ -150,6 +150,8 @@ pub enum Mutant {
     PromiseNotOnDisk,
     /// A standby acknowledges entries that it has not flushed.
     AcksBeforeFlush,
+    /// A client that is not a member receives the log under a standby's name, and acknowledges each write.
+    ForeignReceiverCounts,
     /// A node leads although it has less data than at its election.
     LeadsWithLess,
     /// A wiped voter does not ask consensus what it may have promised.

@@ -74,7 +74,10 @@ impl TestedEngine {
         let options = Options { disks: disks.to_vec(), ..Options::network() };
         match self {
             // Allows a backup tool to read the log.
-            Self::Postgres => Ok(options.set("engine.hba=[\"local replication trine scram-sha-256\"]")),
+            Self::Postgres => Ok(options.set(&format!(
+                "engine.hba=[\"local replication {} scram-sha-256\"]",
+                super::user_faults::LOG_ROLE
+            ))),
             Self::Redis | Self::Firebird | Self::Sqlite => Ok(options.volume(self.name())),
             Self::Mariadb => Ok(options.with(TestDatabase::Mariadb)),
             Self::Mysql => Ok(options.with(TestDatabase::Mysql)),

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -24,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A table that only readers use. The table is created again for each reader.
 const TABLE: &str = "torture_read";
+
+/// The role of the tools that read a primary's log.
+pub const LOG_ROLE: &str = "torture_log";
 
 /// The path of the socket of a node's database.
 fn socket(cluster: &Cluster, node: &str) -> PathBuf {
@@ -155,30 +158,39 @@ impl Reader {
     }
 }
 
-/// Reads a primary's log with PostgreSQL's own tool, under the name of one of the primary's standbys.
+/// Reads a primary's log with PostgreSQL's own tool, twice. One tool has the plain name of the node `name`,
+/// as a careless user would choose it. The other tool copies a name from the sync rule, and connects to the
+/// writer endpoint.
 ///
 /// # Errors
-/// The tool can't be started.
+/// The database does not answer, or a tool can't be started.
 pub fn receive_log(cluster: &Cluster, node: &str, name: &str, stop: &AtomicBool) -> Result<()> {
-    let dir = &cluster.node(node).dir;
+    let password = SecretsFile::read(&cluster.node(node).dir)?.superuser_password;
+    let session = cluster.sql(node, "postgres")?;
+    // Another fault of the same step may have taken the standbys away.
+    session.rows("set synchronous_commit = local")?;
+    session.rows(&format!(
+        "drop role if exists {LOG_ROLE}; create role {LOG_ROLE} login replication password '{password}'"
+    ))?;
+    let rule = session.value("show synchronous_standby_names")?;
+    let stolen = rule.split(['(', ',', ')']).nth(1).unwrap_or(name).trim_matches('"');
     let into = cluster.dir().join("taken-log");
-    fs::create_dir_all(&into)?;
-    let mut tool = std::process::Command::new(postgres::bin_dir()?.join("pg_receivewal"));
-    tool.env("PGAPPNAME", name).env("PGPASSWORD", SecretsFile::read(dir)?.superuser_password);
-    tool.arg("-h").arg(dir.join("run/db")).args([
-        "-p",
-        &DATABASE_PORT.to_string(),
-        "-U",
-        "trine",
-        "--synchronous",
-        "-D",
-    ]);
-    tool.arg(&into).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut tool = tool.spawn().context("pg_receivewal")?;
+    let mut tools = Vec::new();
+    for application_name in [name, stolen] {
+        let folder = into.join(tools.len().to_string());
+        fs::create_dir_all(&folder)?;
+        let mut tool = Command::new(postgres::bin_dir()?.join("pg_receivewal"));
+        tool.env("PGAPPNAME", application_name).env("PGPASSWORD", &password);
+        tool.args(["-h", &cluster.node(node).address, "-p", "6432", "-U", LOG_ROLE, "--synchronous", "-D"]);
+        tool.arg(folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        tools.push(cluster.client_namespace().enter(move || tool.spawn().context("pg_receivewal"))?);
+    }
     while !stop.load(Ordering::Relaxed) {
         thread::sleep(POLL_INTERVAL);
     }
-    tool.kill()?;
-    tool.wait()?;
-    fs::remove_dir_all(&into).context("removing what it has taken")
+    for mut tool in tools {
+        tool.kill()?;
+        tool.wait()?;
+    }
+    fs::remove_dir_all(&into).context("removing what the tools have taken")
 }
