@@ -43,6 +43,7 @@ impl ElectionGate {
     /// Runs until consensus ends.
     pub(crate) async fn run(self) {
         let mut membership = self.signals.membership.subscribe();
+        let mut leader = self.signals.leader.subscribe();
         loop {
             if matches!(*membership.borrow_and_update(), Membership::Replaced | Membership::Failed(_)) {
                 self.raft.runtime_config().elect(false);
@@ -55,8 +56,15 @@ impl ElectionGate {
                 continue;
             }
             // A leader hears no leader either, and openraft starts no elections on a leader.
-            let leads = self.signals.leader.borrow().as_ref() == Some(&self.me);
-            self.raft.runtime_config().elect(!leads && self.majority_is_without_leader().await);
+            if leader.borrow_and_update().as_ref() == Some(&self.me) {
+                self.raft.runtime_config().elect(false);
+                tokio::select! {
+                    _ = leader.changed() => {}
+                    _ = membership.changed() => {}
+                }
+                continue;
+            }
+            self.raft.runtime_config().elect(self.majority_is_without_leader().await);
             sleep(POLL_INTERVAL).await;
         }
     }

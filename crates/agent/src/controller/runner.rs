@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 use trine_protocol::{ApplyOutcome, Controller, FeatureLevel};
 
 use crate::node::Node;
@@ -27,11 +27,9 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
         tracing::info!("this node leads consensus: it controls the cluster");
         node.report_now.notify_one();
         let mut controller = Controller::default();
-        let mut beat = interval(STEP_INTERVAL);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while leader.borrow().as_ref() == Some(node.me()) {
             tokio::select! {
-                _ = beat.tick() => {}
+                () = sleep(STEP_INTERVAL) => {}
                 () = node.reports.updated.notified() => {}
                 _ = state.changed() => {}
                 _ = leader.changed() => {}
