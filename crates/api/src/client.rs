@@ -17,8 +17,8 @@ use trine_platform::{HostPort, Network};
 use crate::routes::LoginLink;
 use crate::uris::percent_encode;
 use crate::{
-    Accepted, ApiError, AvailabilityReport, DrillStatus, ErrorCode, EventView, Events, Findings, Month,
-    NotificationTest, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, DrillStatus, ErrorCode, EventView, Events, Findings,
+    FinishedDrill, Month, NotificationTest, Request, Status, Uris,
 };
 
 pub use error::ClientError;
@@ -155,6 +155,15 @@ impl Client {
         self.get_any("/v1/drills", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
+    /// Hands a drill that the caller has run to one node, and returns the drill's name. If a node does not
+    /// answer, the next one is asked, so the drill may be stored twice.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn record_drill(&self, drill: &FinishedDrill) -> Result<String, ClientError> {
+        self.post_to_any("/v1/drills", json_body(drill)?, QUICK_RESPONSE_TIMEOUT).await
+    }
+
     /// Makes all nodes examine their databases, and returns the findings. The client asks one node after the
     /// other: if two nodes were asked at once, every database would be examined twice.
     ///
@@ -184,7 +193,7 @@ impl Client {
         // A name can contain any character until the node has checked it.
         let query = target.map(|name| format!("?target={}", percent_encode(name))).unwrap_or_default();
         let path = format!("/v1/notify/test{query}");
-        self.post_to_any(&path, RESPONSE_TIMEOUT).await
+        self.post_to_any(&path, Bytes::new(), RESPONSE_TIMEOUT).await
     }
 
     /// Sends a request to the cluster. Returns when the request is accepted, not when it is done.
@@ -192,10 +201,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. After [`ClientError::Unknown`], the cluster may have accepted the request.
     pub async fn request(&self, request: &Request) -> Result<Accepted, ClientError> {
-        let body = Bytes::from(
-            serde_json::to_vec(request)
-                .map_err(|e| ClientError::InvalidResponse { url: String::new(), reason: e.to_string() })?,
-        );
+        let body = json_body(request)?;
         let mut tried = Vec::new();
         let mut refused = None;
         for server in &self.servers {
@@ -223,15 +229,21 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn login_link(&self) -> Result<String, ClientError> {
-        let link: LoginLink = self.post_to_any("/v1/login-link", QUICK_RESPONSE_TIMEOUT).await?;
+        let link: LoginLink =
+            self.post_to_any("/v1/login-link", Bytes::new(), QUICK_RESPONSE_TIMEOUT).await?;
         Ok(link.url)
     }
 
     /// Returns the answer of the first server that answers. Several servers may do what the request asks for.
-    async fn post_to_any<T: DeserializeOwned>(&self, path: &str, limit: Duration) -> Result<T, ClientError> {
+    async fn post_to_any<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<T, ClientError> {
         let mut tried = Vec::new();
         for server in &self.servers {
-            match self.sender.send(server, Method::POST, path, Bytes::new(), limit).await {
+            match self.sender.send(server, Method::POST, path, body.clone(), limit).await {
                 SendOutcome::NotSent(reason) | SendOutcome::NoResponse(reason) => {
                     tried.push(format!("{}: {reason}", server.url));
                 }
@@ -289,6 +301,11 @@ impl Client {
             SendOutcome::Response(status, body) => parse_response(server, status, &body),
         }
     }
+}
+
+fn json_body(value: &impl serde::Serialize) -> Result<Bytes, ClientError> {
+    let body = serde_json::to_vec(value).map(Bytes::from);
+    body.map_err(|e| ClientError::InvalidResponse { url: String::new(), reason: e.to_string() })
 }
 
 fn parse_response<T: DeserializeOwned>(

@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use trine_protocol::Actor;
 
 use crate::{
-    Accepted, ApiError, AvailabilityReport, DrillStatus, EventView, Findings, MetricsHistory, MetricsText,
-    Month, NodeHealth, NotificationTest, Preview, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, DrillStatus, EventView, Findings, FinishedDrill, MetricsHistory,
+    MetricsText, Month, NodeHealth, NotificationTest, Preview, Request, Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -50,6 +50,16 @@ pub trait Control: NodeHealth {
     /// # Errors
     /// [`ApiError`] while the agent has no answer yet.
     async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError>;
+
+    /// Stores a drill that `actor` has run, and returns the drill's name. Only for callers with the token.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the report is not valid, or this node can't store the drill now. By default, no drill is
+    /// stored.
+    async fn record_drill(&self, drill: FinishedDrill, actor: Actor) -> Result<String, ApiError> {
+        let _ = (drill, actor);
+        Err(ApiError::wrong_use("this node stores no drills"))
+    }
 
     /// Says what a request would do, and whether the cluster would accept it now. Changes nothing. Only for
     /// callers with the token.

@@ -1,12 +1,14 @@
-//! The JSON of the drills that agents run.
+//! The JSON of the drills that agents run, and of those that `trine drill` has run.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_protocol::Actor;
 
-/// A drill that an agent runs or has run.
+/// A drill that is under way, or over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DrillStatus {
-    /// The drill's name: the node that runs it, and a number.
+    /// The drill's name: the node that runs or stores the drill, and a number.
     pub id: String,
     /// When the drill began, in milliseconds since the Unix epoch.
     pub started_ms: u64,
@@ -23,6 +25,19 @@ pub struct DrillStatus {
     /// The person who has started the drill.
     #[serde(default)]
     pub actor: Option<Actor>,
+}
+
+/// A drill that a client has run by itself, and hands to a node for the list of drills.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FinishedDrill {
+    /// How long the drill took, in milliseconds. The node computes the start from its own clock.
+    pub ms: u64,
+    /// The steps that have begun, in this order.
+    pub steps: Vec<DrillStepStatus>,
+    /// The results: the same object as that of `trine drill --json`.
+    pub report: serde_json::Value,
+    /// The reason why the drill has failed, in one sentence. `None`: the drill has passed.
+    pub problem: Option<String>,
 }
 
 /// The state of a drill.
@@ -47,4 +62,11 @@ pub struct DrillStepStatus {
     pub ok: Option<bool>,
     /// How long the step took, in milliseconds. `None`: the step has not ended.
     pub ms: Option<u64>,
+}
+
+impl DrillStepStatus {
+    /// Records the end of the step.
+    pub fn end(&mut self, is_good: bool, took: Duration) {
+        (self.ok, self.ms) = (Some(is_good), u64::try_from(took.as_millis()).ok());
+    }
 }

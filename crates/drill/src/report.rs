@@ -1,14 +1,14 @@
 //! The results of a drill.
 
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use trine_api::Status;
 
 use crate::error::DrillError;
 use crate::workload::VerifiedRows;
 
 /// The result of one step.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DrillStepResult {
     /// A description of the step.
     pub what: String,
@@ -30,7 +30,7 @@ impl DrillStepResult {
 }
 
 /// The results of a drill.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DrillReport {
     /// The cluster's name.
     pub cluster: String,

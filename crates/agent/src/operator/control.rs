@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_api::{
-    Accepted, ApiError, AvailabilityReport, Control, DrillStatus, EventView, Findings, MetricsHistory,
-    MetricsText, Month, NotificationTest, Preview, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, Control, DrillStatus, EventView, Findings, FinishedDrill,
+    MetricsHistory, MetricsText, Month, NotificationTest, Preview, Request, Status, Uris,
 };
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
@@ -93,6 +93,10 @@ impl Control for NodeControl {
 
     async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError> {
         Ok(drill_list::all_drills(&self.0).await)
+    }
+
+    async fn record_drill(&self, drill: FinishedDrill, actor: Actor) -> Result<String, ApiError> {
+        drill_list::record_drill(&self.0, drill, actor).await
     }
 
     async fn preview(&self, request: Request) -> Result<Preview, ApiError> {

@@ -1,8 +1,11 @@
-//! Shows the drills of all nodes.
+//! Shows the drills of all nodes, and stores those that `trine drill` has run.
 
 use std::time::Duration;
 
-use trine_api::DrillStatus;
+use serde::Deserialize as _;
+use trine_api::{ApiError, DrillStatus, FinishedDrill};
+use trine_drill::DrillReport;
+use trine_protocol::Actor;
 
 use crate::node::Node;
 
@@ -32,4 +35,34 @@ pub(crate) async fn all_drills(node: &Node) -> Vec<DrillStatus> {
     all.extend(others.iter().flat_map(|(_, drills)| drills.iter().cloned()));
     all.sort_by_key(|drill| drill.started_ms);
     all
+}
+
+/// Stores a drill that a client has run, and returns the drill's name.
+///
+/// # Errors
+/// [`ApiError`]: the report is not valid, this node runs another drill, or its disk fails.
+pub(crate) async fn record_drill(
+    node: &Node,
+    drill: FinishedDrill,
+    actor: Actor,
+) -> Result<String, ApiError> {
+    let FinishedDrill { ms, steps, report, problem } = drill;
+    // The console relies on the fields of a report.
+    DrillReport::deserialize(&report)
+        .map_err(|e| ApiError::wrong_use(format!("the drill's report is not valid: {e}")))?;
+    let started_ms = node.clock.wall_ms().saturating_sub(ms);
+    let (number, id) = node.drills.begin(node.me(), started_ms, actor).map_err(|other| {
+        ApiError::not_safe(format!("the drill {other} is under way; nothing was changed"))
+    })?;
+    node.drills.update(number, |stored| {
+        // The client has removed its own table, or has said that the table is left.
+        stored.has_table = false;
+        (stored.drill.steps, stored.drill.report) = (steps, Some(report));
+        stored.end(problem);
+    });
+    if let Err(error) = node.drills.save(number).await {
+        node.drills.discard(number).await;
+        return Err(ApiError::failed(error.to_string()));
+    }
+    Ok(id)
 }

@@ -245,7 +245,7 @@ impl DrillObserver for StepRecorder<'_> {
     fn ended(&self, stage: &DrillStage, is_good: bool, took: Duration) {
         self.drills.update(self.number, |stored| {
             if let Some(step) = stored.drill.steps.last_mut() {
-                (step.ok, step.ms) = (Some(is_good), u64::try_from(took.as_millis()).ok());
+                step.end(is_good, took);
             }
             if is_good && *stage == DrillStage::CleanUp {
                 stored.has_table = false;

@@ -48,7 +48,7 @@ pub(crate) fn router(state: Arc<ServerState>) -> Router {
         .route("/v1/events", get(cluster::events))
         .route("/v1/availability", get(cluster::availability))
         .route("/v1/stream", get(stream::stream))
-        .route("/v1/drills", get(drills::drills))
+        .route("/v1/drills", get(drills::drills).post(drills::record))
         .route("/v1/drills/{id}", get(drills::drill))
         .route("/v1/endpoints", get(cluster::endpoints))
         .route("/v1/doctor", get(cluster::doctor))

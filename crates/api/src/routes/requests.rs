@@ -48,7 +48,7 @@ pub(super) async fn preview(
 
 /// The person behind a request that may change the cluster. The name comes from the client; control
 /// characters are removed.
-fn actor(caller: &Caller, headers: &HeaderMap) -> Actor {
+pub(super) fn actor(caller: &Caller, headers: &HeaderMap) -> Actor {
     let said = headers.get(ACTOR_HEADER).map_or(&b""[..], HeaderValue::as_bytes);
     let text = String::from_utf8_lossy(said);
     let name: String = text.chars().filter(|c| !c.is_control()).take(MAX_USER_NAME_LENGTH).collect();

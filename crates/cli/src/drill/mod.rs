@@ -3,12 +3,13 @@
 mod command;
 mod failure;
 mod report;
+mod terminal;
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use tokio::time::Instant;
 use trine_api::Request;
-use trine_drill::{CustomFault, Drill, DrillObserver, DrillOptions, DrillPlan, DrillProtocol, DrillStage};
+use trine_drill::{CustomFault, Drill, DrillOptions, DrillPlan, DrillProtocol};
 
 use crate::args;
 use crate::confirm::confirm;
@@ -17,6 +18,7 @@ use crate::failure::{CliResult, Failure, error_chain};
 use crate::print;
 
 use command::ShellCommand;
+use terminal::Terminal;
 
 /// The label of the drill's table.
 const LABEL: &str = "trine drill";
@@ -34,7 +36,9 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
             Failure::wrong_use(message).hint("instead, run `trine switchover`, or kill a database by hand")
         );
     };
-    let plan = DrillPlan::new(options(args)?, &before)?;
+    let options = options(args)?;
+    let command = options.fault.as_ref().map(|fault| fault.name());
+    let plan = DrillPlan::new(options, &before)?;
     let consequence = match &args.run {
         Some(_) => Some("The command may end the sessions of the primary's clients"),
         None => Request::StartDrill { primary: args.primary, node: args.node.clone() }.consequence(&before),
@@ -52,11 +56,17 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
     };
     let database = protocol.database(&uri).map_err(|e| Failure::wrong_use(error_chain(&e)))?;
     let drill = Drill::open(plan, database, LABEL, &before, jiff::Timestamp::now()).await?;
-    let (report, verdict) = drill.run(&client, &Terminal).await;
+    let (terminal, began) = (Terminal::default(), Instant::now());
+    let (report, verdict) = drill.run(&client, &terminal).await;
     if args.target.json {
         print::json(&report);
     } else {
         print::line(report::lines(&report).join("\n"));
+    }
+    let problem = verdict.as_ref().err().map(|e| error_chain(e));
+    let finished = terminal.finish(report, problem, began.elapsed(), command.as_deref());
+    if let Err(error) = client.record_drill(&finished).await {
+        print::note(format!("the web console will not show this drill: {}", error_chain(&error)));
     }
     verdict.map_err(Failure::from)
 }
@@ -75,26 +85,6 @@ fn options(args: &args::DrillArgs) -> CliResult<DrillOptions> {
         aim_s: args.aim,
         timeout: Duration::from_secs(args.timeout),
     })
-}
-
-/// Shows on stderr what the drill does. Ctrl-C interrupts the drill.
-struct Terminal;
-
-#[async_trait]
-impl DrillObserver for Terminal {
-    fn begun(&self, stage: &DrillStage) {
-        match stage {
-            DrillStage::WarmUp(_) => print::note(stage),
-            DrillStage::Step(_) => print::note(format!("{stage} …")),
-            DrillStage::Verification | DrillStage::CleanUp => {}
-        }
-    }
-
-    fn ended(&self, _: &DrillStage, _: bool, _: Duration) {}
-
-    async fn interrupted(&self) {
-        let _ = tokio::signal::ctrl_c().await;
-    }
 }
 
 #[cfg(test)]
