@@ -44,7 +44,8 @@ function App() {
     );
 }
 
-async function begin(): Promise<void> {
+/** Uses the login link or the handover in the address, if there is one. Returns whether there was one. */
+async function acceptHandover(): Promise<boolean> {
     const handover = takeHandover();
     if (handover?.lost) arrivedFrom.value = handover.lost;
     if (handover?.login) {
@@ -54,6 +55,15 @@ async function begin(): Promise<void> {
                 : "This login link was used before, or is older than 5 minutes.";
         });
     }
+    return handover !== null;
+}
+
+async function begin(): Promise<void> {
+    await acceptHandover();
+    // A link that is pasted into an open page changes only the part of the address after `#`.
+    addEventListener("hashchange", async () => {
+        if (await acceptHandover()) await findAccess();
+    });
     while (!(await findAccess())) await new Promise((resolve) => setTimeout(resolve, 1000));
     void stayConnected();
 }

@@ -131,7 +131,7 @@ test("a drill with the primary needs the name of the cluster", async (t) => {
     await name.fill("another");
     assert.ok(await button.isDisabled());
     await name.fill((await settled()).cluster);
-    assert.ok(await button.isEnabled());
+    await button.and(page.locator(":enabled")).waitFor();
 });
 
 test("repair is paused with a reason, and resumed", async (t) => {
@@ -179,6 +179,14 @@ test("a drill is started, watched, and reported", async (t) => {
         .getByText(/^None of [\d,]+ acknowledged rows was lost/)
         .first()
         .waitFor();
+});
+
+test("a drill of the command line is shown without its command", async (t) => {
+    const { page, problems } = await openPrimary(t, "drills");
+    await trine("drill", "--yes", "--aim", "60", "--run", "SECRET=hunter2 true");
+    await page.getByRole("article").getByText("a command of the operator").waitFor();
+    assert.doesNotMatch(JSON.stringify(await read("/v1/drills")), /hunter2/);
+    assert.deepEqual(problems, []);
 });
 
 test("each page shows the cluster's own data, without errors", async (t) => {

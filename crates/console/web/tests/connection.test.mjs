@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 
 import { closeBrowser, open } from "./target.mjs";
 
@@ -9,9 +10,17 @@ after(closeBrowser);
 
 const live = (page, node) => page.getByText(`Live from ${node}`).waitFor();
 
+/** Waits until the stream is open, and the page has the login codes for both other nodes. */
+async function connected(page, server) {
+    await page.waitForFunction(
+        () => performance.getEntriesByName(`${location.origin}/v1/login-link`).length >= 2,
+    );
+    while (server.cluster.listeners.size === 0) await setTimeout(10);
+}
+
 test("a broken stream resumes without a gap", async (t) => {
     const { page, server } = await open(t, { place: "timeline" });
-    await live(page, "n1");
+    await connected(page, server);
     server.breakConnections();
     for (let i = 1; i <= 3; i++) server.cluster.event("notification", `while the stream was broken, ${i}`);
     await page.getByText("while the stream was broken, 3").waitFor();
@@ -21,6 +30,7 @@ test("a broken stream resumes without a gap", async (t) => {
 
 test("a request is followed across the death of the node that accepted it", async (t) => {
     const { page, server } = await open(t);
+    await connected(page, server);
     await page.getByRole("button", { name: "Switch over …" }).click();
     const panel = page.getByRole("dialog");
     await panel.getByText("What will happen").waitFor();
@@ -36,7 +46,7 @@ test("a request is followed across the death of the node that accepted it", asyn
 
 test("a node that hangs is left too, and a hanging successor is skipped", async (t) => {
     const { page, server } = await open(t);
-    await live(page, "n1");
+    await connected(page, server);
     // The consensus leader is asked first. It accepts the connection, and never answers.
     server.hang("127.0.0.2");
     server.kill("127.0.0.1");
@@ -45,16 +55,17 @@ test("a node that hangs is left too, and a hanging successor is skipped", async 
 
 test("a page without any node says how old it is, and recovers", async (t) => {
     const { page, server } = await open(t);
-    await live(page, "n1");
+    await connected(page, server);
     for (const address of ["127.0.0.1", "127.0.0.2", "127.0.0.3"]) server.hang(address);
     await page.getByText(/What you see is \d+ s old/).waitFor();
     server.unhang();
-    await live(page, "n1");
+    // The page may have begun to ask another node.
+    await page.getByText(/Live from n\d/).waitFor();
 });
 
 test("on another machine, an expired session hides everything until the next login", async (t) => {
     const { page, server, token } = await open(t, { place: "nodes" });
-    await live(page, "n1");
+    await connected(page, server);
     server.sessions.clear();
     await page.getByRole("button", { name: "Rebuild …" }).first().click();
     await page.getByText("Your session has ended.").waitFor();
@@ -75,7 +86,9 @@ test("a login link works once, and its code leaves the address at once", async (
         async () => (await (await fetch("/v1/login-link", { method: "POST", body: "{}" })).json()).url,
     );
     await context.clearCookies();
-    await page.goto("about:blank");
+    await page.reload();
+    await page.getByLabel("Token").waitFor();
+    // The link is pasted into the open page, which does not load again.
     await page.goto(url);
     await page.getByText("Live from").waitFor();
     assert.ok(!page.url().includes("login"));

@@ -39,6 +39,8 @@ export async function settled() {
             status.health === "healthy" &&
             status.epoch === all[0].epoch &&
             status.sync.standbys.length === 2 &&
+            // An alarm lasts 10 s longer than its cause, and no drill begins in this time.
+            status.alarms.length === 0 &&
             status.requests.every(({ state }) => state !== "pending");
         if (all.every(isSettled)) return { ...all[0], standby: all[0].sync.standbys[0] };
         assert.ok(Date.now() < end, `the cluster does not become healthy: ${JSON.stringify(all)}`);

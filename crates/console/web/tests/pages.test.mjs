@@ -42,6 +42,10 @@ test("the panel has no barriers, and the keyboard opens and closes it", async (t
     assert.deepEqual(await barriers(page), []);
     await page.keyboard.press("Escape");
     await page.getByRole("dialog").waitFor({ state: "detached" });
+    const focused = page.locator(":focus", { hasText: "Switch over …" });
+    await focused.press("Enter");
+    await page.getByRole("dialog").getByRole("button", { name: "Close" }).press("Enter");
+    await focused.waitFor();
 });
 
 /** The first sentence of the overview in each scenario. */

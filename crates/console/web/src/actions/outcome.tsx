@@ -22,6 +22,8 @@ interface Props {
     sent: Sent;
     /** `null`: the answer is not there yet, or was lost. */
     answer: Accepted | null;
+    /** Whether the page still waits for the answer. A switchover is accepted only after a checkpoint. */
+    isSending: boolean;
     retry: () => void;
 }
 
@@ -32,8 +34,8 @@ interface Result {
     isOver: boolean;
 }
 
-export function Outcome({ draft, sent, answer, retry }: Props) {
-    const result = judge(draft, sent, answer);
+export function Outcome({ draft, sent, answer, isSending, retry }: Props) {
+    const result = judge(draft, sent, answer, isSending);
     const happened = events.value.filter((event) => event.number > sent.event);
     return (
         <div class="outcome">
@@ -74,14 +76,15 @@ export function Outcome({ draft, sent, answer, retry }: Props) {
 
 const sinceSent = (event: EventView, sent: Sent) => Math.max(0, Date.parse(event.time) - sent.atMs);
 
-function judge(draft: Draft, sent: Sent, answer: Accepted | null): Result {
+function judge(draft: Draft, sent: Sent, answer: Accepted | null, isSending: boolean): Result {
     const known = status.value;
     const elapsed = Math.max(0, now.value - sent.atMs);
+    const action = ACTION_TABLE[draft.act];
+    // Without an answer, the request is the first one of its kind. A drill makes requests of its own.
     const mine = known?.requests.find((r) =>
-        answer?.request ? r.number === answer.request : r.number > sent.request,
+        answer ? r.number === answer.request : r.number > sent.request && r.what.startsWith(draft.act),
     );
     if (mine) return judgeRequest(mine, elapsed);
-    const action = ACTION_TABLE[draft.act];
     if (answer && !answer.request)
         return {
             tone: "good",
@@ -89,14 +92,14 @@ function judge(draft: Draft, sent: Sent, answer: Accepted | null): Result {
             isOver: true,
         };
     if (known && action.isDone?.(draft, known)) return { tone: "good", text: "Done.", isOver: true };
-    const isLost = !answer && connection.value.state === "live" && elapsed > LOST_AFTER_MS;
+    const isLost = !answer && !isSending && connection.value.state === "live" && elapsed > LOST_AFTER_MS;
     if (isLost) {
         return {
             tone: "bad",
-            text: "The cluster does not have this request.",
-            todo: action.fields.includes("primary")
-                ? "Look at the page Drills before you try again."
-                : "It was lost on its way, and nothing was changed.",
+            text: "The cluster does not have this request so far.",
+            todo: `Its answer was lost. Look at the page ${
+                draft.act === "start_drill" ? "Drills" : "Overview"
+            } before you try again.`,
             isOver: true,
         };
     }

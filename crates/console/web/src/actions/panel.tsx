@@ -12,6 +12,7 @@ import { Shape } from "../ui/shape";
 import { closeAction, draft, markSent, sent, unmarkSent } from "./draft";
 import { Fields } from "./fields";
 import { Outcome } from "./outcome";
+import { usePreview } from "./preview";
 import { Refusal } from "./refusal";
 import { ACTION_TABLE, type Draft } from "./table";
 
@@ -22,7 +23,13 @@ export function ActionPanel() {
     const known = status.value;
     const isOpen = open !== null && known !== null;
     useEffect(() => {
-        if (isOpen && !dialog.current?.open) dialog.current?.showModal();
+        if (!isOpen) return;
+        const opener = document.activeElement;
+        if (!dialog.current?.open) dialog.current?.showModal();
+        // The browser returns the focus only if the dialog is closed before it is removed.
+        return () => {
+            if (opener instanceof HTMLElement) opener.focus();
+        };
     }, [isOpen]);
     if (!open || !known) return null;
     return (
@@ -57,8 +64,9 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
     const [reason, setReason] = useState("");
     const [typed, setTyped] = useState("");
     const [answer, setAnswer] = useState<Accepted | null>(null);
+    const [isSending, setIsSending] = useState(false);
     const [refusal, setRefusal] = useState<ApiFailure | null>(null);
-    const preview = usePreview(open);
+    const preview = usePreview(open, sent.value === null);
     const chosen = { ...open, reason };
     const action = ACTION_TABLE[open.act];
 
@@ -66,7 +74,13 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
         return (
             <>
                 <PanelHead title={action.button(chosen)} />
-                <Outcome draft={chosen} sent={sent.value} answer={answer} retry={unmarkSent} />
+                <Outcome
+                    draft={chosen}
+                    sent={sent.value}
+                    answer={answer}
+                    isSending={isSending}
+                    retry={unmarkSent}
+                />
             </>
         );
     }
@@ -75,6 +89,7 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
         event.preventDefault();
         setRefusal(null);
         setAnswer(null);
+        setIsSending(true);
         markSent(nodeNow());
         try {
             setAnswer(await api<Accepted>("/v1/request", { body: action.request(chosen) }));
@@ -84,6 +99,8 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
                 unmarkSent();
                 setRefusal(failure);
             }
+        } finally {
+            setIsSending(false);
         }
     };
 
@@ -124,25 +141,6 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
             </form>
         </>
     );
-}
-
-/** Asks the cluster what the action would do. `null`: there is no answer yet. */
-function usePreview(open: Draft): Preview | ApiFailure | null {
-    const [preview, setPreview] = useState<Preview | ApiFailure | null>(null);
-    // The reason changes nothing about the preview.
-    const request = JSON.stringify(ACTION_TABLE[open.act].request({ ...open, reason: "…" }));
-    const health = status.value?.health;
-    useEffect(() => {
-        let isCurrent = true;
-        api<Preview>("/v1/preview", { body: JSON.parse(request) }).then(
-            (found) => isCurrent && setPreview(found),
-            (failure) => isCurrent && setPreview(failure),
-        );
-        return () => {
-            isCurrent = false;
-        };
-    }, [request, health]);
-    return preview;
 }
 
 function PreviewText({ preview }: { preview: Preview }) {

@@ -47,10 +47,10 @@ export class HistoryReader {
 
     /** Reads what is new. Throws an `ApiFailure`. */
     async read(nowMs: number): Promise<Measured> {
-        if (this.names.length === 0) {
-            const all = await api<string[]>("/v1/history/series");
-            this.names = all.filter((name) => WANTED.has(metricOf(name)));
-        }
+        // Some series begin later, for example when the node becomes the primary.
+        const all = await api<string[]>("/v1/history/series");
+        const names = all.filter((name) => WANTED.has(metricOf(name)));
+        if (names.join() !== this.names.join()) [this.names, this.known] = [names, null];
         const stepMs = this.range.step * 1000;
         const end = this.known
             ? this.known.from_ms + length(this.known) * stepMs

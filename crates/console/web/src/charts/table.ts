@@ -1,6 +1,7 @@
 // The charts of the page Performance. Each one answers a question. docs/metrics.md explains the metrics.
 
 import { bytes, duration } from "../format";
+import { status } from "../state/cluster";
 
 /** A series of the node's history. */
 export interface Series {
@@ -52,8 +53,10 @@ export function commitParts(found: Record<string, Series[]>): Line[] {
         found["trine_commit_seconds"]?.find((one) => one.labels["part"] === label);
     const [local, replication] = [part("local"), part("replication")];
     if (!local || !replication) return [];
+    // MariaDB and MySQL do not say how long their own part takes.
+    const isEstimated = ["mariadb", "mysql"].includes(status.peek()?.engine ?? "");
     return [
-        { name: "in the database", values: local.values },
+        { name: isEstimated ? "a write to the agent's disk" : "in the database", values: local.values },
         { name: "until a standby has it", values: replication.values },
     ];
 }
