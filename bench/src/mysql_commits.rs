@@ -27,15 +27,20 @@ fn agents_seconds(cluster: &Cluster) -> Result<f64> {
 }
 
 /// A series of measurements. Each measurement inserts rows with ids of its own.
-struct InsertBenchmark<'a> {
-    a: &'a CommitsArguments,
+pub(crate) struct InsertBenchmark<'a> {
+    /// The length of each measurement.
+    time: Duration,
     cluster: &'a Cluster,
     next: i64,
 }
 
-impl InsertBenchmark<'_> {
+impl<'a> InsertBenchmark<'a> {
+    pub(crate) fn new(cluster: &'a Cluster, seconds: u32) -> Self {
+        Self { time: Duration::from_secs(seconds.into()), cluster, next: 0 }
+    }
+
     /// Measures the acknowledged inserts per second.
-    fn rate(&mut self, dsn: &str, clients: usize) -> Result<f64> {
+    pub(crate) fn rate(&mut self, dsn: &str, clients: usize) -> Result<f64> {
         self.next += 1;
         let first_id = self.next * 100_000_000;
         let options =
@@ -44,7 +49,7 @@ impl InsertBenchmark<'_> {
         writer.wait_acked(u64::try_from(clients)?)?;
         std::thread::sleep(WARM_UP);
         let from = now_ns();
-        std::thread::sleep(Duration::from_secs(self.a.seconds.into()));
+        std::thread::sleep(self.time);
         let upto = now_ns();
         let report = writer.stop()?;
         ensure!(report.unknown.is_empty(), "inserts without an answer: {:?}", report.errors);
@@ -60,7 +65,7 @@ pub(crate) fn run(a: &CommitsArguments, results: &mut Results) -> Result<()> {
     let primary = cluster.wait_healthy()?.primary.context("a healthy cluster has a primary")?;
     let baseline = BaselineMysql::start(&cluster, a.engine)?;
     let here = cluster.writer_at(&[&primary])?;
-    let mut benchmark = InsertBenchmark { a, cluster: &cluster, next: 0 };
+    let mut benchmark = InsertBenchmark::new(&cluster, a.seconds);
     let compare = |n: &usize| {
         Comparison::new("trine", if *n == 1 { "1 client".into() } else { format!("{n} clients") }, AIM)
     };
