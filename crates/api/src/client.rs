@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use trine_platform::{HostPort, Network};
 
+use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
-use crate::uris::percent_encode;
 use crate::{
     Accepted, ApiError, AvailabilityReport, DrillStatus, ErrorCode, EventView, Events, Findings,
     FinishedDrill, Month, NotificationTest, Request, Status, Uris,

@@ -35,54 +35,44 @@ mod answers;
 mod client;
 mod control;
 pub mod drill;
-mod drill_status;
-mod events;
-mod findings;
 #[doc(hidden)]
 pub mod fuzzing;
 mod health;
 mod health_server;
 mod http_server;
-mod metrics;
-mod notifications;
+mod json;
 mod permission;
-mod preview;
 mod request_monitor;
-mod requests;
 mod routes;
 mod scrape;
 mod server;
 mod server_config;
 mod server_state;
-mod settings;
-mod status;
 mod stream;
 mod tls;
-mod troubles;
 mod unread_answers;
-mod uris;
 
 pub use client::{Client, ClientError, api_url};
 pub use control::Control;
-pub use drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
-pub use events::{EventView, Events};
-pub use findings::{ClusterFinding, FindingSeverity, Findings};
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
 pub use health_server::HealthServer;
-pub use metrics::{MetricsHistory, MetricsText};
-pub use notifications::{NotificationTest, TargetAnswer};
-pub use preview::{Preview, PreviewCheck};
-pub use request_monitor::{RequestMonitor, RequestProgress};
-pub use requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
-pub use server::{ApiServer, tls_unless_loopback};
-pub use server_config::ServerConfig;
-pub use settings::SettingsView;
-pub use status::{
+pub use json::drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
+pub use json::events::{EventView, Events};
+pub use json::findings::{ClusterFinding, FindingSeverity, Findings};
+pub use json::metrics::{MetricsHistory, MetricsText};
+pub use json::notifications::{NotificationTest, TargetAnswer};
+pub use json::preview::{Preview, PreviewCheck};
+pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
+pub use json::settings::SettingsView;
+pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,
 };
+pub use json::troubles::TroubleView;
+pub use json::uris::Uris;
+pub use request_monitor::{RequestMonitor, RequestProgress};
+pub use server::{ApiServer, tls_unless_loopback};
+pub use server_config::ServerConfig;
 pub use trine_availability::{
     AvailabilityDay, AvailabilityOutage, AvailabilityReport, AvailabilitySummary, InvalidMonth, Month,
 };
-pub use troubles::TroubleView;
-pub use uris::Uris;

@@ -3,7 +3,7 @@
 
 use crate::mysql::dialect::mysql::dump::restrict_request;
 use crate::mysql::dialect::{GtidSet, KnownTransactions, mariadb};
-use crate::mysql::stream::EventReader;
+use crate::mysql::semisync::stream::EventReader;
 
 /// A file of MariaDB's binary log.
 pub fn mariadb_binlog(bytes: &[u8]) {

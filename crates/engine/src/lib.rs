@@ -8,39 +8,24 @@
 //! future of an engine at any time. Every operation can be started again after that, and after a SIGKILL of
 //! any process at any point.
 
-mod account;
-mod adoption;
-mod barrier;
 mod commit_times;
+mod common;
 mod compare;
 mod container_error;
-mod database_paths;
 mod error;
-mod files;
 mod finding;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod guard;
 mod history;
-mod identity_file;
 mod inspection;
-mod inspection_runner;
-mod kept_log;
-mod measurement_runner;
 mod measurements;
 pub mod mysql;
 mod offset_unit;
 mod peers;
 pub mod postgres;
-mod recent_messages;
-mod replace_copy;
-mod replay_monitor;
 mod replication_stopped;
-mod safe_fs;
 mod sealed;
-mod startup;
-mod threads;
-mod tool;
 mod transaction_number;
 mod verification;
 mod versions;

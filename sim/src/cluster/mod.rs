@@ -2,9 +2,9 @@
 //!
 //! The real parts are the agent (with its reconciler, lease, operator requests, controller and endpoints),
 //! consensus with its log in redb, the transport with TLS, and the API. The machines below are simulated.
-//! [turmoil](https://docs.rs/turmoil) simulates the network and the time, and `disk` and `clock` the rest.
-//! `database` and `engine` simulate a database with the difficult behaviour of PostgreSQL, and `semisync`
-//! with that of MariaDB and MySQL. `entropy` makes all randomness depend on the seed.
+//! [turmoil](https://docs.rs/turmoil) simulates the network and the time, and `machine` the rest.
+//! `database` and `postgres` simulate a database with the difficult behaviour of PostgreSQL, and `semisync`
+//! with that of MariaDB and MySQL. `machine::entropy` makes all randomness depend on the seed.
 //!
 //! The modules for the state are at the bottom: `entry`, `receiver`, `semisync_receiver`, `semisync_state`,
 //! `database` and `world`, in this order. The modules above add behaviour to `Database` and `World`, and
@@ -13,21 +13,16 @@
 mod campaign;
 mod checks;
 mod client;
-mod clock;
 mod database;
-mod disk;
-mod engine;
-mod entropy;
 mod entry;
 mod faults;
 mod foreign_receiver;
 mod handle;
-mod inspection;
-mod links;
-mod network;
+mod machine;
 mod node;
 mod operator;
 mod plan;
+mod postgres;
 mod product;
 mod reader;
 mod receiver;
@@ -38,7 +33,6 @@ mod semisync_state;
 mod session;
 mod shrink;
 mod simulation;
-mod stream;
 mod tick;
 mod trace;
 mod world;

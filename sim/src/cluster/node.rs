@@ -17,9 +17,9 @@ use trine_platform::RelayThreads;
 use trine_protocol::NodeName;
 use trine_transport::Authority;
 
-use super::engine::SimEngine;
-use super::network::SimNetwork;
+use super::machine::network::SimNetwork;
 use super::plan::Plan;
+use super::postgres::engine::SimEngine;
 use super::semisync::SemiSyncEngine;
 use super::world::{Shared, lock};
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use trine_api::{Client, Request};
 
 use super::client::{SharedHistory, lock_history};
-use super::network::SimNetwork;
+use super::machine::network::SimNetwork;
 use super::node::{TOKEN, address};
 use super::world::{Shared, lock};
 

@@ -18,17 +18,17 @@ use trine_agent::Ports;
 use turmoil::Sim;
 
 use super::client::{Client, ClientHistory, SharedHistory, lock_history};
-use super::clock::SimClock;
 use super::database::Database;
-use super::disk::SimDisk;
-use super::links::Links;
+use super::machine::clock::SimClock;
+use super::machine::disk::SimDisk;
+use super::machine::links::Links;
 use super::node::{self, Folders, address, name};
 use super::operator::{self, RequestQueue};
 use super::plan::{Plan, Step};
 use super::semisync::epoch_of_log;
 use super::trace::{self, Trace};
 use super::world::{MS, Machine, Shared, World, lock};
-use super::{checks, entropy};
+use super::{checks, machine::entropy};
 
 /// How long the cluster may take to open at the start, in milliseconds.
 const OPEN_TIMEOUT_MS: u64 = 30_000;

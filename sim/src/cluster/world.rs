@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use trine_engine::{CopyId, EpochHistory, ProcessState};
 use trine_protocol::{Epoch, NodeName};
 
-use super::clock::SimClock;
 use super::database::Database;
-use super::disk::SimDisk;
 use super::entry::{Entry, EntryKind};
+use super::machine::clock::SimClock;
+use super::machine::disk::SimDisk;
 use super::plan::InjectedBug;
 use super::product::Product;
 use super::trace::Trace;

@@ -9,8 +9,9 @@
 //!
 //! # Invariants
 //!
-//! - Acknowledgements are `CopyData` messages. The filter accepts `CopyData` only after the server has started
-//!   a copy for the client's newest request. The server has then reported the name under which it streams.
+//! - Acknowledgements are `CopyData` messages. The filter accepts `CopyData` only after the server has
+//!   started a copy for the client's newest request. The server has then reported the name under which it
+//!   streams.
 //! - The server remembers an acknowledged position for the later streams of the session. So after the first
 //!   `CopyData`, the filter accepts a request only after the answer to the previous request.
 

@@ -11,15 +11,15 @@ use mysql_async::prelude::FromValue;
 use tokio::time::{sleep, timeout};
 use trine_protocol::Epoch;
 
-use super::adopt::find_links;
 use super::dialect::Dialect;
 use super::dialect_info::{DialectInfo, SettingRules};
+use super::lifecycle::adopt::find_links;
 use super::session::{MysqlSession, column};
 use super::settings::same_value;
 use super::state::Mysql;
 use super::variables::global;
+use crate::common::replay_monitor::replay_finding;
 use crate::finding::{DIAGNOSIS_TIMEOUT, STATEMENT_TIMEOUT_S};
-use crate::replay_monitor::replay_finding;
 use crate::{EngineError, Finding, SyncSetting};
 
 /// The databases that do not belong to users.

@@ -16,10 +16,10 @@ use super::paths::MysqlPaths;
 use super::settings;
 use super::state::Mysql;
 use super::writer_probe::MysqlProbe;
-use crate::account::Account;
+use crate::common::account::Account;
+use crate::common::inspection_runner::InspectionRunner;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
-use crate::inspection_runner::InspectionRunner;
 use crate::{
     AdoptionResult, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding, FollowOutcome,
     Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState, Progress,

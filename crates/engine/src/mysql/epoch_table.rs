@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::log_end;
 use super::session::literal;
-use crate::safe_fs;
+use crate::common::safe_fs;
 
 /// The statements that create what is missing of the cluster's own tables.
 pub(super) const CREATE_TABLES: [&str; 3] = [

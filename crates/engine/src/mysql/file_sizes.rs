@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, FileType, statat};
 
 use super::paths::BINLOG_PREFIX;
-use crate::safe_fs;
+use crate::common::safe_fs;
 
 /// What the names of the received log's files begin with (`relay_log` in `settings.rs`).
 const RECEIVED_PREFIX: &str = "received.";

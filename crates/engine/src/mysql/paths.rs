@@ -4,8 +4,8 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use crate::EngineError;
-use crate::account::Account;
-use crate::database_paths::DatabasePaths;
+use crate::common::account::Account;
+use crate::common::database_paths::DatabasePaths;
 
 /// The name of the socket of a private run.
 const PRIVATE_SOCKET: &str = "private.sock";

@@ -20,15 +20,15 @@ use super::paths::MysqlPaths;
 use super::receiver_proxy::ReceiverProxy;
 use super::session::{MysqlSession, USER};
 use super::standby_registry::StandbyRegistry;
-use crate::account::Account;
-use crate::barrier::Barriers;
+use crate::common::account::Account;
+use crate::common::barrier::Barriers;
+use crate::common::inspection_runner::InspectionRunner;
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::recent_messages::RecentMessages;
+use crate::common::replay_monitor::ReplayMonitor;
+use crate::common::threads::Threads;
 use crate::guard::GuardClient;
 use crate::history::DivergedLog;
-use crate::inspection_runner::InspectionRunner;
-use crate::measurement_runner::MeasurementRunner;
-use crate::recent_messages::RecentMessages;
-use crate::replay_monitor::ReplayMonitor;
-use crate::threads::Threads;
 use crate::{EngineError, PeerConnector, Role, SyncSetting};
 
 /// How many idle connections are kept: as many as the reconciler's operations and a barrier use at once.

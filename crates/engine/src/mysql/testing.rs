@@ -14,7 +14,7 @@ use super::epoch_table::{EpochRecord, KnownEpochs};
 use super::paths::MysqlPaths;
 use super::state::Mysql;
 use crate::CopyId;
-use crate::account::Account;
+use crate::common::account::Account;
 use crate::guard::process_tree::ProcessFilter;
 use crate::guard::{GuardClient, GuardCommand};
 

@@ -46,7 +46,7 @@ impl Mysql {
         let started = StartSettings { process: self.database_pid()?, variables: global(&mut session).await? };
         self.return_session(session);
         let text = serde_json::to_string(&started).unwrap_or_default();
-        crate::files::write_readable(&self.paths.variables(), &text)
+        crate::common::files::write_readable(&self.paths.variables(), &text)
     }
 
     /// Returns the finding for the settings that have changed since the start.

@@ -14,8 +14,8 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use trine_platform::BoxStream;
 
-use super::accounts::is_login_refused;
 use super::dialect_info::DialectInfo;
+use super::lifecycle::accounts::is_login_refused;
 use super::probe_tls::forward_login;
 use super::session::column;
 use crate::{EngineError, ProbeAnswer, ProbeError, ProbeTls, WriterProbe};

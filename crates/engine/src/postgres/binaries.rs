@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::{EngineError, safe_fs};
+use crate::{EngineError, common::safe_fs};
 
 /// The oldest major version that has everything that the engine needs.
 pub(super) const OLDEST_MAJOR: u32 = 13;

@@ -7,8 +7,8 @@ use trine_protocol::Moment;
 
 use super::Postgres;
 use super::session::{PgSession, literal};
-use crate::measurement_runner::MeasurementRunner;
-use crate::threads::Threads;
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::threads::Threads;
 use crate::{CommitTimes, EngineError};
 
 /// Makes one pair of commits at a time.

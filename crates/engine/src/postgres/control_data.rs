@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use super::binaries::PgBinaries;
-use crate::account::Account;
-use crate::tool::environment;
+use crate::common::account::Account;
+use crate::common::tool::environment;
 use crate::{CopyId, EngineError};
 
 /// The fields of `pg_control` on which decisions depend.

@@ -14,18 +14,18 @@ use trine_protocol::{Epoch, Moment, NodeName};
 use super::binaries::{PgBinaries, data_major};
 use super::commit_times::CommitProbe;
 use super::config::LiveSettings;
+use super::observe::writer_probe::PostgresProbe;
 use super::paths::PgPaths;
 use super::standby_names::StandbyNameSuffix;
-use super::writer_probe::PostgresProbe;
-use super::{Postgres, PostgresConfig, config, hba, inspect};
-use crate::account::Account;
-use crate::barrier::Barriers;
+use super::{Postgres, PostgresConfig, config, hba, observe::inspect};
+use crate::common::account::Account;
+use crate::common::barrier::Barriers;
+use crate::common::inspection_runner::InspectionRunner;
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::replay_monitor::ReplayMonitor;
+use crate::common::threads::Threads;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
-use crate::inspection_runner::InspectionRunner;
-use crate::measurement_runner::MeasurementRunner;
-use crate::replay_monitor::ReplayMonitor;
-use crate::threads::Threads;
 use crate::{
     AdoptionResult, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding, FollowOutcome,
     Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped, Sealed,

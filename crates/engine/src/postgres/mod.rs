@@ -1,39 +1,25 @@
 //! PostgreSQL 13 and later.
+//!
+//! `engine.rs` is the engine as the agent uses it. The operations are in `lifecycle/`, `replication/` and
+//! `observe/`. The other files contain what several operations use: the settings, the paths, the sessions.
 
-mod adopt;
-mod archive;
 mod binaries;
-mod bootstrap;
-mod clone;
 mod commit_times;
 mod config;
-mod contents;
 mod control_data;
-mod diagnose;
 mod engine;
-mod follow;
 mod hba;
-mod inspect;
-mod log_start;
-mod measure;
+mod lifecycle;
 mod message_limit;
+mod observe;
 mod paths;
-mod position;
 mod private_run;
-mod promote;
-mod rejoin;
+mod replication;
 mod roles;
-mod seal;
-mod senders;
 mod session;
-mod slots;
 mod standby_names;
-mod start;
-mod start_errors;
-mod sync;
 mod tablespaces;
 mod timeline;
-mod writer_probe;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -45,15 +31,15 @@ use tokio::sync::Mutex as AsyncMutex;
 use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName};
 
-use crate::account::Account;
-use crate::barrier::Barriers;
+use crate::common::account::Account;
+use crate::common::barrier::Barriers;
+use crate::common::inspection_runner::InspectionRunner;
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::recent_messages::RecentMessages;
+use crate::common::replay_monitor::ReplayMonitor;
+use crate::common::tool::ToolOutput;
 use crate::guard::{GuardClient, GuardCommand};
 use crate::history::DivergedLog;
-use crate::inspection_runner::InspectionRunner;
-use crate::measurement_runner::MeasurementRunner;
-use crate::recent_messages::RecentMessages;
-use crate::replay_monitor::ReplayMonitor;
-use crate::tool::ToolOutput;
 use crate::{EngineError, PeerConnector};
 use binaries::{PgBinaries, data_major};
 use commit_times::CommitProbe;
@@ -134,8 +120,8 @@ struct Postgres {
     idle: Mutex<Vec<(u32, PgSession)>>,
     /// The programs that were found last.
     cached_binaries: Mutex<Option<PgBinaries>>,
-    inspections: InspectionRunner<inspect::PreparedSession>,
-    measurements: MeasurementRunner<measure::MeasureSession>,
+    inspections: InspectionRunner<observe::inspect::PreparedSession>,
+    measurements: MeasurementRunner<observe::measure::MeasureSession>,
     commit_probe: CommitProbe,
     barriers: Barriers,
     /// Locked while the user's archive is being completed. `archive_run` counts how often this was begun.
@@ -237,7 +223,7 @@ impl Postgres {
 
     /// Writes the settings that change with a reload, but does not reload them.
     fn write_live(&self, live: &LiveSettings) -> Result<(), EngineError> {
-        crate::files::write_readable(
+        crate::common::files::write_readable(
             &self.paths.conf.join("live.conf"),
             &live.render(&self.config, &self.paths, &self.name_suffix),
         )?;
@@ -255,7 +241,7 @@ impl Postgres {
 
     fn strip_auto_conf(&self) -> Result<(), EngineError> {
         let path = self.paths.data.join("postgresql.auto.conf");
-        let text = match crate::safe_fs::read_to_string(&path) {
+        let text = match crate::common::safe_fs::read_to_string(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(EngineError::io("read", path)(e)),

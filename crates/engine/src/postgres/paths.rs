@@ -4,9 +4,9 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use crate::EngineError;
-use crate::account::Account;
-use crate::database_paths::DatabasePaths;
-pub(super) use crate::files::{remove_file, remove_tree, sync_all, sync_dir};
+use crate::common::account::Account;
+use crate::common::database_paths::DatabasePaths;
+pub(super) use crate::common::files::{remove_file, remove_tree, sync_all, sync_dir};
 
 /// The name of the folder of a private run. It is short, because the socket's path is limited.
 const PRIVATE: &str = "p";

@@ -12,9 +12,9 @@ use tokio::process::{Child, Command};
 use super::binaries::PgBinaries;
 use super::roles;
 use super::session::PgSession;
-use crate::account::Account;
-use crate::tool::configure_command;
-use crate::{EngineError, startup};
+use crate::common::account::Account;
+use crate::common::tool::configure_command;
+use crate::{EngineError, common::startup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

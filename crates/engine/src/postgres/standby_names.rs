@@ -18,8 +18,8 @@ use std::time::Duration;
 use trine_protocol::{Moment, NodeName};
 
 use crate::EngineError;
-use crate::files::{sync_dir, write_readable};
-use crate::recent_messages::RecentMessages;
+use crate::common::files::{sync_dir, write_readable};
+use crate::common::recent_messages::RecentMessages;
 
 /// The role for the connections of the nodes. Only a certificate of the cluster permits a login with this
 /// role.

@@ -15,8 +15,8 @@ use super::Postgres;
 use super::binaries::PgBinaries;
 use super::config::conninfo;
 use super::paths::{PgPaths, remove_file, remove_tree};
-use crate::tool::Tool;
-use crate::{EngineError, EpochHistory, Finding, Upstream, safe_fs};
+use crate::common::tool::Tool;
+use crate::{EngineError, EpochHistory, Finding, Upstream, common::safe_fs};
 
 /// The folder with the links to tablespaces, in a data directory.
 const LINKS: &str = "pg_tblspc";

@@ -13,8 +13,8 @@ use std::path::Path;
 use trine_protocol::Epoch;
 
 use super::control_data::{ControlData, parse_lsn};
-use crate::account::Account;
-use crate::{EngineError, Fork, safe_fs};
+use crate::common::account::Account;
+use crate::{EngineError, Fork, common::safe_fs};
 
 /// A timeline with its ancestors.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -16,9 +16,9 @@ use super::standby::own_history;
 use super::state::{EngineState, OpenState};
 use super::writer_probe::VolumeProbe;
 use super::{Instance, verify};
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::threads::Threads;
 use crate::guard::blocking;
-use crate::measurement_runner::MeasurementRunner;
-use crate::threads::Threads;
 use crate::{
     AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
     FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,

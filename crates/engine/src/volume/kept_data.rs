@@ -12,11 +12,11 @@ use trine_volume::{DirectoryStorage, Volume, VolumeSettings};
 
 use super::paths::Paths;
 use super::state::EngineState;
-use crate::files::{remove_tree, sync_all, sync_dir, sync_file_system};
+use crate::common::files::{remove_tree, sync_all, sync_dir, sync_file_system};
+use crate::common::kept_log::{self, KeptLogNote};
 use crate::guard::blocking;
 use crate::history::DivergedLog;
-use crate::kept_log::{self, KeptLogNote};
-use crate::{EngineError, safe_fs};
+use crate::{EngineError, common::safe_fs};
 
 /// The files of an old copy are not kept if there are more of them. The agent computes the size of `kept/`
 /// every few seconds.

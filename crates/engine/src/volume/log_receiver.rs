@@ -10,7 +10,7 @@ use trine_protocol::{Epoch, NodeName};
 use trine_volume::Volume;
 use trine_volume::replication::{ReceiveLogError, Refusal, receive_log};
 
-use crate::threads::Threads;
+use crate::common::threads::Threads;
 use crate::{PeerConnector, PeerRequest};
 
 /// The pause before a broken connection is opened again.

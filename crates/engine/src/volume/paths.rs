@@ -8,8 +8,8 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use trine_volume::is_copy_entry;
 
 use crate::EngineError;
-use crate::files::{remove_tree, sync_dir};
-use crate::identity_file::IdentityFile;
+use crate::common::files::{remove_tree, sync_dir};
+use crate::common::identity_file::IdentityFile;
 
 /// The name of the file that marks a new copy as complete.
 const COMPLETE: &str = "complete";

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::account::Account;
+use crate::common::account::Account;
 
 /// Folders with system programs that the PATH of an ordinary user may not contain.
 const SYSTEM_FOLDERS: [&str; 6] =

@@ -16,7 +16,7 @@ use super::spec::{
 use super::table::{CheckMethodTemplate, CheckTemplate, DatabaseDescription, ListenTemplate, user_numbers};
 use super::template::{Placeholder, Template};
 use crate::EngineError;
-use crate::account::Account;
+use crate::common::account::Account;
 
 /// The maximum length of a unix socket's path, in bytes (`sun_path` without the zero byte at its end).
 const SOCKET_LIMIT: usize = 107;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::spec::{DatabaseSpec, Program};
 use crate::EngineError;
-use crate::files::{remove_file, remove_tree, sync_all};
+use crate::common::files::{remove_file, remove_tree, sync_all};
 use crate::guard::{blocking, process_tree};
 
 /// How much of each output of a program is kept, in bytes.

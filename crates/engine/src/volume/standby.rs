@@ -10,7 +10,7 @@ use trine_volume::{Storage, Volume, VolumeError, replication};
 
 use super::log_receiver::{LogReceiver, ReplicationState};
 use super::state::EngineState;
-use crate::files::{remove_tree, sync_dir};
+use crate::common::files::{remove_tree, sync_dir};
 use crate::guard::blocking;
 use crate::history::DivergedLog;
 use crate::{
@@ -161,7 +161,7 @@ impl EngineState {
         let folder = self.paths.copy.clone();
         let removed = blocking(move || {
             // Without the checkpoint the folder does not count as a copy, whatever else a crash leaves in it.
-            crate::files::remove_file(&folder.join("checkpoint"))?;
+            crate::common::files::remove_file(&folder.join("checkpoint"))?;
             sync_dir(&folder)?;
             remove_tree(&folder)
         });

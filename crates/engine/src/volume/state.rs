@@ -14,10 +14,10 @@ use super::config::VolumeConfig;
 use super::log_receiver::{LogReceiver, ReplicationState};
 use super::mounted_database::MountedDatabase;
 use super::paths::Paths;
+use crate::common::measurement_runner::MeasurementRunner;
+use crate::common::threads::Threads;
 use crate::guard::blocking;
 use crate::history::DivergedLog;
-use crate::measurement_runner::MeasurementRunner;
-use crate::threads::Threads;
 use crate::{CopyId, CopyState, EngineError, PeerConnector, ProcessState, Role};
 
 /// The epoch of an empty volume. The first primary has a higher one.

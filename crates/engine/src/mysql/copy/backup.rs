@@ -13,14 +13,14 @@ use trine_protocol::NodeName;
 
 use super::CopyOffer;
 use super::backup_filter::{Filter, MAX_HEADER, excluded_folders};
-use crate::files::remove_file;
+use crate::common::files::remove_file;
+use crate::common::tool::{Tool, ToolOutput, configure_command};
 use crate::mysql::dialect::mariadb::last_in_list;
 use crate::mysql::log_end::LogEnd;
 use crate::mysql::paths::own;
 use crate::mysql::state::Mysql;
 use crate::mysql::tunnel_messages::{receive_json, send_json};
-use crate::tool::{Tool, ToolOutput, configure_command};
-use crate::{EngineError, Progress, safe_fs};
+use crate::{EngineError, Progress, common::safe_fs};
 
 /// The length of the longest piece, in bytes.
 const MAX_PIECE: usize = 256 << 10;

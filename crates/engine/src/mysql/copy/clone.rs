@@ -20,7 +20,7 @@ use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
 use super::{CopyOffer, receive_offer};
-use crate::files::remove_tree;
+use crate::common::files::remove_tree;
 use crate::mysql::session::{MysqlSession, USER, column, literal};
 use crate::mysql::state::Mysql;
 use crate::{EngineError, PeerConnector, PeerRequest, Progress};

@@ -23,8 +23,8 @@ use super::dialect::Dialect;
 use super::paths::own;
 use super::state::{Mysql, RunningState};
 use super::tunnel_messages::{receive_json, send_json};
-use crate::files::{remove_tree, sync_all};
-use crate::replace_copy::replace_copy;
+use crate::common::files::{remove_tree, sync_all};
+use crate::common::replace_copy::replace_copy;
 use crate::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
 
 /// After this time without a piece of a copy, the agent checks whether commits are stuck.

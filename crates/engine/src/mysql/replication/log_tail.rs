@@ -14,14 +14,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::relay_log::unreadable;
-use crate::files::{remove_tree, sync_dir};
+use crate::common::files::{remove_tree, sync_dir};
 use crate::guard::blocking;
 use crate::history::{DivergedLog, EpochHistory, Fork};
 use crate::mysql::dialect::mariadb::{Gtid, binlog, log_ends};
 use crate::mysql::log_end::{self, LogEnd};
 use crate::mysql::paths::own;
 use crate::mysql::state::Mysql;
-use crate::{EngineError, safe_fs};
+use crate::{EngineError, common::safe_fs};
 
 /// What the names of the binary log's files begin with (`log_bin` in `settings.rs`).
 const BINLOG_PREFIX: &str = "binlog.";

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use crate::files::{remove_file, sync_dir};
+use crate::common::files::{remove_file, sync_dir};
 use crate::history::EpochHistory;
 use crate::mysql::dialect::mariadb::{last_in_list, log_ends};
 use crate::mysql::paths::own;
 use crate::mysql::session::{MysqlSession, REPLICATION, literal};
 use crate::mysql::state::Mysql;
-use crate::{EngineError, safe_fs};
+use crate::{EngineError, common::safe_fs};
 
 /// The end of MariaDB's message when it refuses to cut off the end of its log (`Recovery_context`,
 /// `sql/log.cc`).

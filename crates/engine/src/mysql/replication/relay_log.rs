@@ -13,14 +13,14 @@ use std::process::Stdio;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
-use crate::files::{remove_tree, sync_dir};
+use crate::common::files::{remove_tree, sync_dir};
+use crate::common::tool::configure_command;
 use crate::guard::blocking;
 use crate::mysql::dialect::mariadb::{binlog, log_ends};
 use crate::mysql::log_end::LogEnd;
 use crate::mysql::paths::own;
 use crate::mysql::state::Mysql;
-use crate::tool::configure_command;
-use crate::{EngineError, safe_fs};
+use crate::{EngineError, common::safe_fs};
 
 /// What the names of the relay log's files begin with (`relay_log` in `settings.rs`).
 const RELAY_LOG_PREFIX: &str = "received.";

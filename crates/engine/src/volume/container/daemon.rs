@@ -20,8 +20,8 @@ use tokio::time::timeout;
 
 use super::credentials::credentials;
 use super::{GATE_LABEL, labels};
+use crate::common::files::sync_dir;
 use crate::container_error::ContainerError;
-use crate::files::sync_dir;
 use crate::guard::blocking;
 use crate::guard::container::{ContainerProcesses, GuardedContainer, new_gate};
 use crate::guard::container_holder::{HolderSpec, add_hint, connect, error_message};

@@ -8,7 +8,7 @@ use std::path::Path;
 use crc32fast::Hasher;
 
 use super::gtid::{DOMAIN, Gtid};
-use crate::safe_fs;
+use crate::common::safe_fs;
 
 /// The first bytes of every log file.
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];

@@ -1,0 +1,13 @@
+//! The JSON of the API's requests and answers.
+
+pub(crate) mod drill_status;
+pub(crate) mod events;
+pub(crate) mod findings;
+pub(crate) mod metrics;
+pub(crate) mod notifications;
+pub(crate) mod preview;
+pub(crate) mod requests;
+pub(crate) mod settings;
+pub(crate) mod status;
+pub(crate) mod troubles;
+pub(crate) mod uris;

@@ -1,0 +1,11 @@
+//! The life of a database: its first copy, its starts and stops, and its regular maintenance.
+
+pub(super) mod accounts;
+pub(super) mod adopt;
+pub(super) mod bootstrap;
+pub(super) mod events;
+pub(super) mod maintenance;
+pub(super) mod private_run;
+pub(super) mod settings_check;
+pub(super) mod start;
+pub(super) mod stop;

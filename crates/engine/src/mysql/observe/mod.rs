@@ -1,0 +1,6 @@
+//! What the agent reads from a running database: inspections and metrics.
+
+pub(super) mod inspect;
+pub(super) mod long_transactions;
+pub(super) mod measure;
+pub(super) mod stalled_commit;

@@ -1,0 +1,8 @@
+//! Semi-synchronous replication through the agents: the log, and whose acknowledgements count.
+
+pub(super) mod acks;
+pub(super) mod foreign_acks;
+pub(super) mod receiver;
+pub(crate) mod stream;
+pub(super) mod sync;
+pub(super) mod tunnel;

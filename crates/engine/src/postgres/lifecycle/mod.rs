@@ -1,0 +1,6 @@
+//! The life of a database: its first copy, its starts and stops.
+
+pub(super) mod adopt;
+pub(super) mod bootstrap;
+pub(super) mod start;
+pub(super) mod start_errors;

@@ -1,0 +1,8 @@
+//! What the agent reads from a running database: inspections, metrics, findings and contents.
+
+pub(super) mod contents;
+pub(super) mod diagnose;
+pub(super) mod inspect;
+pub(super) mod measure;
+pub(super) mod senders;
+pub(super) mod writer_probe;

@@ -1,0 +1,12 @@
+//! The roles of a database and their changes: seal, promotion, following, rewind and rebuild.
+
+pub(super) mod archive;
+pub(super) mod clone;
+pub(super) mod follow;
+pub(super) mod log_start;
+pub(super) mod position;
+pub(super) mod promote;
+pub(super) mod rejoin;
+pub(super) mod seal;
+pub(super) mod slots;
+pub(super) mod sync;

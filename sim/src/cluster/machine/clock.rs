@@ -1,0 +1,81 @@
+//! Simulated clocks with different offsets and rates. A clock can be frozen.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use trine_platform::Clock;
+use trine_protocol::Moment;
+
+/// The value of `frozen` while the clock runs.
+const NOT_FROZEN: u64 = u64::MAX;
+
+/// The clock of one machine. Clones share the same clock.
+#[derive(Clone)]
+pub(in crate::cluster) struct SimClock {
+    inner: Arc<ClockState>,
+}
+
+struct ClockState {
+    /// The simulation's own time, in nanoseconds.
+    time: Arc<AtomicU64>,
+    /// What this clock shows at time 0, in nanoseconds.
+    offset: u64,
+    /// The difference to the rate of true time, in parts per million. Positive: the clock is fast.
+    ppm: i64,
+    /// The time that a frozen agent sees, in nanoseconds. [`NOT_FROZEN`]: the clock is not frozen.
+    frozen: AtomicU64,
+    /// The error of the wall clock, in milliseconds.
+    wall: AtomicI64,
+}
+
+impl SimClock {
+    pub(in crate::cluster) fn new(time: Arc<AtomicU64>, offset: Duration, ppm: i64) -> Self {
+        let offset = u64::try_from(offset.as_nanos()).unwrap_or(0);
+        let inner =
+            ClockState { time, offset, ppm, frozen: AtomicU64::new(NOT_FROZEN), wall: AtomicI64::new(0) };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Returns what the clock shows, also while it is frozen for the agent.
+    pub(in crate::cluster) fn read(&self) -> u64 {
+        let time = self.inner.time.load(Relaxed);
+        let drift = i128::from(time) * i128::from(self.inner.ppm) / 1_000_000;
+        (self.inner.offset + time).saturating_add_signed(i64::try_from(drift).unwrap_or(0))
+    }
+
+    /// Freezes the clock for the agent or lets it run again. A process that does not run does not see the
+    /// time pass.
+    pub(in crate::cluster) fn freeze(&self, frozen: bool) {
+        let at = if frozen { self.read() } else { NOT_FROZEN };
+        self.inner.frozen.store(at, Relaxed);
+    }
+
+    /// Changes the wall clock by this many milliseconds.
+    pub(in crate::cluster) fn set_wall(&self, by_ms: i64) {
+        self.inner.wall.fetch_add(by_ms, Relaxed);
+    }
+}
+
+impl fmt::Debug for SimClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SimClock")
+    }
+}
+
+impl Clock for SimClock {
+    fn now(&self) -> Moment {
+        match self.inner.frozen.load(Relaxed) {
+            NOT_FROZEN => Moment::from_nanos(self.read()),
+            at => Moment::from_nanos(at),
+        }
+    }
+
+    fn wall(&self) -> Duration {
+        // 2026-01-01, so that what people see looks like a time.
+        const BEGAN: u64 = 1_767_225_600_000;
+        let passed = self.inner.time.load(Relaxed) / 1_000_000;
+        Duration::from_millis((BEGAN + passed).saturating_add_signed(self.inner.wall.load(Relaxed)))
+    }
+}

@@ -1,0 +1,5 @@
+//! The simulated PostgreSQL: its engine, its inspections and its replication.
+
+pub(super) mod engine;
+pub(super) mod inspection;
+pub(super) mod stream;
