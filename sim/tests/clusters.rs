@@ -104,7 +104,7 @@ fn readers_do_not_hold_up_a_failover() {
     }
 }
 
-/// A client that is no member acknowledges commits. Then the first node, which leads, is cut off from the
+/// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from the
 /// other nodes, and clients still reach this node.
 #[test]
 fn a_foreign_receiver_that_stays_is_noticed() {

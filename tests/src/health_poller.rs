@@ -33,7 +33,7 @@ pub struct PrimaryAnswer {
     pub sent_ns: u64,
     /// When the answer had arrived.
     pub received_ns: u64,
-    /// Whether the answer was 200. A node that does not answer is no primary.
+    /// Whether the answer was 200. A node that does not answer is not a primary.
     pub is_primary: bool,
 }
 

@@ -100,7 +100,7 @@ pub fn processor_seconds(pid: u32) -> Result<f64> {
     Ok(f64::from(ticks) / 100.0)
 }
 
-/// Sends a signal to a process. If the process is already gone, this is no error.
+/// Sends a signal to a process. If the process is already gone, this is not an error.
 ///
 /// # Errors
 /// This user may not send the signal.

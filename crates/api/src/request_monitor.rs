@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_election_is_told_only_when_it_lasts() {
+    fn an_impossible_election_is_reported_only_when_it_lasts() {
         let mut monitor = RequestMonitor::new(&Accepted::default());
         let start = Instant::now();
         let alarm = "no primary can be elected safely: n1 is missing";

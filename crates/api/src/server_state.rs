@@ -67,7 +67,7 @@ impl ServerState {
         self.require_token(caller, headers)
     }
 
-    /// Answers a health check. `None`: the request is no health check.
+    /// Answers a health check. `None`: the request is not a health check.
     pub(crate) fn health(
         &self,
         caller: &Caller,

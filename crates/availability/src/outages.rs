@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_planned_change_that_fails_is_told_from_what_follows() {
+    fn a_planned_change_that_fails_is_distinguished_from_what_follows() {
         let record = MinuteRecord { waited: 0b1111, planned: 0b0011, ..Default::default() };
         assert_eq!(outages(&[record]), [(0, 2, true), (2, 4, false)]);
     }

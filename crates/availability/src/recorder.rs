@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(minutes(&[(500, 2500, ProbeOutcome::Refused)]), [(MINUTE, record)]);
     }
 
-    /// A connection that was asked for just before the end of a minute is no outage of this minute.
+    /// A connection that was asked for just before the end of a minute is not an outage of this minute.
     #[test]
     fn a_connection_counts_for_the_minute_of_its_end() {
         let found = minutes(&[(59_500, 61_000, ProbeOutcome::Served)]);

@@ -91,8 +91,8 @@ fn details(t: &TroubleView, colors: Colors) -> Vec<String> {
     lines
 }
 
-/// Marks an alarm with `!`, and a trouble that is no alarm yet with `?`. Only an alarm that nobody takes care
-/// of is red.
+/// Marks an alarm with `!`, and a trouble that is not an alarm yet with `?`. Only an alarm that nobody takes
+/// care of is red.
 fn paragraph(t: &TroubleView, text: &str, colors: Colors, width: usize) -> Vec<String> {
     let is_alarm = t.alarm_since_ms.is_some();
     let lines = print::wrap(&format!("{} {text}", if is_alarm { "!" } else { "?" }), width, 2);

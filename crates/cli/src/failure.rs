@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn causes_are_told_once_and_without_numbers() {
+    fn causes_are_reported_once_and_without_numbers() {
         let error = ConfigError::Read { path: "/etc/x".into(), source: std::io::Error::from_raw_os_error(2) };
         assert_eq!(error_chain(&error), "can't read /etc/x: No such file or directory");
     }

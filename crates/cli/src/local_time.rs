@@ -9,7 +9,7 @@ pub(crate) fn from_ms(ms: u64) -> String {
     time.map(|time| format(time, "%Y-%m-%d %H:%M:%S")).unwrap_or_default()
 }
 
-/// Formats the time of an event, to the millisecond. A text that is no time stays as it is.
+/// Formats the time of an event, to the millisecond. A text that is not a time stays as it is.
 pub(crate) fn from_rfc3339(text: &str) -> String {
     match text.parse::<Timestamp>() {
         Ok(time) => format(time, "%Y-%m-%d %H:%M:%S%.3f"),

@@ -139,8 +139,8 @@ impl Workload {
         drop_table(&mut *client).await
     }
 
-    fn with_log<T>(&self, look: impl FnOnce(&WriteLog) -> T) -> T {
-        look(&self.log.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_log<T>(&self, read: impl FnOnce(&WriteLog) -> T) -> T {
+        read(&self.log.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

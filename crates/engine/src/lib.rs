@@ -349,7 +349,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     }
 
     /// How long commits take on this primary. Called every 5 s while clients can write. Takes at most 2 s,
-    /// even when the database hangs or a standby is slow. `None`: the database is no primary or does not
+    /// even when the database hangs or a standby is slow. `None`: the database is not a primary or does not
     /// answer, or only the clients' commits are measured and there were none since the last call.
     async fn commit_times(&self) -> Option<CommitTimes> {
         None

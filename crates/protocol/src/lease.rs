@@ -1,4 +1,10 @@
 //! The lease as its holder, the primary, counts it.
+//!
+//! # Invariants
+//!
+//! - The lease ends before a majority of the voters counts it as over: its time begins when a request is
+//!   sent, and a voter's time begins when the request arrives.
+//! - The end of the lease never moves back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

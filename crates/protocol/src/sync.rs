@@ -1,5 +1,10 @@
 //! The sync rule: which standbys must have a commit before the primary acknowledges it, and which nodes
 //! together are sure to have every acknowledged commit.
+//!
+//! # Invariants
+//!
+//! - A set of nodes that is safe under a rule contains the primary, or has a node in common with every set of
+//!   standbys that can acknowledge a commit.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,10 @@
 //! A voter: the epoch that it has promised, and the leases that it may have granted.
+//!
+//! # Invariants
+//!
+//! - The promised epoch never decreases.
+//! - A voter grants no lease of an epoch before its promise, and none while it does not know its promise.
+//! - A voter counts a lease for at least as long as the holder does, if the clocks keep their bound.
 
 use std::time::Duration;
 

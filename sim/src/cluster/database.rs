@@ -14,8 +14,8 @@ use super::semisync_state::SemiSyncState;
 /// The timeline of a copy that no epoch has written to.
 pub(super) const FIRST: u64 = 1;
 
-/// A client that receives a primary's log and acknowledges commits, although the client is no member of the
-/// cluster.
+/// A client that receives a primary's log and acknowledges commits, although the client is not a member of
+/// the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ForeignReceiver {
     Absent,

@@ -1,5 +1,5 @@
 //! A foreign receiver: a client that receives the primary's log and acknowledges commits, although the client
-//! is no member of the cluster.
+//! is not a member of the cluster.
 //!
 //! The database never counts a receiver under the plain name of a node (PostgreSQL) or behind an endpoint
 //! (MariaDB, MySQL). The simulated receiver is the harder case: it uses the name under which a standby counts

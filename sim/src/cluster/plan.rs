@@ -51,7 +51,7 @@ pub enum Fault {
     /// A reader on the standby has a transaction open that blocks the replay of the log. The reader does not
     /// come back after its session has ended.
     ReaderBlocks(TargetNode),
-    /// A client that is no member of the cluster receives the primary's log and acknowledges commits. The
+    /// A client that is not a member of the cluster receives the primary's log and acknowledges commits. The
     /// client does not come back after its connection has ended.
     ForeignReceiver(TargetNode),
     /// An administrator resets the primary's binary log, as soon as the primary is open. (PostgreSQL can't do

@@ -105,9 +105,9 @@ fn keep(record: &TortureRecord, out: &Path) -> Result<()> {
     } else {
         format!("{}-", record.engine.name())
     };
-    let path = |ending: &str| out.join(format!("torture-{day}-{engine}seed-{}.{ending}", record.seed));
-    let write = |ending: &str, text: String| {
-        let path = path(ending);
+    let path = |extension: &str| out.join(format!("torture-{day}-{engine}seed-{}.{extension}", record.seed));
+    let write = |extension: &str, text: String| {
+        let path = path(extension);
         fs::write(&path, text).with_context(|| format!("writing {}", path.display()))
     };
     write("md", report::markdown(record))?;

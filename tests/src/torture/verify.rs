@@ -35,8 +35,8 @@ pub fn each_copy(cluster: &Cluster, check: fn(&Path) -> Result<String>) -> Resul
 /// Runs `redis-check-aof` on the append-only file that the manifest names.
 ///
 /// # Errors
-/// `redis-check-aof` finds a problem. An incomplete entry at the end of the file is no problem: a crash can
-/// leave such an entry, and Redis removes it when it starts.
+/// `redis-check-aof` finds a problem. An incomplete entry at the end of the file is not a problem: a crash
+/// can leave such an entry, and Redis removes it when it starts.
 pub fn redis(files: &Path) -> Result<String> {
     let manifest = files.join("appendonlydir/appendonly.aof.manifest");
     let said = namespace::run(Command::new("redis-check-aof").arg(&manifest))?;

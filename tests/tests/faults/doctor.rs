@@ -21,7 +21,7 @@ struct Finding {
     places: Vec<String>,
 }
 
-fn look(s: &Scenario) -> Result<Findings> {
+fn examine(s: &Scenario) -> Result<Findings> {
     let text = s.cluster.trine_ok(&["doctor", "--json"])?;
     let mut found: Findings = serde_json::from_str(&text).with_context(|| text.clone())?;
     // The free space of this machine's disk does not depend on the tests, so this finding is ignored.
@@ -60,7 +60,7 @@ fn tables_and_settings(database: TestDatabase) {
     scenario(name, &Options::local().with(database), |s| {
         let status = s.cluster.wait_healthy()?;
         s.writer()?.wait_acked(50)?;
-        let found = look(s)?;
+        let found = examine(s)?;
         ensure!(found.findings.is_empty(), "a new cluster is in order: {found:?}");
         ensure!(found.examined.len() == 3, "not every node was asked: {found:?}");
         let (primary, standby) = (s.cluster.primary()?, status.standbys()[0].clone());
@@ -90,7 +90,7 @@ fn tables_and_settings(database: TestDatabase) {
         ] {
             writes.rows(statement)?;
         }
-        let found = look(s)?;
+        let found = examine(s)?;
         writes.rows("xa rollback 'left-open'")?;
         must_name(&found, "warning", "left-open", &primary)?;
         for place in ["app.keyless", "app.gone", "app.old (MyISAM)", "app.nightly"] {
@@ -112,7 +112,7 @@ fn tables_and_settings(database: TestDatabase) {
         writes.rows("drop event app.nightly")?;
         // A node that is down is reported, and the other nodes are examined anyway.
         s.cluster.kill_node(&standby)?;
-        let found = look(s)?;
+        let found = examine(s)?;
         must_name(&found, "warning", "", &standby)?;
         ensure!(found.examined.len() == 2, "{found:?}");
         show(s)?;
@@ -135,7 +135,7 @@ fn postgres() {
     scenario("doctor", &Options::local(), |s| {
         let status = s.cluster.wait_healthy()?;
         s.writer()?.wait_acked(50)?;
-        let found = look(s)?;
+        let found = examine(s)?;
         ensure!(found.findings.is_empty(), "a new cluster is in order: {found:?}");
         ensure!(found.examined.len() == 3, "not every node was asked: {found:?}");
         let (primary, standby) = (s.cluster.primary()?, status.standbys()[0].clone());
@@ -146,7 +146,7 @@ fn postgres() {
         s.cluster.sql(&standby, "postgres")?.rows("alter system set wal_receiver_timeout = '60s'")?;
         s.cluster.sql(&standby, "postgres")?.rows("alter system set max_files_per_process = 900")?;
         s.cluster.sql(&standby, "postgres")?.rows("select pg_reload_conf()")?;
-        let found = look(s)?;
+        let found = examine(s)?;
         must_name(&found, "note", "app.public.scratch", &primary)?;
         must_name(&found, "warning", "role app (synchronous_commit = off)", &primary)?;
         must_name(&found, "warning", "wal_receiver_timeout", &standby)?;

@@ -116,7 +116,7 @@ mod tests {
     use crate::testing::TestNode;
 
     #[tokio::test(start_paused = true)]
-    async fn settings_unlike_the_clusters_are_told() {
+    async fn settings_unlike_the_clusters_are_reported() {
         let t = TestNode::new("n1").await;
         let (config, mut state) = (&t.node.config, (*t.node.state()).clone());
         assert_eq!(settings_differences(config, &state), Vec::<String>::new());
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_at_another_address_is_told_of() {
+    fn a_node_at_another_address_is_reported() {
         let name = |n: &str| n.parse::<NodeName>().unwrap();
         let list = |nodes: &[(&str, &str)]| nodes.iter().map(|(n, at)| (name(n), (*at).to_owned())).collect();
         let (own, theirs): (MemberList, MemberList) = (

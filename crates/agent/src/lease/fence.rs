@@ -1,4 +1,9 @@
 //! Fences a primary that must not serve any longer.
+//!
+//! # Invariants
+//!
+//! - The endpoints stop before the database is killed, so no client gets an answer of a fenced primary.
+//! - The lease is released only when no process of the database is left.
 
 use std::sync::Arc;
 use std::time::Duration;

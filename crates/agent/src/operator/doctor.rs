@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_not_looked_at_is_told_of() {
+    fn a_node_that_was_not_looked_at_is_reported() {
         let results = vec![(name(1), own("1", Vec::new())), (name(2), Err("no way".into()))];
         let all = merge_findings(results, Some(&name(2)), false);
         assert_eq!(all.examined, [name(1)]);
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_differ_are_told() {
+    fn versions_that_differ_are_reported() {
         let results = vec![(name(1), own("1.0.0", Vec::new())), (name(2), own("1.1.0", Vec::new()))];
         let all = merge_findings(results, Some(&name(1)), false);
         assert_eq!(all.findings[0].places, ["n1: 1.0.0", "n2: 1.1.0"]);
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn files_on_another_machine_or_in_memory_are_told_of() {
+    fn files_on_another_machine_or_in_memory_are_reported() {
         let what = |kind, is_trial| {
             unsuitable_file_system(Path::new("/a"), kind, is_trial).map(|f| (f.what, f.places[0].clone()))
         };
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_the_nodes_address_is_told_of() {
+    fn a_certificate_without_the_nodes_address_is_reported() {
         let address = |last| HostAddress::Ip(IpAddr::from([10, 0, 0, last]));
         assert_eq!(missing_addresses(&name(1), &[address(1)], &[address(1)]), None);
         let wanted = [address(1), "prod.db.test".parse().unwrap()];
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_another_machine_is_told_of() {
+    fn a_name_of_another_machine_is_reported() {
         let host: HostAddress = "db1.example".parse().unwrap();
         assert_eq!(foreign_address(&host, IpAddr::from([127, 0, 0, 1])), None);
         // No machine has an address of this network: it is for examples.
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_certificate_that_the_agent_and_the_database_share_is_told_of() {
+    async fn a_certificate_that_the_agent_and_the_database_share_is_reported() {
         let t = crate::testing::TestNode::new("n1").await;
         let found = shared_certificate(&t.node).unwrap();
         assert_eq!(found.places, [t.node.config.node_key().display().to_string()]);

@@ -151,7 +151,7 @@ async fn switchover_checks(
     let obstacles: SwitchoverObstacles = match answer {
         Ok(obstacles) => obstacles,
         Err(error) => {
-            // As for the switchover itself, this is no obstacle: the primary may be what is wrong.
+            // As for the switchover itself, this is not an obstacle: the primary may be what is wrong.
             tracing::info!(%primary, %error, "the primary did not check a switchover");
             warnings.push(format!("{primary} did not say whether it has open transactions"));
             return Vec::new();

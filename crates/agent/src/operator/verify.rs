@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_difference_is_told_until_its_node_is_compared_again() {
+    fn a_known_difference_is_reported_until_its_node_is_compared_again() {
         let node = |n: u8| -> NodeName { format!("n{n}").parse().unwrap() };
         let difference = |what: &str, n| Difference {
             what: what.into(),

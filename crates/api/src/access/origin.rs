@@ -14,7 +14,7 @@ pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
 }
 
 /// Whether a page of another server has caused the request. `none` stands for an address that a person has
-/// typed. Clients that are no browsers send neither header.
+/// typed. Clients that are not browsers send neither header.
 pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
     let is_foreign = headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "same-origin" && site != "none");
     is_foreign || (headers.contains_key(header::ORIGIN) && !is_origin_here(headers))

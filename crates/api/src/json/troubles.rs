@@ -18,7 +18,8 @@ pub struct TroubleView {
     pub text: String,
     /// When the trouble began, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// When the trouble became an alarm, in milliseconds since the Unix epoch. `None`: it is no alarm yet.
+    /// When the trouble became an alarm, in milliseconds since the Unix epoch. `None`: it is not an alarm
+    /// yet.
     #[serde(default)]
     pub alarm_since_ms: Option<u64>,
     /// The person who takes care of the trouble.

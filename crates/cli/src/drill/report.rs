@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_was_interrupted_is_told() {
+    fn a_step_that_was_interrupted_is_reported() {
         let none = DrillReport { steps: Vec::new(), ..report() };
         assert!(lines(&none).join("\n").contains("nothing was done"));
         let begun = DrillReport { under_way: Some("switchover".into()), ..none };

@@ -95,12 +95,12 @@ pub(crate) async fn kill(node: &LocalNode) -> CliResult {
 pub(crate) async fn replace_state(cluster: &LocalCluster, node: &LocalNode) -> CliResult {
     let state = node.dir.join("state");
     if state.exists() {
-        let aside = (1..)
+        let old_state = (1..)
             .map(|n| node.dir.join(format!("state.replaced-{n}")))
             .find(|p| !p.exists())
             .unwrap_or_else(|| node.dir.join("state.replaced"));
-        fs::rename(&state, &aside).map_err(|e| io_failure("move", &state, &e))?;
-        print::note(format!("the old state of {} is kept in {}", node.name, aside.display()));
+        fs::rename(&state, &old_state).map_err(|e| io_failure("move", &state, &e))?;
+        print::note(format!("the old state of {} is kept in {}", node.name, old_state.display()));
     }
     start(cluster, node).await
 }

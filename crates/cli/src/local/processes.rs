@@ -61,7 +61,7 @@ impl Process {
 
     /// Whether the process was killed and is about to end.
     pub(crate) fn is_ending(&self) -> bool {
-        fs::read_to_string(format!("/proc/{}/status", self.pid)).is_ok_and(|status| ending(&status))
+        fs::read_to_string(format!("/proc/{}/status", self.pid)).is_ok_and(|status| is_exiting(&status))
     }
 
     fn read(pid: u32) -> Option<Self> {
@@ -156,7 +156,7 @@ fn gone(fields: &[&str]) -> bool {
 
 /// Whether a process is ending, from /proc/PID/status: its first thread has ended, or it has a pending
 /// SIGKILL.
-fn ending(status: &str) -> bool {
+fn is_exiting(status: &str) -> bool {
     const KILL: u64 = 1 << (9 - 1);
     status.lines().filter_map(|l| l.split_once(':')).any(|(name, value)| match name {
         "State" => value.trim().starts_with(['Z', 'X']),
@@ -248,10 +248,10 @@ mod tests {
         let status = |state, pending, shared| {
             format!("Name:\tx\nState:\t{state}\nSigPnd:\t{pending}\nShdPnd:\t{shared}\n")
         };
-        assert!(ending(&status("Z (zombie)", "0000000000000000", "0000000000000000")));
-        assert!(ending(&status("D (disk sleep)", "0000000000000100", "0000000000000000")));
-        assert!(ending(&status("D (disk sleep)", "0000000000000000", "0000000000000100")));
-        assert!(!ending(&status("S (sleeping)", "0000000000004000", "0000000000000200")));
+        assert!(is_exiting(&status("Z (zombie)", "0000000000000000", "0000000000000000")));
+        assert!(is_exiting(&status("D (disk sleep)", "0000000000000100", "0000000000000000")));
+        assert!(is_exiting(&status("D (disk sleep)", "0000000000000000", "0000000000000100")));
+        assert!(!is_exiting(&status("S (sleeping)", "0000000000004000", "0000000000000200")));
     }
 
     #[test]

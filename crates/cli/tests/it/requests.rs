@@ -331,7 +331,7 @@ fn a_test_of_notifications_shows_each_answer() {
 }
 
 #[test]
-fn refusals_are_told_with_their_exit_code() {
+fn refusals_are_reported_with_their_exit_code() {
     for (refused, code) in [
         (ApiError::failed("no majority"), 1),
         (ApiError::unknown("it may have been taken"), 1),
@@ -454,7 +454,7 @@ fn the_availability_is_shown_with_the_events_of_each_outage() {
 }
 
 #[test]
-fn a_token_is_needed_and_told_about() {
+fn a_token_is_needed_and_explained() {
     let api = Api::of(FakeCluster::default());
     let url = api_url(api.at);
     let run = |token: Option<&str>, args: &[&str]| {

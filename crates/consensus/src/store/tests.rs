@@ -116,7 +116,7 @@ fn a_lost_file_is_no_fresh_start() {
 }
 
 #[test]
-fn a_damaged_file_is_told_and_left_alone() {
+fn a_damaged_file_is_reported_and_left_alone() {
     let dir = filled();
     let path = dir.path().join(LOG_FILE);
     let whole = fs::read(&path).unwrap();

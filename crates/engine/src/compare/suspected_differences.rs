@@ -174,7 +174,7 @@ mod tests {
         );
     }
 
-    /// A standby that could not be asked again says nothing, and is no reason to blame another standby.
+    /// A standby that could not be asked again says nothing, and is not a reason to blame another standby.
     #[test]
     fn a_standby_that_has_gone_is_left_out() {
         let mut suspects = SuspectedDifferences::default();

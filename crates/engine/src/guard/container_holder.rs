@@ -130,11 +130,11 @@ impl HolderSpec {
         let (here, there) = self.data.clone();
         let inside =
             PathBuf::from(format!("/proc/{first}/root")).join(there.strip_prefix("/").unwrap_or(&there));
-        let look = move || {
+        let check = move || {
             let which = |p: &Path| fs::metadata(p).ok().map(|m| (m.dev(), m.ino()));
             (which(&inside), which(&here))
         };
-        match tokio::task::spawn_blocking(look).await {
+        match tokio::task::spawn_blocking(check).await {
             // The process has ended, or its files can't be seen: nothing is known.
             Ok((None, _)) | Err(_) => Ok(()),
             Ok((inside, here)) if inside == here => Ok(()),

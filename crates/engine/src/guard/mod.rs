@@ -366,22 +366,22 @@ impl Shared {
 
     /// Reads the guard's messages until the guard is gone.
     async fn read_messages(self: Arc<Self>, mut lines: tokio::io::Lines<BufReader<UnixStream>>, guard: u32) {
-        let mut ending = None;
+        let mut database_exit = None;
         while let Ok(Some(line)) = lines.next_line().await {
             if let Ok(GuardEvent::Exited(e)) = serde_json::from_str(&line) {
-                ending = Some(e);
+                database_exit = Some(e);
                 break;
             }
         }
-        if ending.is_none() {
+        if database_exit.is_none() {
             self.kill_without_guard(guard).await;
         }
-        if let Some(e) = ending
+        if let Some(e) = database_exit
             && e.deadline
         {
             tracing::warn!("the guard killed the database: the agent did not extend the deadline in time");
         }
-        *self.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = ending;
+        *self.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = database_exit;
         let mut slot = self.connection();
         if slot.as_ref().is_some_and(|l| l.guard == guard) {
             *slot = None;

@@ -276,13 +276,13 @@ impl Guard {
     }
 
     fn report_exit(&self, status: Option<WaitStatus>, deadline: bool) {
-        let ending = DatabaseExit {
+        let database_exit = DatabaseExit {
             code: status.and_then(WaitStatus::exit_status),
             signal: status.and_then(WaitStatus::terminating_signal),
             deadline,
         };
         for agent in &self.agents {
-            send(&agent.stream, &GuardEvent::Exited(ending));
+            send(&agent.stream, &GuardEvent::Exited(database_exit));
         }
     }
 }

@@ -22,13 +22,13 @@ pub(crate) fn signal_if(process: u32, signal: Signal, is_it: impl FnOnce(u32) ->
 /// subreaper. The loop therefore ends only when the last descendant is gone, whatever was forked in the
 /// meantime.
 pub(super) fn kill_and_reap_all(first: Pid) -> Option<WaitStatus> {
-    let mut ending = None;
+    let mut database_exit = None;
     loop {
         kill_all(first);
         match rustix::process::wait(WaitOptions::empty()) {
-            Ok(Some((pid, status))) if pid == first => ending = Some(status),
+            Ok(Some((pid, status))) if pid == first => database_exit = Some(status),
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(_) => return ending,
+            Err(_) => return database_exit,
         }
     }
 }

@@ -55,13 +55,13 @@ struct UserTable {
 
 impl Mysql {
     pub(super) async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
-        let look = async {
+        let diagnosis = async {
             // A new connection, because its time limits must not apply to other work.
             let mut session = self.new_session().await?;
             session.run("set a time limit for its statements", &limits(self.config.dialect)).await?;
             self.diagnose_with(&mut session).await
         };
-        timeout(DIAGNOSIS_TIMEOUT, look).await.unwrap_or(Err(EngineError::Timeout("be examined")))
+        timeout(DIAGNOSIS_TIMEOUT, diagnosis).await.unwrap_or(Err(EngineError::Timeout("be examined")))
     }
 
     async fn diagnose_with(&self, session: &mut MysqlSession) -> Result<Vec<Finding>, EngineError> {
@@ -102,7 +102,7 @@ impl Mysql {
         &self,
         session: &mut MysqlSession,
     ) -> Result<Option<Finding>, EngineError> {
-        const ACTION: &str = "look for files outside the data directory";
+        const ACTION: &str = "diagnosis for files outside the data directory";
         let files = match self.config.dialect.data_directory_format().outside_files {
             Some(asked) => {
                 let files: Vec<[String; 1]> = columns(&session.rows(ACTION, asked).await?, ACTION)?;
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_told_by_what_is_wrong_with_them() {
+    fn tables_are_reported_by_what_is_wrong_with_them() {
         let tables = [
             table("app.good", "InnoDB", true),
             table("app.keyless", "InnoDB", false),

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_logs_are_told_from_the_data() {
+    fn the_logs_are_distinguished_from_the_data() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path();
         fs::create_dir(data.join("app")).unwrap();

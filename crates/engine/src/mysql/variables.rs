@@ -35,7 +35,7 @@ struct StartSettings {
 /// Returns the global settings of the running database, not those of the session.
 pub(super) async fn global(session: &mut MysqlSession) -> Result<BTreeMap<String, String>, EngineError> {
     let rows = session.rows("show its settings", "show global variables").await?;
-    // Settings whose value is no text are left out. They do not matter here.
+    // Settings whose value is not text are left out. They do not matter here.
     Ok(rows.iter().filter_map(|row| Some((column(row, 0)?, column(row, 1)?))).collect())
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_somebody_has_set_is_told() {
+    fn what_somebody_has_set_is_reported() {
         let all = |values: &[(&str, &str)]| -> BTreeMap<String, String> {
             values.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
         };

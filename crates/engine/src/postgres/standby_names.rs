@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ending_stays_the_same() {
+    fn the_suffix_stays_the_same() {
         let dir = tempfile::tempdir().unwrap();
         let first = StandbyNameSuffix::load(dir.path()).unwrap();
         assert_eq!(StandbyNameSuffix::load(dir.path()).unwrap(), first);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_two_connections_is_told_when_both_stay() {
+    fn a_node_with_two_connections_is_reported_when_both_stay() {
         let mut receivers = UnauthorizedReceivers::default();
         let at = |s: u64| Moment::from_nanos(s * 1_000_000_000);
         let n2 = || BTreeSet::from(["n2".parse().unwrap()]);

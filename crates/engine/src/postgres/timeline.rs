@@ -91,7 +91,7 @@ pub(super) fn list(wal: &Path) -> io::Result<Vec<u64>> {
 pub(super) fn remove_diverged(
     wal: &Path,
     control: &ControlData,
-    aside: &Path,
+    saved: &Path,
 ) -> Result<TimelineHistory, EngineError> {
     let failed = || EngineError::io("read the timelines in", wal);
     for timeline in list(wal).map_err(failed())? {
@@ -106,7 +106,7 @@ pub(super) fn remove_diverged(
                     "moved away the history file of a timeline that diverges from this copy's log before the \
                      log's end"
                 );
-                let to = aside.join(file_name(timeline));
+                let to = saved.join(file_name(timeline));
                 safe_fs::copy_prefix(&path, &to, u64::MAX).map_err(EngineError::io("write", &to))?;
                 super::paths::remove_file(&path)?;
             }

@@ -7,7 +7,7 @@ use trine_protocol::Epoch;
 use trine_volume::{Ino, Mount, MountBackend, MountOptions, Op, Volume};
 
 use super::paths::Paths;
-use super::process::describe_ending;
+use super::process::describe_exit;
 use super::run::clear_folder;
 use super::{DatabaseSpec, Instance};
 use crate::guard::blocking;
@@ -75,7 +75,7 @@ impl MountedDatabase {
                 tokio::select! {
                     _ = process.wait_for(|p| *p == ProcessState::Stopped) => {
                         let how =
-                            self.instance.ending().map_or_else(|| "it ended".to_owned(), describe_ending);
+                            self.instance.last_exit().map_or_else(|| "it ended".to_owned(), describe_exit);
                         format!("the database no longer runs: {how}")
                     }
                     why = self.volume.wait_closed() => format!("the volume was closed: {why}"),

@@ -50,8 +50,8 @@ impl EngineState {
                 this.close_volume(&run.volume, Some(&run), &why).await;
             }
         });
-        let (this, look) = (Arc::clone(self), serving);
-        self.threads.spawn(async move { this.health_check_loop(&look).await });
+        let (this, checked) = (Arc::clone(self), serving);
+        self.threads.spawn(async move { this.health_check_loop(&checked).await });
         Ok(())
     }
 

@@ -154,7 +154,7 @@ impl Instance {
             }
             (Some(Ok(())), None) => "it ended".to_owned(),
             (Some(Err(e)), _) => format!("it is not ready after {:?}: {e}", self.spec.ready.within),
-            (None, _) => self.guard.last_exit().map_or_else(|| "it ended".to_owned(), describe_ending),
+            (None, _) => self.guard.last_exit().map_or_else(|| "it ended".to_owned(), describe_exit),
         };
         Err(self.start_failed(why).await)
     }
@@ -237,7 +237,7 @@ impl Instance {
 
     /// How the last run of the database ended.
     #[must_use]
-    pub fn ending(&self) -> Option<DatabaseExit> {
+    pub fn last_exit(&self) -> Option<DatabaseExit> {
         self.guard.last_exit()
     }
 
@@ -255,8 +255,8 @@ impl Instance {
     }
 }
 
-pub(super) fn describe_ending(ending: DatabaseExit) -> String {
-    match ending {
+pub(super) fn describe_exit(exit: DatabaseExit) -> String {
+    match exit {
         DatabaseExit { deadline: true, .. } => {
             "the guard killed the database because its deadline had passed".to_owned()
         }

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_has_lost_everything_is_told_in_a_few_words() {
+    fn a_disk_that_has_lost_everything_is_reported_in_a_few_words() {
         let folder = tempfile::tempdir().unwrap();
         let volume = volume(folder.path());
         let seen = watch::channel(Verification::default()).0;

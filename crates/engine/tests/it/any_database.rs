@@ -135,7 +135,9 @@ async fn check_lifecycle(name: &str) {
 
     match again.stop().await {
         // Firebird's exit code is 2 if a client was connected.
-        Ok(()) => assert!(matches!(again.ending().and_then(|e| e.code), Some(0 | 2)), "{:?}", again.ending()),
+        Ok(()) => {
+            assert!(matches!(again.last_exit().and_then(|e| e.code), Some(0 | 2)), "{:?}", again.last_exit())
+        }
         Err(e) if name == "firebird" => {
             eprintln!("{e}");
             again.kill();
@@ -356,7 +358,7 @@ async fn a_stop_has_patience_and_an_end() {
     let instance = Instance::new(node.spec.clone(), guard_command());
     instance.start().await.unwrap();
     instance.stop().await.unwrap();
-    assert_eq!(instance.ending().and_then(|e| e.code), Some(0));
+    assert_eq!(instance.last_exit().and_then(|e| e.code), Some(0));
 }
 
 #[tokio::test]

@@ -126,7 +126,7 @@ async fn a_whole_life() {
     assert_eq!(again.pids(), instance.pids());
 
     again.stop().await.map_err(|e| panic!("{e}")).unwrap();
-    assert_eq!(again.ending().and_then(|e| e.code), Some(0), "{:?}", again.ending());
+    assert_eq!(again.last_exit().and_then(|e| e.code), Some(0), "{:?}", again.last_exit());
     wait_stopped(&instance).await;
     assert!(!again.attach().await.unwrap());
     assert_eq!(node.id(), "", "the container is removed");

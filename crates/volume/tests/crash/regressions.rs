@@ -29,7 +29,7 @@ fn an_operation_that_no_log_takes_changes_nothing() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_the_volume_stays_open() {
+fn a_full_disk_is_reported_and_the_volume_stays_open() {
     let mut primary = TestPrimary::new(2);
     primary.change(&make(2, "a", FileKind::File)).unwrap();
     primary.sim.fail(Some(Fault::FullFrom(0)));

@@ -119,7 +119,7 @@ fn what_can_not_be_synced_is_an_error() {
 /// The kernel accepts a write into its cache before it asks for space. A program that has not reserved the
 /// space gets the error from the next sync.
 #[test]
-fn a_full_disk_is_told() {
+fn a_full_disk_is_reported() {
     let Some(pair) = Pair::new() else { return };
     let at = pair.volume();
     let file = File::create(at.join("a")).unwrap();

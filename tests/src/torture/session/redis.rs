@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damaged_value_is_told_from_a_whole_one() {
+    fn a_damaged_value_is_distinguished_from_a_whole_one() {
         let answer = |text: &str| RedisReply::Bulk(Some(text.as_bytes().to_vec()));
         assert_eq!(number(&answer(&text(40))).unwrap(), Some(40));
         assert_eq!(number(&RedisReply::Bulk(None)).unwrap(), None);

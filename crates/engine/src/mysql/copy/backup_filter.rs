@@ -1,4 +1,4 @@
-//! Folders in the data directory that are no databases: `lost+found`, `.snapshot`, and others that a file
+//! Folders in the data directory that are not databases: `lost+found`, `.snapshot`, and others that a file
 //! system or a person has put there.
 //!
 //! `mariadb-backup` takes each folder for a database. It fails if it can't read a folder. For a folder
@@ -20,8 +20,8 @@ pub(super) fn excluded_folders(data: &Path) -> Option<String> {
         // In the names of its folders, the database writes other characters as numbers, such as `@002d`.
         let database = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '@');
         // Spaces and dots have a meaning of their own in the option.
-        let can_be_told = !name.contains(|c: char| c.is_whitespace() || c == '.');
-        (!database && can_be_told && !has_tables(&f.path())).then_some(name)
+        let can_be_reported = !name.contains(|c: char| c.is_whitespace() || c == '.');
+        (!database && can_be_reported && !has_tables(&f.path())).then_some(name)
     });
     let names: Vec<String> = names.collect();
     (!names.is_empty()).then(|| names.join(" "))

@@ -15,8 +15,8 @@ use crate::mysql::session::MysqlSession;
 use crate::mysql::state::Mysql;
 
 impl Mysql {
-    /// On a standby that follows a primary, or is about to: returns why its log is no prefix of the primary's
-    /// log. `None`: no reason was found.
+    /// On a standby that follows a primary, or is about to: returns why its log is not a prefix of the
+    /// primary's log. `None`: no reason was found.
     pub(in crate::mysql) async fn divergence(
         &self,
         session: &mut MysqlSession,

@@ -93,7 +93,7 @@ impl Mysql {
         Ok(None)
     }
 
-    /// Compares this copy's log with the primary's. Returns where this log ends, or why it is no prefix of
+    /// Compares this copy's log with the primary's. Returns where this log ends, or why it is not a prefix of
     /// the primary's.
     async fn compare_logs(
         &self,

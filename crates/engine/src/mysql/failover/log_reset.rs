@@ -1,7 +1,7 @@
 //! A binary log that somebody has reset (`reset master`, `reset binary logs and gtids`).
 //!
-//! Such a log begins again, with file positions and GTIDs that were used before. So its end is no position in
-//! the cluster's log any more. But the data still has the list of epochs, by which the agent notices the
+//! Such a log begins again, with file positions and GTIDs that were used before. So its end is not a position
+//! in the cluster's log any more. But the data still has the list of epochs, by which the agent notices the
 //! reset.
 
 use std::fs;

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_from_what_passes() {
+    fn a_refusal_is_distinguished_from_what_passes() {
         let said = |code: u16| {
             let source = Error::Server(ServerError { code, message: String::new(), state: String::new() });
             is_login_refused(&EngineError::MySql { action: "accept the agent's connection", source })

@@ -87,9 +87,10 @@ impl Mysql {
 
     async fn finish_adoption(&self, from: &Path, adoption: &Adoption) -> Result<Vec<String>, EngineError> {
         let data = &adoption.at;
-        let look = self.private_run_arguments(&["--innodb-read-only"]);
-        let seen =
-            self.with_private_run(data, &look, async |session| self.check_data(session, data).await).await;
+        let read_only = self.private_run_arguments(&["--innodb-read-only"]);
+        let seen = self
+            .with_private_run(data, &read_only, async |session| self.check_data(session, data).await)
+            .await;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
         let seen = match seen {
             Err(EngineError::StartFailed { log, .. }) => {
@@ -302,7 +303,7 @@ struct MovedLogs {
 
 impl MovedLogs {
     fn take(data: &Path, to: &Path) -> Result<Self, EngineError> {
-        let mut aside = Self { to: to.to_owned(), moved: Vec::new() };
+        let mut logs = Self { to: to.to_owned(), moved: Vec::new() };
         for entry in fs::read_dir(data).map_err(EngineError::io("read", data))?.flatten() {
             let name = entry.file_name();
             if !LOG_PREFIXES.iter().any(|l| name.to_string_lossy().starts_with(l)) {
@@ -311,12 +312,12 @@ impl MovedLogs {
             fs::create_dir_all(to).map_err(EngineError::io("make the folder", to))?;
             let pair = (entry.path(), to.join(name));
             if let Err(e) = fs::rename(&pair.0, &pair.1) {
-                aside.put_back();
+                logs.put_back();
                 return Err(EngineError::io("move", pair.0)(e));
             }
-            aside.moved.push(pair);
+            logs.moved.push(pair);
         }
-        Ok(aside)
+        Ok(logs)
     }
 
     fn put_back(self) {
@@ -390,10 +391,10 @@ mod tests {
         for name in ["binlog.000001", "binlog.index", "ibdata1", "mysql-bin.000001"] {
             fs::write(data.join(name), name).unwrap();
         }
-        let aside = MovedLogs::take(&data, &to).unwrap();
-        assert_eq!(aside.moved.len(), 2);
+        let logs = MovedLogs::take(&data, &to).unwrap();
+        assert_eq!(logs.moved.len(), 2);
         assert!(!data.join("binlog.index").exists() && data.join("mysql-bin.000001").exists());
-        aside.put_back();
+        logs.put_back();
         assert_eq!(fs::read(data.join("binlog.000001")).unwrap(), b"binlog.000001");
     }
 

@@ -33,8 +33,8 @@ impl Mysql {
     /// If an earlier start has set an end aside, this end stays. It is not part of the database's log yet:
     /// the database does not become a primary before it is applied.
     pub(super) fn save_tail(&self) -> Result<bool, EngineError> {
-        let (aside, fresh) = (self.own_file(own::SAVED_LOG_TAIL), self.own_file(own::SAVED_LOG_TAIL_NEW));
-        if aside.exists() {
+        let (saved, fresh) = (self.own_file(own::SAVED_LOG_TAIL), self.own_file(own::SAVED_LOG_TAIL_NEW));
+        if saved.exists() {
             return Ok(true);
         }
         let data = &self.paths.data;
@@ -47,7 +47,7 @@ impl Mysql {
             let _ = remove_tree(&fresh);
             return Err(e);
         }
-        safe_fs::rename(&fresh, &aside).map_err(failed())?;
+        safe_fs::rename(&fresh, &saved).map_err(failed())?;
         sync_dir(data)?;
         Ok(true)
     }
@@ -118,11 +118,11 @@ impl Mysql {
 
     /// Returns the files that were set aside, and the last transaction in them that is not after `limit`.
     async fn saved_tail(&self, limit: u64) -> Result<Option<(Vec<PathBuf>, Gtid)>, EngineError> {
-        let aside = self.own_file(own::SAVED_LOG_TAIL);
-        if !aside.exists() {
+        let saved = self.own_file(own::SAVED_LOG_TAIL);
+        if !saved.exists() {
             return Ok(None);
         }
-        let folder = aside.clone();
+        let folder = saved.clone();
         let found = blocking(move || {
             let files = binlogs_in(&folder)?;
             let mut last: Option<Gtid> = None;
@@ -189,16 +189,16 @@ mod tests {
     fn links_are_not_copied() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        fs::create_dir(at("aside")).unwrap();
+        fs::create_dir(at("saved")).unwrap();
         fs::write(at("node.key"), "secret").unwrap();
         std::os::unix::fs::symlink(at("node.key"), at("binlog.000001")).unwrap();
         fs::write(at("binlog.000002"), "").unwrap();
         let files = uncommitted_files(folder.path()).unwrap();
         assert_eq!(files, [at("binlog.000001"), at("binlog.000002")]);
-        assert!(copy_files(&files, &at("aside"), None).is_err());
-        assert!(!at("aside/binlog.000001").exists());
-        copy_files(&files[1..], &at("aside"), None).unwrap();
-        assert!(at("aside/binlog.000002").exists());
+        assert!(copy_files(&files, &at("saved"), None).is_err());
+        assert!(!at("saved/binlog.000001").exists());
+        copy_files(&files[1..], &at("saved"), None).unwrap();
+        assert!(at("saved/binlog.000002").exists());
     }
 
     #[test]

@@ -32,17 +32,17 @@ impl Mysql {
     /// that is there now is deleted. It has nothing new, as a database follows nobody before those files are
     /// applied.
     pub(crate) fn save_relay_log(&self) -> Result<(), EngineError> {
-        let (aside, fresh) = (self.own_file(own::SAVED_RELAY_LOG), self.own_file(own::SAVED_RELAY_LOG_NEW));
+        let (saved, fresh) = (self.own_file(own::SAVED_RELAY_LOG), self.own_file(own::SAVED_RELAY_LOG_NEW));
         let data = &self.paths.data;
         let failed = || EngineError::io("save the received log in", data);
-        if !aside.exists() {
+        if !saved.exists() {
             self.account.make_dir(&fresh)?;
             for name in relay_log_files(data).map_err(failed())? {
                 safe_fs::rename(&data.join(&name), &fresh.join(&name)).map_err(failed())?;
             }
             sync_dir(&fresh)?;
             sync_dir(data)?;
-            safe_fs::rename(&fresh, &aside).map_err(failed())?;
+            safe_fs::rename(&fresh, &saved).map_err(failed())?;
         } else {
             for name in relay_log_files(data).map_err(failed())? {
                 safe_fs::remove(&data.join(&name)).map_err(failed())?;
@@ -53,18 +53,18 @@ impl Mysql {
 
     /// After a start: applies the relay log that was set aside, and removes it.
     pub(super) async fn apply_saved_relay_log(&self) -> Result<(), EngineError> {
-        let aside = self.own_file(own::SAVED_RELAY_LOG);
-        if !aside.exists() {
+        let saved = self.own_file(own::SAVED_RELAY_LOG);
+        if !saved.exists() {
             return Ok(());
         }
-        let folder = aside.clone();
+        let folder = saved.clone();
         let read = blocking(move || last_in_relay_log(&folder)).await;
         let (files, last) = read.map_err(unreadable("the received log"))?;
         for file in &files {
             self.account.chown(file)?;
         }
         self.apply_logs(&files, &last, "the received log").await?;
-        remove_tree(&aside)?;
+        remove_tree(&saved)?;
         sync_dir(&self.paths.data)
     }
 

@@ -145,7 +145,7 @@ fn ack(name: &str, place: u64) -> Vec<u8> {
     [&[a, b, c, 0][..], &payload].concat()
 }
 
-/// Returns the file that a packet acknowledges. `None`: the packet is no acknowledgement.
+/// Returns the file that a packet acknowledges. `None`: the packet is not an acknowledgement.
 fn acked_file(packet: &[u8]) -> Option<&str> {
     let payload = packet.get(4..).filter(|payload| payload.first() == Some(&MAGIC))?;
     std::str::from_utf8(payload.get(NAME_OFFSET..)?).ok().filter(|name| is_binlog_name(name))

@@ -5,7 +5,7 @@
 //!
 //! A superuser must never `select` from a user's table. The planner runs the functions in the expressions of
 //! the table's indexes, statistics and constraints, and the owner can replace the table by a view at any
-//! moment. `set role` is no protection, because such a function can undo it. So there are three ways to read:
+//! moment. `set role` is not enough, because such a function can undo it. So there are three ways to read:
 //!
 //! | tables | login | statement |
 //! |---|---|---|

@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_commits_wait_for_is_told_by_where_it_is_set() {
+    fn what_commits_wait_for_is_reported_by_where_it_is_set() {
         let by = [("role app", "off"), ("database d", "local"), ("role r", "remote_write"), ("role s", "on")];
         let by = by.map(|(scope, value)| (scope.to_owned(), value.to_owned()));
         let found = commit_findings(&by);
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_that_gets_nothing_is_told() {
+    fn an_archive_that_gets_nothing_is_reported() {
         assert_eq!(archive_finding("", false, 0, false), None);
         assert_eq!(archive_finding("0001", false, 3, false), None, "an old failure is over");
         let places = |found: Option<Finding>| found.unwrap().places;

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_is_told_from_clients_with_its_name() {
+    fn a_receiver_is_distinguished_from_clients_with_its_name() {
         for title in [
             "postgres: walreceiver",
             "postgres: walreceiver streaming 0/3000148",

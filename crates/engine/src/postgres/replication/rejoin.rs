@@ -179,7 +179,7 @@ impl Postgres {
         if !control.is_shut_down() {
             return Err(EngineError::StopFailed(format!("its state is: {}", control.state)));
         }
-        progress.send_replace(Progress { phase: "keeping aside".into(), done: 0, total: None });
+        progress.send_replace(Progress { phase: "saving the diverged log".into(), done: 0, total: None });
         self.save_log_tail(&own, fork, history.epoch, control.segment)?;
         self.set_diverged_log(None);
         self.save_unarchived().await?;

@@ -133,7 +133,7 @@ async fn a_promotion_takes_the_number_of_its_epoch_and_followers_follow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_diverged_copy_is_told_before_it_follows() {
+async fn a_diverged_copy_is_reported_before_it_follows() {
     let cluster = Cluster::new();
     let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
     n2.clone_of(&n1).await;

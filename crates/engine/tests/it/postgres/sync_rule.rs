@@ -87,8 +87,8 @@ async fn a_rule_counts_only_when_every_process_has_it() {
     // `ALTER SYSTEM` does not change the sync rule.
     n1.sql("alter system set synchronous_standby_names = ''").await.unwrap();
     n1.engine.set_sync(&any(1, &[&n2, &n3])).await.unwrap();
-    let ending = std::fs::read_to_string(n1.dir.join("conf/standby-names")).unwrap();
-    let names = format!("(\"n2_{0}\", \"n3_{0}\")", ending.trim());
+    let suffix = std::fs::read_to_string(n1.dir.join("conf/standby-names")).unwrap();
+    let names = format!("(\"n2_{0}\", \"n3_{0}\")", suffix.trim());
     assert_eq!(n1.sql("show synchronous_standby_names").await.unwrap(), format!("ANY 1 {names}"));
     n1.engine.set_sync(&any(2, &[&n2, &n3])).await.unwrap();
     assert_eq!(n1.sql("show synchronous_standby_names").await.unwrap(), format!("ANY 2 {names}"));

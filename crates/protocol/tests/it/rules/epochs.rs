@@ -215,7 +215,7 @@ fn asking_twice_is_asking_once() {
 }
 
 #[test]
-fn evidence_is_told_in_words() {
+fn evidence_is_reported_in_words() {
     let mut state = open_cluster();
     let begun = begin_epoch(&state);
     apply_ok(&mut state, begun);

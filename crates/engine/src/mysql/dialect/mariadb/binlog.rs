@@ -137,8 +137,8 @@ fn add_rest(file: &Path, rest: &[u8]) -> io::Result<()> {
 /// Calls `visit` for each event of a file, up to the first event that is cut off.
 ///
 /// # Errors
-/// The file can't be read. [`io::ErrorKind::InvalidData`]: the file is not empty, and is no log that can be
-/// understood.
+/// The file can't be read. [`io::ErrorKind::InvalidData`]: the file is not empty, and is not a log that can
+/// be understood.
 fn each_event(file: &Path, visit: impl FnMut(&Event, &[u8])) -> io::Result<()> {
     let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", file.display()));
     safe_fs::open(file)

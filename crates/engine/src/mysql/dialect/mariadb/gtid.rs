@@ -50,7 +50,7 @@ impl From<Gtid> for LogEnd {
 /// Returns the GTIDs of the cluster's domain in one of the database's lists (`0-1-5,1-2-7`).
 ///
 /// # Errors
-/// Says which text is no GTID.
+/// Says which text is not a GTID.
 pub(super) fn parse_list(list: &str) -> Result<Vec<Gtid>, String> {
     let texts = list.split(',').map(str::trim).filter(|t| !t.is_empty());
     let all =
@@ -61,7 +61,7 @@ pub(super) fn parse_list(list: &str) -> Result<Vec<Gtid>, String> {
 /// Returns the last GTID of the cluster's domain in one of the database's lists.
 ///
 /// # Errors
-/// Says which text is no GTID.
+/// Says which text is not a GTID.
 pub(crate) fn last_in_list(list: &str) -> Result<LogEnd, String> {
     Ok(parse_list(list)?.into_iter().max_by_key(|g| g.number).map(LogEnd::from).unwrap_or_default())
 }

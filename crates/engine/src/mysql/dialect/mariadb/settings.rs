@@ -109,7 +109,7 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         // Connections that close without a login, such as those of health checks, are not logged as errors.
         ("log_warnings", "1"),
     ],
-    // Folders in the data directory that are no databases, but belong to the agent or to the file system.
+    // Folders in the data directory that are not databases, but belong to the agent or to the file system.
     extra: &[
         ("ignore_db_dirs", "lost+found"),
         ("ignore_db_dirs", ".snapshot"),

@@ -23,7 +23,7 @@ impl GtidSet {
     /// Reads one of the database's lists: `uuid:1-5:7,\nuuid:tag:1-3`.
     ///
     /// # Errors
-    /// Says which text is no set of GTIDs.
+    /// Says which text is not a set of GTIDs.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let wrong = |part: &str| format!("{part:?} in {text:?} is not a set of GTIDs");
         let mut set = Self::default();
