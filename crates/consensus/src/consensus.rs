@@ -44,6 +44,8 @@ pub trait Consensus: Send + Sync + fmt::Debug + 'static {
 
     /// Returns the state as far as it is applied on this node. Receivers see each change at once. After a
     /// restart the state may be older than before the restart, until this node hears from the leader.
+    ///
+    /// The channel stays open if consensus stops. [`Consensus::membership`] says that it has stopped.
     fn state(&self) -> watch::Receiver<Arc<ClusterState>>;
 
     /// Returns the leader's node as far as this node knows. A leader that has lost its majority sees `None`.

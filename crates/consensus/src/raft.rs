@@ -211,7 +211,7 @@ impl RaftConsensus {
             let mut metrics = self.raft.metrics();
             tokio::select! {
                 () = sleep_until(again) => {}
-                _ = metrics.wait_for(|m| leader_of(m, self.id, &self.me) != leader) => {}
+                Ok(_) = metrics.wait_for(|m| leader_of(m, self.id, &self.me) != leader) => {}
             }
             if Instant::now() >= until {
                 return Err(match perhaps_done {

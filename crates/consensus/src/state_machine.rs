@@ -31,6 +31,10 @@ pub(crate) struct StateView {
     pub(crate) state: watch::Receiver<Arc<State>>,
     /// The number of entries that this node has ever applied. Updated after `state`.
     pub(crate) progress: watch::Receiver<u64>,
+    /// Keeps the channel of `state` open after openraft has dropped the state machine. A closed channel is
+    /// always ready, so the tasks that wait for a change would spin on their real-time threads. They would
+    /// keep the agent from stopping its database.
+    _keep_open: watch::Sender<Arc<State>>,
 }
 
 impl StateMachine {
@@ -49,8 +53,9 @@ impl StateMachine {
         let (published, state_seen) = watch::channel(state.clone());
         let (progress, progress_seen) = watch::channel(next_index(applied.as_ref()));
         let snapshot = Arc::new(Mutex::new(saved));
+        let view = StateView { state: state_seen, progress: progress_seen, _keep_open: published.clone() };
         let machine = Self { store, state, applied, membership, snapshot, published, progress };
-        Ok((machine, StateView { state: state_seen, progress: progress_seen }))
+        Ok((machine, view))
     }
 
     fn publish(&self) {

@@ -195,6 +195,11 @@ async fn a_feature_level_of_tomorrow_stops_this_version() {
         |m: &Membership| matches!(m, Membership::Failed(why) if why.contains("install the version"));
     tokio::time::timeout(LONG, membership.wait_for(is_over)).await.map(drop).unwrap();
     assert!(node.consensus.state().borrow().level.is_known());
+    // If the channel were closed now, each task that waits for a change would spin.
+    node.consensus.shutdown().await;
+    let mut state = node.consensus.state();
+    state.mark_unchanged();
+    assert!(tokio::time::timeout(Duration::from_millis(200), state.changed()).await.is_err());
     node.stop().await;
     let e = group.try_start("n1", StartMode::Join).await.err().unwrap();
     assert!(matches!(e, ConsensusError::Store(StoreError::Newer { level, .. }) if level == newer), "{e}");
