@@ -49,7 +49,7 @@ impl StepResult {
             ([kind], Some(FaultTarget::Cluster) | None) => kind.description().to_owned(),
             ([kind], Some(role)) => format!("{}, {}", kind.description(), role.name()),
             ([_, _], _) => "two at once".to_owned(),
-            _ => "three at once".to_owned(),
+            _ => "three or more at once".to_owned(),
         }
     }
 
@@ -60,7 +60,7 @@ impl StepResult {
         match single {
             _ if self.hurried => (9, None, None),
             Some(kind) => (0, Some(kind), self.on),
-            None => (self.kinds.len(), None, None),
+            None => (self.kinds.len().min(3), None, None),
         }
     }
 }

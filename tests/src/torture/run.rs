@@ -121,8 +121,16 @@ fn run_step(
     (result.on, result.at_s, result.epochs) =
         (Some(step.on), seconds(began - start), (status.epoch, status.epoch));
     result.window_ns = (began, began);
-    let ended = inject_and_repair(cluster, step, &affected, result)?;
+    let mut ended = inject_and_repair(cluster, step, &affected, result)?;
     let healed = result.window_ns.1;
+    if step.until_healthy && result.kinds.contains(&FaultKind::DiskFull) {
+        // An agent whose consensus has stopped may still have been stopping its database at the repair.
+        let is_gone = || cluster.nodes().iter().any(|n| cluster.agent(&n.name).is_err());
+        let _ = cluster.wait_status("a healthy cluster", Duration::from_secs(30), |s| {
+            s.health == "healthy" || is_gone()
+        });
+        ended.extend(faults::repair(cluster, &Damage::default())?);
+    }
     result.lasted_s = seconds(healed - began);
     if !ended.is_empty() {
         let ended = format!("the agent of {} ended by itself, and was started again", ended.join(" and "));
