@@ -65,8 +65,13 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
     }
     let problem = verdict.as_ref().err().map(|e| error_chain(e));
     let finished = terminal.finish(report, problem, began.elapsed(), command.as_deref());
-    if let Err(error) = client.record_drill(&finished).await {
-        print::note(format!("the web console will not show this drill: {}", error_chain(&error)));
+    tokio::select! {
+        recorded = client.record_drill(&finished) => {
+            if let Err(error) = recorded {
+                print::note(format!("the web console will not show this drill: {}", error_chain(&error)));
+            }
+        }
+        _ = tokio::signal::ctrl_c() => {}
     }
     verdict.map_err(Failure::from)
 }

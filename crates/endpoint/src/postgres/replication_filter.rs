@@ -14,6 +14,9 @@
 //!   streams.
 //! - The server remembers an acknowledged position for the later streams of the session. So after the first
 //!   `CopyData`, the filter accepts a request only after the answer to the previous request.
+//!
+//! The name can't change during a stream, because the server then runs no commands. An output plugin that
+//! runs a user's code could break this. Only a superuser can install such a plugin.
 
 /// The start of the `ParameterStatus` message that reports the name.
 const APPLICATION_NAME: &[u8] = b"application_name\0";
