@@ -1,7 +1,7 @@
 # make demo      starts a cluster on this machine, kills its primary under load, and links to the web console
 #                (ENGINE=postgres, mariadb, mysql or redis)
 # make demo-down stops this cluster and removes its data
-# make build     builds the programs for release
+# make build     builds the program for release: target/release/trine
 # make check     formatting, names, clippy, and the unit tests of the crates that you changed
 # make test      all checks and tests
 # make soak      the same, and the tests that take longest: every scenario on MySQL, too
@@ -31,7 +31,7 @@ demo-down:
 	@"$(CARGO_TARGET_DIR)/demo/trine" local down --dir "$(DIR)" --wipe
 
 build:
-	cargo build --release --workspace --bins
+	cargo build --release -p trine
 
 check:
 	cargo fmt --all --check
@@ -57,8 +57,8 @@ torture:
 		--faults "$(or $(FAULTS),100)" $(if $(RECORD),--record)
 
 model:
-	cargo run --release -p trine-sim --bin trine-model -- $(if $(DEEP),--deep)
+	cargo run --profile demo -p trine-sim --bin trine-model -- $(if $(DEEP),--deep)
 
 sim:
-	cargo run --release -p trine-sim --bin trine-sim -- $(if $(DATABASE),--database $(DATABASE)) \
+	cargo run --profile demo -p trine-sim --bin trine-sim -- $(if $(DATABASE),--database $(DATABASE)) \
 		$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
-cargo build --release --workspace --bins
+cargo build --release -p trine -p trine-bench -p trine-tests
 if [ $# -eq 0 ]; then
     TRINE_BIN=$CARGO_TARGET_DIR/release/trine bash scripts/console.sh --first-paint ||
         echo "NOT MEASURED: the first paint of the web console"

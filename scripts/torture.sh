@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds for release and runs trine-torture with the arguments (see `trine-torture --help`).
+# Builds with optimization and runs trine-torture with the arguments (see `trine-torture --help`).
 # --record keeps the table, the picture and the numbers in bench/results/.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,5 +11,5 @@ done
 
 bash scripts/install.sh tests
 case " $* " in *" mysql "*) bash scripts/mysql-for-tests.sh ;; esac
-cargo build --release --workspace --bins
-exec bash scripts/as-root.sh "${CARGO_TARGET_DIR:-target}/release/trine-torture" "${arguments[@]}"
+cargo build --profile demo --workspace --bins
+exec bash scripts/as-root.sh "${CARGO_TARGET_DIR:-target}/demo/trine-torture" "${arguments[@]}"
