@@ -79,15 +79,16 @@ fn pieces(mut bytes: &[u8]) -> impl Iterator<Item = (bool, &[u8])> {
     })
 }
 
-/// Follows a session twice, in pieces and byte by byte. The results must be the same.
+/// Follows a session twice, in pieces and byte by byte. The results must be the same. As in a relay, the
+/// client's bytes that a tracker does not accept are passed again after the server's next bytes.
 fn follow(trackers: [Option<Tracker>; 2], bytes: &[u8]) {
     let [Some(mut whole), Some(mut single)] = trackers else { return };
+    let mut held = Vec::new();
     for (by_client, piece) in pieces(bytes) {
-        let (mut first, mut second) = (piece.to_vec(), piece.to_vec());
         if by_client {
-            whole.on_client_bytes(&mut first);
-            second.chunks_mut(1).for_each(|byte| single.on_client_bytes(byte));
+            held.extend(piece);
         } else {
+            let (mut first, mut second) = (piece.to_vec(), piece.to_vec());
             let cut = whole.on_server_bytes(&mut first);
             assert!(cut.is_none_or(|at| at <= piece.len()));
             assert_eq!(
@@ -97,13 +98,28 @@ fn follow(trackers: [Option<Tracker>; 2], bytes: &[u8]) {
             if cut.is_some() {
                 return;
             }
+            assert!(whole.is_lost() || first == second, "both get the same bytes");
         }
+        let was_lost = whole.is_lost();
+        let (mut first, mut second) = (held.clone(), held.clone());
+        let accepted = whole.on_client_bytes(&mut first);
+        let singly = second.chunks_mut(1).map(|byte| single.on_client_bytes(byte)).take_while(|n| *n == 1);
+        let singly = singly.count();
+        assert!(!was_lost || accepted == 0, "a lost tracker accepts nothing");
         assert_eq!(whole.is_lost(), single.is_lost());
-        if whole.is_lost() {
+        assert_eq!(whole.refusal(), single.refusal());
+        if whole.refusal().is_some() {
             return;
         }
-        assert!(first == second, "both get the same bytes");
+        assert_eq!(accepted, singly);
+        if whole.is_lost() {
+            assert_eq!(whole.on_client_bytes(&mut [1, 0, 0, 0, 3]), 0, "a lost tracker accepts nothing");
+            return;
+        }
+        // Only the question of a replica is changed, and only if no read splits it.
+        let is_question = memchr::memmem::find(&held, b"rpl_semi_sync_").is_some();
+        assert!(is_question || first == second, "both get the same bytes");
         assert_eq!((whole.state(), whole.is_idle()), (single.state(), single.is_idle()));
-        assert_eq!(whole.refusal(), single.refusal());
+        held.drain(..accepted);
     }
 }

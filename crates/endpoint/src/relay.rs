@@ -1,18 +1,20 @@
 //! Forwards bytes between a client and a database, in both directions in one task.
 
+mod pending_login;
+mod upstream;
+
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::AsyncWrite;
 use tokio::time::Sleep;
-use tokio_util::sync::WaitForCancellationFutureOwned;
 use trine_platform::PendingConnection;
 
+use self::pending_login::PendingLogin;
+use self::upstream::Untracked;
 use crate::Conn;
-use crate::conn::begins_tls;
 use crate::counters::{BusySession, Counters};
 use crate::flow::{Flow, SendError};
 use crate::idle_detector::IdleDetector;
@@ -65,41 +67,16 @@ pub(crate) struct Relay<'a> {
     idle_detector: IdleDetector,
     /// Why no further bytes of the client may be forwarded.
     refusal: Option<SessionRefusal>,
-    /// Nothing more that the client sends is forwarded: the client receives the binary log, and only standbys
-    /// of the cluster may acknowledge commits.
-    drops_acks: bool,
+    /// Bytes of the client that the tracker has not accepted yet. They wait for the server's next bytes.
+    held: Vec<u8>,
+    /// What happens to the client's bytes if there is no tracker.
+    untracked: Untracked,
     /// The client may begin with a TLS handshake.
     offers_tls: bool,
     /// The first bytes of the TLS handshake, if the client has begun one.
     client_hello: Vec<u8>,
     /// Set until the client has logged in.
     login: Option<PendingLogin>,
-}
-
-/// A client that has not logged in yet. In an unknown protocol, a client counts as logged in once it has sent
-/// bytes.
-struct PendingLogin {
-    _pending: PendingConnection,
-    turn: Option<LoginTurn>,
-    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
-    deadline: Option<Pin<Box<Sleep>>>,
-    log: SessionLog,
-}
-
-impl PendingLogin {
-    /// Completes when the session must end: the client has not logged in in time, or another client needs its
-    /// place.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(deadline) = &mut self.deadline
-            && deadline.as_mut().poll(cx).is_ready()
-        {
-            return Poll::Ready(());
-        }
-        if self.turn.as_mut().is_some_and(|turn| turn.poll_evicted(cx).is_ready()) {
-            return Poll::Ready(());
-        }
-        self.evicted.as_mut().poll(cx)
-    }
 }
 
 impl<'a> Relay<'a> {
@@ -113,12 +90,12 @@ impl<'a> Relay<'a> {
         busy: BusySession,
         counters: &'a Counters,
     ) -> Self {
-        let mut refusal = None;
+        let (mut refusal, mut held) = (None, Vec::new());
         if let Some(t) = &mut tracker {
-            t.on_client_bytes(&mut opening);
+            let accepted = t.on_client_bytes(&mut opening);
+            held = opening.split_off(accepted);
             refusal = t.refusal();
         }
-        let tracker = tracker.filter(|t| !t.is_lost());
         Self {
             client,
             backend,
@@ -135,7 +112,8 @@ impl<'a> Relay<'a> {
             timer: None,
             idle_detector: IdleDetector::default(),
             refusal,
-            drops_acks: false,
+            held,
+            untracked: Untracked::Forward,
             offers_tls: false,
             client_hello: Vec::new(),
             login: None,
@@ -162,9 +140,7 @@ impl<'a> Relay<'a> {
         limit: Option<Duration>,
         log: SessionLog,
     ) {
-        let deadline = limit.map(|limit| Box::pin(tokio::time::sleep(limit)));
-        let evicted = Box::pin(pending.evicted());
-        self.login = Some(PendingLogin { evicted, _pending: pending, turn, deadline, log });
+        self.login = Some(PendingLogin::new(pending, turn, limit, log));
     }
 
     fn has_logged_in(&self) -> bool {
@@ -271,83 +247,13 @@ impl<'a> Relay<'a> {
 
     fn drop_lost_tracker(&mut self) {
         if let Some(lost) = self.tracker.take_if(|t| t.is_lost()) {
-            // With compression, the end of the login is the last thing that the tracker sees.
-            self.only_opening &= !lost.state().is_authenticated;
+            self.untracked = if lost.receives_log() { Untracked::Discard } else { Untracked::Refuse };
         }
     }
 
     fn is_paused(&self) -> bool {
         let idle = self.tracker.as_ref().map_or_else(|| self.idle_detector.stops_reading(), Tracker::is_idle);
         self.drain && self.up.is_empty() && self.down.is_empty() && idle
-    }
-
-    /// Forwards bytes from the client to the database.
-    fn forward_to_server(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Result<(), Event> {
-        if self.up.shut {
-            return Ok(());
-        }
-        if let Some(refusal) = self.refusal {
-            return Err(Event::End(SessionEnd::Refused(refusal)));
-        }
-        let mut len = 0;
-        for _ in 0..MAX_READS {
-            match self.up.poll_send(cx, &mut self.backend, buf.get(..len).unwrap_or_default(), || None) {
-                Poll::Pending => return Ok(()),
-                Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(SendError::Event(event))) => return Err(event),
-                Poll::Ready(Err(SendError::Closed)) => {
-                    // The database accepts no more bytes. Its last messages, which may contain the reason,
-                    // must still be forwarded.
-                    self.up =
-                        Flow { shut: true, sent: self.up.sent, counted: self.up.counted, ..Flow::default() };
-                    return Ok(());
-                }
-            }
-            if self.up.eof {
-                if Pin::new(&mut self.backend).poll_shutdown(cx).is_ready() {
-                    self.up.shut = true;
-                }
-                return Ok(());
-            }
-            if self.is_paused() {
-                return Ok(());
-            }
-            len = match self.client.poll_read_into(cx, buf) {
-                Poll::Pending => return Ok(()),
-                Poll::Ready(Err(_)) => return Err(Event::End(SessionEnd::Client)),
-                Poll::Ready(Ok(n)) => n,
-            };
-            if self.offers_tls
-                && self.has_not_started()
-                && self.down.unsent.is_empty()
-                && let Some(client_hello) = buf.get(..len).filter(|bytes| begins_tls(bytes))
-            {
-                self.client_hello = client_hello.to_vec();
-                return Err(Event::End(SessionEnd::BeginsTls));
-            }
-            self.up.eof = len == 0;
-            self.only_opening &= self.up.eof;
-            if self.drops_acks {
-                len = 0;
-                continue;
-            }
-            if !self.up.eof {
-                self.idle_detector.client_sent();
-            }
-            if let (Some(t), Some(bytes)) = (&mut self.tracker, buf.get_mut(..len)) {
-                t.on_client_bytes(bytes);
-                self.drops_acks = t.receives_log();
-                if let Some(refusal) = t.refusal() {
-                    return Err(Event::End(SessionEnd::Refused(refusal)));
-                }
-            }
-            self.drop_lost_tracker();
-        }
-        if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
-            self.up.withhold(bytes);
-        }
-        cx.waker().wake_by_ref();
-        Ok(())
     }
 
     /// Forwards bytes from the database to the client.
@@ -384,6 +290,9 @@ impl<'a> Relay<'a> {
                 Poll::Ready(Ok(n)) => n,
             };
             self.idle_detector.server_sent();
+            if !self.held.is_empty() {
+                cx.waker().wake_by_ref();
+            }
             if let (Some(t), Some(bytes)) = (&mut self.tracker, buf.get_mut(..len)) {
                 if self.down.sent == 0 && t.is_not_ready(bytes) {
                     return Err(Event::End(SessionEnd::NotReady));

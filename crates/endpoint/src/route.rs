@@ -32,9 +32,8 @@ pub enum WireProtocol {
     /// PostgreSQL's protocol, version 3. The endpoint ends sessions with a server message, and pauses them
     /// between transactions during a switchover.
     Postgres,
-    /// The client/server protocol of MySQL and MariaDB. Sessions are ended and paused as with PostgreSQL, as
-    /// long as the endpoint can follow the protocol. A session continues as a raw one if it is encrypted or
-    /// compressed between the client and the database, or if a replica uses it for replication.
+    /// The client/server protocol of MySQL and MariaDB. Sessions are ended and paused as with PostgreSQL,
+    /// except those of replicas. The endpoint offers no compression, and no TLS with the database itself.
     MySql,
     /// Any other protocol. The bytes are forwarded unchanged, and the endpoint ends a session by closing its
     /// connection.

@@ -84,6 +84,7 @@ pub(crate) fn termination_message(
         ),
         SessionEnd::Refused(SessionRefusal::ReservedAccount) => return Some(reserved()),
         SessionEnd::Refused(SessionRefusal::Replication(why)) => return Some(replication_refused(why)),
+        SessionEnd::Refused(SessionRefusal::Unreadable(why)) => return Some(why.message()),
         SessionEnd::SyncCancelled => (
             TerminationReason::Unresolved,
             "the wait for the standbys was cancelled: the transaction may not stay committed (trine)"

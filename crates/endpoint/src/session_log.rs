@@ -44,6 +44,7 @@ fn why(ended: SessionEnd) -> &'static str {
         SessionEnd::Refused(SessionRefusal::Replication(_)) => {
             "the client could acknowledge commits in the place of a standby"
         }
+        SessionEnd::Refused(SessionRefusal::Unreadable(why)) => why.text(),
         SessionEnd::Unencrypted | SessionEnd::BeginsTls => "the connection is not encrypted",
         SessionEnd::LoginTimeout => "the client did not log in in time",
         SessionEnd::Stopped => "the endpoint is stopping",

@@ -37,9 +37,13 @@ impl Tracker {
     }
 
     /// Reads bytes on their way to the server. The tracker may change the bytes, but not their number.
-    pub(crate) fn on_client_bytes(&mut self, bytes: &mut [u8]) {
+    /// Returns how many bytes may be forwarded. The others must wait for the server's next bytes.
+    pub(crate) fn on_client_bytes(&mut self, bytes: &mut [u8]) -> usize {
         match self {
-            Self::Postgres(t) => t.on_client_bytes(bytes),
+            Self::Postgres(t) => {
+                t.on_client_bytes(bytes);
+                bytes.len()
+            }
             Self::MySql(t) => t.on_client_bytes(bytes),
         }
     }
@@ -57,8 +61,8 @@ impl Tracker {
         }
     }
 
-    /// Returns whether the tracker can't follow the session any more. The session then continues as a raw
-    /// one.
+    /// Returns whether the tracker can't follow the session any more. Only the server's bytes may be
+    /// forwarded then.
     pub(crate) fn is_lost(&self) -> bool {
         match self {
             Self::Postgres(_) => false,
@@ -71,7 +75,7 @@ impl Tracker {
     pub(crate) fn refusal(&self) -> Option<SessionRefusal> {
         match self {
             Self::Postgres(t) => t.refusal().map(SessionRefusal::Replication),
-            Self::MySql(t) => t.wants_reserved_account().then_some(SessionRefusal::ReservedAccount),
+            Self::MySql(t) => t.refusal(),
         }
     }
 
@@ -137,6 +141,8 @@ pub(crate) enum SessionRefusal {
     ReservedAccount,
     /// The client could acknowledge commits in the place of a PostgreSQL standby.
     Replication(postgres::ReplicationRefusal),
+    /// The endpoint could not check the commands of a MySQL client.
+    Unreadable(mysql::UnreadableSession),
 }
 
 /// The state of a session at one moment.

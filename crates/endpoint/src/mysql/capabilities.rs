@@ -1,5 +1,10 @@
 //! The capabilities that client and server have agreed on.
 
+use super::UnreadableSession;
+
+/// The first byte of a greeting.
+pub(super) const PROTOCOL_VERSION: u8 = 10;
+
 /// The number of the connection, from the server's greeting. It comes after the version.
 pub(super) fn connection(greeting: &[u8]) -> Option<u32> {
     let number = greeting.get(memchr::memchr(0, greeting)? + 1..)?;
@@ -15,6 +20,8 @@ impl Capabilities {
     const CLIENT_MYSQL: u64 = 1;
     /// All packets after the authentication are compressed.
     const CLIENT_COMPRESS: u64 = 1 << 5;
+    /// The server may ask the client for a file: `LOAD DATA LOCAL`.
+    const CLIENT_LOCAL_FILES: u64 = 1 << 7;
     /// The protocol since MySQL 4.1.
     const CLIENT_PROTOCOL_41: u64 = 1 << 9;
     /// TLS begins after a first, short response of the client.
@@ -28,11 +35,12 @@ impl Capabilities {
     /// The MariaDB server may omit column definitions.
     const MARIADB_CLIENT_CACHE_METADATA: u64 = 1 << 36;
 
-    /// With one of these capabilities, the packets after the authentication can't be followed: they are
-    /// compressed, or have a form that is not implemented here.
-    const NOT_FOLLOWED: u64 = Self::CLIENT_COMPRESS
+    /// With one of these capabilities, the endpoint can't read the packets: they are compressed, encrypted,
+    /// or have a form that is not implemented here. No greeting of an endpoint passes them on.
+    pub(super) const UNREADABLE: u32 = (Self::CLIENT_COMPRESS
+        | Self::CLIENT_SSL
         | Self::CLIENT_OPTIONAL_RESULTSET_METADATA
-        | Self::CLIENT_ZSTD_COMPRESSION_ALGORITHM;
+        | Self::CLIENT_ZSTD_COMPRESSION_ALGORITHM) as u32;
 
     /// [`Self::CLIENT_SSL`] in the second byte of the flags.
     pub(super) const SSL_BIT: u8 = 1 << 3;
@@ -46,7 +54,7 @@ impl Capabilities {
 
     /// The capabilities that a server's greeting offers. `None`: this is not a greeting of protocol 10.
     pub(super) fn offered(greeting: &[u8]) -> Option<Self> {
-        let (&10, rest) = greeting.split_first()? else { return None };
+        let (&PROTOCOL_VERSION, rest) = greeting.split_first()? else { return None };
         let rest = rest.get(memchr::memchr(0, rest)? + 1..)?;
         // 13 bytes contain the thread, the first part of the scramble and a zero. Then come flags, character
         // set, status, more flags, and the length of the scramble.
@@ -62,7 +70,19 @@ impl Capabilities {
         // MariaDB's own flags come after the flags, the maximum packet size, the character set and 19 unused
         // bytes.
         let both = self.0 & (low | Self::extended(low, response.get(28..))?);
-        (both & Self::CLIENT_PROTOCOL_41 != 0 && both & Self::CLIENT_SSL == 0).then_some(Self(both))
+        (both & Self::CLIENT_PROTOCOL_41 != 0).then_some(Self(both))
+    }
+
+    /// Returns why the endpoint could not read the session after this response. The server has not seen the
+    /// changed greeting, so it would grant what the client asks for.
+    pub(super) fn unreadable(response: &[u8]) -> Option<UnreadableSession> {
+        let flags = u64::from(u32::from_le_bytes(*response.first_chunk()?) & Self::UNREADABLE);
+        match flags {
+            0 => None,
+            Self::CLIENT_OPTIONAL_RESULTSET_METADATA => Some(UnreadableSession::OptionalMetadata),
+            _ if flags & Self::CLIENT_SSL != 0 => Some(UnreadableSession::Tls),
+            _ => Some(UnreadableSession::Compression),
+        }
     }
 
     /// Returns whether a client's response has the format of MySQL 4.1 and later.
@@ -78,9 +98,9 @@ impl Capabilities {
         Some(u64::from(u32::from_le_bytes(*at?.first_chunk()?)) << 32)
     }
 
-    /// Returns whether the packets after the authentication can be followed.
-    pub(super) fn can_be_followed(self) -> bool {
-        self.0 & Self::NOT_FOLLOWED == 0
+    /// Returns whether the server may ask the client for a file.
+    pub(super) fn local_files(self) -> bool {
+        self.0 & Self::CLIENT_LOCAL_FILES != 0
     }
 
     /// Returns whether there are no EOF packets.

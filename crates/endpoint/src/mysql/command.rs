@@ -2,8 +2,6 @@
 
 /// `COM_REGISTER_SLAVE`: the client is a replica.
 pub(super) const REGISTER_REPLICA: u8 = 0x15;
-/// `COM_BINLOG_DUMP` and `COM_BINLOG_DUMP_GTID`: the client requests the binary log.
-pub(super) const LOG_REQUESTS: [u8; 2] = [0x12, 0x1e];
 
 /// What a client's packet means, if it is not part of an authentication or of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +14,8 @@ pub(super) enum Request {
     Quit,
     /// The client logs in as another user.
     ChangeUser,
+    /// The client requests the binary log. No command can follow.
+    Log,
 }
 
 /// The kinds of commands, by the form of the answer. The answer to any command can be an error.
@@ -37,8 +37,7 @@ pub(super) enum MySqlCommand {
 }
 
 impl Request {
-    /// Reads the command from the first byte of a packet. `None`: the session can't be followed after this
-    /// packet, because the command is unknown or no more commands come after it.
+    /// Reads the command from the first byte of a packet. `None`: the command is unknown.
     pub(super) fn of(first: u8) -> Option<Self> {
         Some(match first {
             // COM_QUIT
@@ -62,7 +61,8 @@ impl Request {
             0x11 => Self::ChangeUser,
             // COM_STMT_SEND_LONG_DATA, COM_STMT_CLOSE
             0x18 | 0x19 => Self::NoResponse,
-            // The other commands include the requests for the log. No command can follow these requests.
+            // COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID
+            0x12 | 0x1e => Self::Log,
             _ => return None,
         })
     }

@@ -57,6 +57,21 @@ impl PacketScanner {
         self.have == 0 && self.open.is_none()
     }
 
+    /// Returns how many of the next `bytes` belong to the current header, or to the content of the current
+    /// piece. If these bytes complete a header, returns its sequence number too.
+    pub(super) fn next_part(&self, bytes: &[u8]) -> (usize, Option<u8>) {
+        if self.left > 0 {
+            return (self.left.min(bytes.len()), None);
+        }
+        let missing = self.header.len() - self.have;
+        (missing.min(bytes.len()), bytes.get(missing - 1).copied())
+    }
+
+    /// The sequence number that the next piece of an incomplete packet must have.
+    pub(super) fn continuation(&self) -> Option<u8> {
+        self.open.map(|open| open.last.wrapping_add(1))
+    }
+
     /// Calls `seen` with each packet that ends in `bytes`, as long as `seen` returns true.
     pub(super) fn scan(&mut self, mut bytes: &[u8], mut seen: impl FnMut(&Packet<'_>) -> bool) {
         loop {

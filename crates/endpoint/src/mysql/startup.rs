@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::capabilities::Capabilities;
+use super::greeting::GreetingFilter;
 use crate::Conn;
 use crate::conn::{PrefixedStream, accept_tls};
 
@@ -55,8 +56,10 @@ pub(crate) async fn read_greeting(server: &mut Conn) -> io::Result<Vec<u8>> {
     Ok(packet)
 }
 
-/// Changes a greeting so that it offers TLS. False: the packet is not a greeting.
+/// Changes a greeting so that it offers TLS, and nothing that the endpoint can't read. False: the packet is
+/// not a greeting.
 pub(crate) fn offer_tls(greeting: &mut [u8]) -> bool {
+    GreetingFilter::default().apply(greeting);
     greeting
         .get_mut(4..)
         .and_then(Capabilities::ssl_offer)

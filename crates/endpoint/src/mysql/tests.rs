@@ -1,5 +1,7 @@
 //! Tests sessions packet by packet, with reads that end at any byte.
 
+mod boundary;
+
 use rand::{Rng, SeedableRng};
 
 use super::*;
@@ -7,6 +9,7 @@ use super::*;
 const EOF_DEPRECATED: u32 = 1 << 24;
 /// All flags except `CLIENT_MYSQL`, which says that there are no MariaDB extensions.
 const MARIADB: u32 = 0xffff_fffe;
+const LOCAL_FILES: u32 = 1 << 7;
 const BASE: u32 = 1 | 1 << 9 | 1 << 15;
 
 #[derive(Clone)]
@@ -71,7 +74,7 @@ fn login(takes: u32, extended: u32) -> Vec<Said> {
 
 fn say(t: &mut MySqlTracker, said: &Said) {
     match said {
-        Client(bytes) => t.on_client_bytes(&mut bytes.clone()),
+        Client(bytes) => _ = t.on_client_bytes(&mut bytes.clone()),
         Server(bytes) => t.on_server_bytes(&mut bytes.clone()),
     }
 }
@@ -182,13 +185,14 @@ fn a_cursors_rows_are_fetched() {
 
 #[test]
 fn a_file_is_sent_between_the_request_for_it_and_the_answer() {
+    let exchange = |said: &[Said]| exchange_after(BASE | LOCAL_FILES, 0, said);
     exchange(&[query(), s(1, b"\xfb/tmp/x"), c(2, b"\x01not a command"), c(3, b"2"), c(4, b""), ok(5, 2)]);
     exchange(&[query(), s(1, b"\xfb/tmp/x"), c(2, b""), err(3, 2)]);
     // The second of two statements asks for the file.
     exchange(&[query(), ok(1, 8), s(2, b"\xfb/tmp/x"), c(3, b"1"), c(4, b""), ok(5, 10), ok(6, 2)]);
     // Before the client has sent the file, an error of the endpoint has the number that follows an empty
     // file.
-    let t = after(&[&login(BASE, 0)[..], &[query(), s(1, b"\xfb/tmp/x")]].concat());
+    let t = after(&[&login(BASE | LOCAL_FILES, 0)[..], &[query(), s(1, b"\xfb/tmp/x")]].concat());
     assert_eq!((t.error_placement().sequence, t.in_request()), (3, true));
 }
 
@@ -264,12 +268,6 @@ fn a_pipeline_is_busy_until_its_last_answer() {
         say(&mut t, answer);
     }
     assert!(t.is_idle());
-
-    let mut t = after(&login(BASE, 0));
-    for _ in 0..=MAX_UNANSWERED {
-        say(&mut t, &query());
-    }
-    assert!(t.is_lost());
 }
 
 #[test]
@@ -340,47 +338,10 @@ fn a_refusal_is_the_last_word() {
 }
 
 #[test]
-fn what_is_hidden_or_does_not_fit_is_lost() {
-    for takes in [BASE | 1 << 11, BASE & !(1 << 9)] {
-        assert!(after(&[greeting(u32::MAX, 0), response(takes, 0)]).is_lost(), "{takes:x}");
-    }
-    // These capabilities take effect after the authentication.
-    for flag in [1 << 5, 1 << 25, 1 << 26] {
-        let said = [greeting(u32::MAX, 0), response(BASE | flag, 0), ok(2, 2)];
-        assert!(!after(&said[..2]).is_lost() && after(&said).is_lost(), "{flag:x}");
-    }
-    // Capabilities that the server has not offered don't count, even if the client sets them.
-    assert!(!after(&[greeting(BASE, 0), response(u32::MAX, 0)]).is_lost());
-    let strange: [&[Said]; 11] = [
-        &[c(0, &[0x12])],
-        &[c(0, &[0x1e])],
-        &[c(0, &[0x77])],
-        &[c(0, &[])],
-        &[c(1, &[3])],
-        &[ok(1, 2)],
-        &[query(), ok(2, 2)],
-        &[query(), s(1, &[0])],
-        &[query(), s(1, b"\xfbx"), ok(2, 2)],
-        &[query(), query(), s(1, b"\xfbx")],
-        &[query(), c(0, &[0x11])],
-    ];
-    for (i, said) in strange.iter().enumerate() {
-        let mut t = after(&[&login(BASE, 0)[..], said].concat());
-        assert!(t.is_lost() && !t.is_idle() && !t.between_messages(), "{i}");
-        for said in [query(), ok(1, 2)] {
-            say(&mut t, &said);
-        }
-        assert!(t.is_lost() && !t.in_request());
-    }
-    assert!(after(&[c(0, b"GET / HTTP/1.1")]).is_lost());
-    assert!(after(&[s(0, b"SSH-2.0")]).is_lost());
-}
-
-#[test]
 fn arbitrary_bytes_are_passed_over() {
     let mut rng = rand::rngs::StdRng::seed_from_u64(7);
     let whole = [
-        login(BASE | EOF_DEPRECATED, 0),
+        login(BASE | EOF_DEPRECATED | LOCAL_FILES, 0),
         vec![query(), s(1, &[1]), definition(2), s(3, &[1, b'x']), ok_as_eof(4, 2)],
         vec![query(), s(1, b"\xfbx"), c(2, b"1"), c(3, b""), ok(4, 2)],
         vec![c(0, &[0x16]), s(1, &[0, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0]), definition(2), definition(3)],
@@ -407,42 +368,5 @@ fn arbitrary_bytes_are_passed_over() {
             }
         }
         assert!(flaws > 0 || t.is_idle());
-    }
-}
-
-#[test]
-fn a_replica_finds_no_semi_synchronous_replication() {
-    let questions = [
-        (
-            "SHOW VARIABLES LIKE 'rpl_semi_sync_master_enabled'",
-            "SHOW VARIABLES LIKE 'rpl_semi_sync_master_enablex'",
-        ),
-        ("SELECT @@global.rpl_semi_sync_source_enabled", "SELECT @@global.rpl_semi_sync_source_enablex"),
-    ];
-    for (asked, changed) in questions {
-        let [asked, changed] = [asked, changed].map(|text| packet(0, &[b"\x03", text.as_bytes()].concat()));
-        let mut t = after(&login(BASE, 0));
-        let mut bytes = asked.clone();
-        t.on_client_bytes(&mut bytes);
-        assert_eq!(bytes, asked, "the client is not a replica");
-        for said in [ok(1, 2), c(0, &[0x15, 1]), ok(1, 2)] {
-            say(&mut t, &said);
-        }
-        t.on_client_bytes(&mut bytes);
-        assert_eq!(bytes, changed);
-    }
-}
-
-#[test]
-fn a_request_for_the_log_is_noticed() {
-    for command in [0x12, 0x1e] {
-        let mut t = after(&login(BASE, 0));
-        // A procedure may have set the variable that asks for semi-synchronous replication.
-        for said in [c(0, b"\x03call p()"), ok(1, 2)] {
-            say(&mut t, &said);
-        }
-        assert!(!t.receives_log());
-        say(&mut t, &c(0, &[command, 4, 0, 0, 0]));
-        assert!(t.receives_log() && t.is_lost());
     }
 }

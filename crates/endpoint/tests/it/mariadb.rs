@@ -292,13 +292,28 @@ async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
         let error_output = cli.error_output().await;
         assert!(error_output.contains("ERROR 1053 (08S01)"), "{options:?}: {error_output}");
     }
-    // Compression begins after the authentication. From then on, the bytes are forwarded unchanged.
-    let mut cli = Cli::with(env.port, &["--ssl", "--compress", "-ue", "-psecret"]);
-    cli.run("select repeat('y', 17000000); show status like 'Compression';").await;
-    assert_eq!((cli.line().await.len(), cli.line().await), (17_000_000, "Compression\tON".into()));
     let mut cli = Cli::with(env.port, &["--ssl", "-ue", "-pwrong"]);
     let error_output = cli.error_output().await;
     assert!(error_output.contains("ERROR 1045 (28000)"), "{error_output}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_asks_for_compression_continues_without_it() {
+    if !is_installed() {
+        return;
+    }
+    for (tls, option) in [(None, "--skip-ssl"), (Some(certificate().0), "--ssl")] {
+        let env = MariaDbEnv::start(tls).await;
+        let mut cli = Cli::with(env.port, &[option, "--compress", "-uroot"]);
+        cli.run("show status like 'Compression';").await;
+        assert_eq!(cli.line().await, "Compression\tOFF", "{option}");
+        // Only a session that the endpoint follows ends with a message.
+        env.routes.send_replace(Route::local(Epoch(1)).with_generation(1));
+        env.closed().await;
+        cli.run("select 'too late';").await;
+        let error_output = cli.error_output().await;
+        assert!(error_output.contains("ERROR 1053 (08S01)"), "{option}: {error_output}");
+    }
 }
 
 /// Tests what the command-line client does not use: every form of answer, with and without EOF packets, and

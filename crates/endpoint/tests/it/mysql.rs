@@ -1,5 +1,6 @@
 //! Tests MySQL's protocol between scripted clients and databases.
 
+mod boundary;
 pub(crate) mod raw_client;
 mod tls;
 
@@ -24,19 +25,18 @@ pub(crate) fn packet(sequence: u8, body: &[u8]) -> Vec<u8> {
     [&[a, b, c, sequence], body].concat()
 }
 
-/// A greeting that offers all capabilities except MariaDB's.
+/// The capabilities that an endpoint without TLS passes on: all except MariaDB's and those that hide packets.
+const READABLE: u32 = !(1 << 5 | 1 << 11 | 1 << 25 | 1 << 26);
+
+/// A greeting that an endpoint without TLS does not change.
 pub(crate) fn greeting() -> Vec<u8> {
-    packet(
-        0,
-        &[
-            b"\x0a8.4.0\0",
-            &[1, 0, 0, 0][..],
-            b"scramble\0\xff\xff\x2d\x02\0\xff\xff\x15",
-            &[0; 10],
-            b"more\0",
-        ]
-        .concat(),
-    )
+    greeting_with(READABLE)
+}
+
+fn greeting_with(offers: u32) -> Vec<u8> {
+    let [a, b, c, d] = offers.to_le_bytes();
+    let middle = [a, b, 0x2d, 2, 0, c, d, 0x15];
+    packet(0, &[b"\x0a8.4.0\0\x01\0\0\0scramble\0", &middle[..], &[0; 10], b"more\0"].concat())
 }
 
 pub(crate) fn response(more: u32) -> Vec<u8> {
@@ -74,11 +74,16 @@ impl Peer {
 
 /// Creates a session that is logged in and idle. Returns the client's end and the database's end.
 pub(crate) async fn session(env: &TestEnv, database: &Database) -> (Peer, Peer) {
+    session_with(env, database, 0).await
+}
+
+/// Like [`session`], for a client with further capabilities.
+async fn session_with(env: &TestEnv, database: &Database, capabilities: u32) -> (Peer, Peer) {
     let (mut client, mut server) = (env.connect().await, database.accept().await);
     server.send(&greeting()).await;
     client.expect(&greeting()).await;
-    client.send(&response(0)).await;
-    server.expect(&response(0)).await;
+    client.send(&response(capabilities)).await;
+    server.expect(&response(capabilities)).await;
     server.send(&ok(2, 2)).await;
     client.expect(&ok(2, 2)).await;
     (client, server)
@@ -90,23 +95,6 @@ async fn ask(client: &mut Peer, server: &mut Peer, sql: &str, status: u8) {
     server.expect(&query(sql)).await;
     server.send(&ok(1, status)).await;
     client.expect(&ok(1, status)).await;
-}
-
-#[tokio::test]
-async fn a_compressed_session_gives_up_its_turn_with_the_login() {
-    let limits = EndpointLimits { max_logins_per_address: 1, ..setup().limits };
-    let tls = Some(crate::startup::certificate().0);
-    let env = Setup { limits, tls, ..setup() }.run(Route::local(Epoch(1))).await;
-    let db = env.database(Target::Local).await;
-    let (mut client, mut server) = (env.connect().await, db.accept().await);
-    server.send(&greeting()).await;
-    client.expect(&greeting()).await;
-    client.send(&response(1 << 5)).await;
-    server.expect(&response(1 << 5)).await;
-    server.send(&ok(2, 2)).await;
-    client.expect(&ok(2, 2)).await;
-    let _next = session(&env, &db).await;
-    ask(&mut client, &mut server, "still there", 2).await;
 }
 
 #[tokio::test]
@@ -282,31 +270,21 @@ async fn a_client_without_a_database_gets_an_error_in_place_of_the_greeting() {
     assert!(text.contains("limit 1"), "{text}");
 }
 
-/// Encrypted or compressed packets can't be followed. The endpoint forwards the bytes unchanged, and ends the
-/// session by closing its connection.
+/// The endpoint does not follow the binary log. It forwards the bytes unchanged, and ends the session by
+/// closing its connection.
 #[tokio::test]
-async fn what_is_hidden_is_passed_on() {
-    for flag in [1 << 11, 1 << 5] {
-        let env = setup().run(Route::local(Epoch(1))).await;
-        let db = env.database(Target::Local).await;
-        let (mut client, mut server) = (env.connect().await, db.accept().await);
-        server.send(&greeting()).await;
-        client.expect(&greeting()).await;
-        client.send(&response(flag)).await;
-        server.expect(&response(flag)).await;
-        server.send(&ok(2, 2)).await;
-        client.expect(&ok(2, 2)).await;
-        client.send(b"\x16\x03\x01 and so on").await;
-        server.expect(b"\x16\x03\x01 and so on").await;
-        server.send(b"\x16\x03\x03 and so on").await;
-        client.expect(b"\x16\x03\x03 and so on").await;
-        env.routes.send_replace(Route::local(Epoch(1)).draining(true));
-        env.busy(0).await;
-        client.send(b"late").await;
-        server.expect_nothing();
-        env.routes.send_replace(n2(2));
-        assert_eq!(client.rest().await, b"");
-    }
+async fn the_log_is_passed_on() {
+    let env = setup().run(Route::local(Epoch(1))).await;
+    let db = env.database(Target::Local).await;
+    let (mut client, mut server) = session(&env, &db).await;
+    client.send(&packet(0, &[0x12])).await;
+    server.expect(&packet(0, &[0x12])).await;
+    server.send(b"events and so on").await;
+    client.expect(b"events and so on").await;
+    env.routes.send_replace(Route::local(Epoch(1)).draining(true));
+    env.busy(0).await;
+    env.routes.send_replace(n2(2));
+    assert_eq!(client.rest().await, b"");
 }
 
 #[tokio::test]

@@ -16,6 +16,8 @@ use crate::common::{Peer, Setup, TestEnv, logged_in, msg, node, ready, within};
 use crate::mysql;
 
 const TOTAL: usize = 6 << 20;
+/// The content of MySQL's EOF packet.
+const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
 
 async fn write_in_pieces(mut to: impl tokio::io::AsyncWrite + Unpin, data: &[u8], seed: u64) {
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
@@ -46,14 +48,19 @@ async fn every_byte_arrives_once_and_in_order() {
     for wire in [WireProtocol::Raw, WireProtocol::Postgres, WireProtocol::MySql] {
         let env = Setup { wire, ..Setup::default() }.run(Route::local(Epoch(1))).await;
         let db = env.database(Target::Local).await;
-        let (client, server) = match wire {
+        let (mut client, mut server) = match wire {
             WireProtocol::Postgres => env.session(&db).await,
-            // The following bytes are not valid MySQL packets, but they must be forwarded all the same.
             WireProtocol::MySql => mysql::session(&env, &db).await,
             WireProtocol::Raw => (env.connect().await, db.accept().await),
         };
         let mut rng = rand::rngs::StdRng::seed_from_u64(1);
         let (mut up, mut down) = (vec![], vec![]);
+        if wire == WireProtocol::MySql {
+            client.send(&mysql::query("select")).await;
+            server.expect(&mysql::query("select")).await;
+            down = [mysql::packet(1, &[1]), mysql::packet(2, b"\x03def"), mysql::packet(3, EOF)].concat();
+        }
+        let mut sequence = 4_u8;
         while up.len() < TOTAL {
             // Messages of all sizes. The server's last message, added below, makes the session idle.
             for (stream, kind) in [(&mut up, b'd'), (&mut down, b'D')] {
@@ -64,10 +71,16 @@ async fn every_byte_arrives_once_and_in_order() {
                 };
                 let mut body = vec![0; len];
                 rng.fill(&mut body[..]);
-                stream.extend(msg(kind, &body));
+                stream.extend(match (wire, kind) {
+                    // COM_STMT_SEND_LONG_DATA has no answer. The server sends rows.
+                    (WireProtocol::MySql, b'd') => mysql::packet(0, &[&[0x18], &body[..]].concat()),
+                    (WireProtocol::MySql, _) => mysql::packet(sequence, &[&[kind], &body[..]].concat()),
+                    _ => msg(kind, &body),
+                });
             }
+            sequence = sequence.wrapping_add(1);
         }
-        down.extend(ready(b'I'));
+        down.extend(if wire == WireProtocol::MySql { mysql::packet(sequence, EOF) } else { ready(b'I') });
         let (mut cr, mut cw) = client.0.into_split();
         let (sr, mut sw) = server.0.into_split();
         let ((), (), got_up, got_down) = within(async {

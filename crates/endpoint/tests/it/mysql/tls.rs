@@ -9,20 +9,11 @@ use tokio_rustls::client::TlsStream;
 use trine_endpoint::{EndpointLimits, Route, Target};
 use trine_protocol::Epoch;
 
-use super::{error, n2, ok, packet, query, response, setup};
+use super::{READABLE, error, greeting_with, n2, ok, packet, query, response, setup};
 use crate::common::{Database, Peer, Setup, TestEnv, node, show, within};
 use crate::startup::{certificate, connector};
 
 const SSL: u32 = 1 << 11;
-
-/// A greeting without TLS, and the same greeting with an offer of TLS.
-fn greetings() -> (Vec<u8>, Vec<u8>) {
-    let with = |flags: u8| {
-        let middle = [0xff, flags, 0x2d, 2, 0, 0xff, 0xff, 0x15];
-        packet(0, &[b"\x0a8.4.0\0\x01\0\0\0scramble\0", &middle[..], &[0; 10], b"more\0"].concat())
-    };
-    (with(0xf7), with(0xff))
-}
 
 fn request() -> Vec<u8> {
     packet(1, &[&(1u32 | 1 << 9 | 1 << 15 | SSL).to_le_bytes()[..], &[0; 28]].concat())
@@ -35,9 +26,8 @@ async fn greeted(env: &TestEnv, db: &Database) -> (Peer, Peer) {
 }
 
 async fn greet(client: &mut Peer, server: &mut Peer) {
-    let (plain, with_tls) = greetings();
-    server.send(&plain).await;
-    client.expect(&with_tls).await;
+    server.send(&greeting_with(READABLE)).await;
+    client.expect(&greeting_with(READABLE | SSL)).await;
 }
 
 async fn encrypted(mut client: Peer, roots: rustls::RootCertStore) -> TlsStream<TcpStream> {
@@ -86,6 +76,21 @@ async fn the_database_sees_a_session_without_tls() {
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
     error(&rest, 1, 1053, "#08S01terminating connection");
+}
+
+/// The endpoint lowers the sequence numbers during the login. So number 1 would begin a command.
+#[tokio::test]
+async fn no_command_can_pass_as_a_part_of_the_login() {
+    let (env, roots) = env(setup().limits).await;
+    let db = env.database(Target::Local).await;
+    let (client, mut server) = greeted(&env, &db).await;
+    let mut client = encrypted(client, roots).await;
+    let mut said = response(SSL);
+    said[3] = 2;
+    client.write_all(&[said, packet(1, b"\x11trine\0\0")].concat()).await.unwrap();
+    server.expect(&response(0)).await;
+    server.send(&ok(2, 2)).await;
+    server.expect_gone().await;
 }
 
 #[tokio::test]

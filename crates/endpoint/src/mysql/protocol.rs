@@ -1,0 +1,283 @@
+//! The state of the exchange between a client and a server, packet by packet.
+
+use std::collections::VecDeque;
+
+use super::UnreadableSession;
+use super::capabilities::{self, Capabilities};
+use super::command::{MySqlCommand, REGISTER_REPLICA, Request};
+use super::command_response::CommandResponse;
+use super::packets::Packet;
+use super::reply;
+use crate::reserved::is_reserved;
+use crate::tracker::SessionRefusal;
+
+/// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
+pub(super) const MAX_UNANSWERED: usize = 1 << 14;
+
+/// The packet in which an authentication plugin says that it needs nothing more from the client. The next
+/// packet comes from the server, too.
+const FAST_AUTH_DONE: &[u8] = &[1, 3];
+
+/// The phases of a session.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The server's greeting comes next.
+    #[default]
+    Greeting,
+    /// The client's response to the greeting comes next.
+    Response,
+    /// The server authenticates the client.
+    Authentication,
+    /// Commands and their answers.
+    Commands,
+    /// The server has ended the session, with an error that answers no command.
+    Over,
+    /// The rest of the session can't be followed. No more bytes of the client may be forwarded.
+    Lost,
+}
+
+/// A command whose answer is not complete.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UnansweredCommand {
+    /// `None`: a change of user, which an authentication answers.
+    command: Option<MySqlCommand>,
+    /// The sequence number of the command's last piece.
+    last: u8,
+}
+
+/// The state of the exchange between client and server.
+#[derive(Debug, Default)]
+pub(super) struct ProtocolState {
+    pub(super) phase: Phase,
+    capabilities: Capabilities,
+    /// The unanswered commands. The server answers the oldest one now. The client has sent the others ahead.
+    pub(super) unanswered: VecDeque<UnansweredCommand>,
+    response: CommandResponse,
+    /// The sequence number that the client expects in the server's next packet. If the client must send a
+    /// packet first, this is the number after that packet's.
+    pub(super) next_sequence: u8,
+    /// The sequence number of the client's next packet, if the server waits for a part of an authentication
+    /// or of a file.
+    pub(super) awaited: Option<u8>,
+    /// The number of the connection, from the greeting.
+    pub(super) backend: Option<u32>,
+    /// The server's latest status flags.
+    pub(super) status: u16,
+    pub(super) has_response: bool,
+    pub(super) is_authenticated: bool,
+    pub(super) has_quit: bool,
+    /// Why the session must end.
+    pub(super) refusal: Option<SessionRefusal>,
+    /// The client has registered as a replica.
+    pub(super) is_replica: bool,
+    /// The client has requested the binary log.
+    pub(super) receives_log: bool,
+}
+
+impl ProtocolState {
+    /// Processes one packet. Returns false after a packet that does not fit: the session can't be followed
+    /// any more.
+    pub(super) fn process(&mut self, packet: impl FnOnce(&mut Self) -> Option<()>) -> bool {
+        let fits = self.phase != Phase::Lost && packet(self).is_some();
+        if !fits {
+            self.phase = Phase::Lost;
+            self.unanswered = VecDeque::new();
+        }
+        fits
+    }
+
+    /// Returns whether the client's next packet must wait for the server.
+    ///
+    /// The server reads the next packet as a command, or as a part of an authentication or of a file. The
+    /// endpoint can check the packet only when it knows which of these it is.
+    pub(super) fn is_servers_turn(&self) -> bool {
+        let may_ask = |last: &UnansweredCommand| match last.command {
+            None => true,
+            Some(MySqlCommand::Query | MySqlCommand::Execute) => self.capabilities.local_files(),
+            Some(_) => false,
+        };
+        self.awaited.is_none()
+            && (self.phase == Phase::Authentication
+                || self.unanswered.len() >= MAX_UNANSWERED
+                || self.unanswered.back().is_some_and(may_ask))
+    }
+
+    /// Records why the session must end. The first reason counts.
+    pub(super) fn refuse(&mut self, why: SessionRefusal) {
+        self.refusal.get_or_insert(why);
+    }
+
+    /// Processes a packet of the client. The caller has checked the turn and the sequence numbers.
+    pub(super) fn client(&mut self, packet: &Packet<'_>) -> Option<()> {
+        let next = packet.last.wrapping_add(1);
+        self.awaited = None;
+        match self.phase {
+            Phase::Response => {
+                // A response of a protocol before 4.1 has the account in another place, and is refused.
+                if !Capabilities::is_protocol_41(packet.head) {
+                    self.refuse(SessionRefusal::ReservedAccount);
+                }
+                if let Some(why) = Capabilities::unreadable(packet.head) {
+                    self.refuse(SessionRefusal::Unreadable(why));
+                }
+                // The account comes after the flags, the maximum packet size, the character set and 23 unused
+                // bytes.
+                self.check_account(packet.head.get(32..));
+                self.capabilities = self.capabilities.accepted(packet.head)?;
+                self.has_response = true;
+                self.phase = Phase::Authentication;
+                self.next_sequence = next;
+            }
+            Phase::Authentication => self.next_sequence = next,
+            Phase::Commands if self.response == CommandResponse::File => {
+                self.next_sequence = next;
+                if packet.length == 0 {
+                    self.response.file_ended();
+                } else {
+                    self.awaited = Some(next);
+                }
+            }
+            Phase::Commands => self.request(packet)?,
+            Phase::Greeting | Phase::Over | Phase::Lost => return None,
+        }
+        Some(())
+    }
+
+    /// Checks the account that a client asks for. `text` contains the account up to a zero byte.
+    fn check_account(&mut self, text: Option<&[u8]>) {
+        let name = text.and_then(|text| text.split(|b| *b == 0).next());
+        // The databases remove single quotes around a name.
+        if let Some([b'\'', name @ .., b'\''] | name) = name
+            && is_reserved(name)
+        {
+            self.refuse(SessionRefusal::ReservedAccount);
+        }
+    }
+
+    fn request(&mut self, packet: &Packet<'_>) -> Option<()> {
+        let code = packet.head.first().copied();
+        self.is_replica |= code == Some(REGISTER_REPLICA);
+        match code.and_then(Request::of) {
+            Some(Request::Command(command)) => self.await_answer(Some(command), packet),
+            Some(Request::NoResponse) => {}
+            Some(Request::Quit) => self.has_quit = true,
+            Some(Request::ChangeUser) => {
+                self.check_account(packet.head.get(1..));
+                self.await_answer(None, packet);
+            }
+            Some(Request::Log) => {
+                self.receives_log = true;
+                return None;
+            }
+            // Such a command could contain other commands, or begin another protocol.
+            None => self.refuse(SessionRefusal::Unreadable(UnreadableSession::UnknownCommand)),
+        }
+        Some(())
+    }
+
+    fn await_answer(&mut self, command: Option<MySqlCommand>, packet: &Packet<'_>) {
+        self.unanswered.push_back(UnansweredCommand { command, last: packet.last });
+        if self.unanswered.len() == 1 {
+            self.start_response();
+        }
+    }
+
+    pub(super) fn server(&mut self, packet: &Packet<'_>) -> Option<()> {
+        match self.phase {
+            Phase::Greeting => {
+                if packet.first != 0 {
+                    return None;
+                }
+                if reply::error(packet).is_some() {
+                    self.phase = Phase::Over;
+                } else {
+                    self.capabilities = Capabilities::offered(packet.head)?;
+                    self.backend = capabilities::connection(packet.head);
+                    self.phase = Phase::Response;
+                    self.awaited = Some(packet.last.wrapping_add(1));
+                }
+                self.next_sequence = packet.last.wrapping_add(2);
+            }
+            Phase::Authentication => self.authentication(packet)?,
+            Phase::Commands => match self.unanswered.front().and_then(|unanswered| unanswered.command) {
+                Some(command) => self.response(command, packet)?,
+                // Without a command to answer, the server only sends the error that says why it closes the
+                // connection.
+                None => {
+                    reply::error(packet)?;
+                    self.phase = Phase::Over;
+                }
+            },
+            Phase::Response => {
+                reply::error(packet)?;
+                self.phase = Phase::Over;
+            }
+            Phase::Over | Phase::Lost => return None,
+        }
+        Some(())
+    }
+
+    fn authentication(&mut self, packet: &Packet<'_>) -> Option<()> {
+        self.awaited = None;
+        match *packet.head.first()? {
+            reply::OK => {
+                self.is_authenticated = true;
+                self.status = reply::ok(packet)?;
+                self.phase = Phase::Commands;
+                self.start_response();
+            }
+            // After a failed change of user, MariaDB continues the session with the old account.
+            reply::ERR if self.is_authenticated => {
+                self.phase = Phase::Commands;
+                self.start_response();
+            }
+            reply::ERR => {
+                reply::error(packet)?;
+                self.phase = Phase::Over;
+            }
+            _ if packet.head == FAST_AUTH_DONE => self.next_sequence = packet.last.wrapping_add(1),
+            // The server asks for another plugin, or the plugin asks for more data.
+            _ => self.await_client(packet),
+        }
+        Some(())
+    }
+
+    /// Records that the server waits for the client's reply to `question`.
+    fn await_client(&mut self, question: &Packet<'_>) {
+        self.awaited = Some(question.last.wrapping_add(1));
+        self.next_sequence = question.last.wrapping_add(2);
+    }
+
+    fn response(&mut self, command: MySqlCommand, packet: &Packet<'_>) -> Option<()> {
+        if packet.first != self.next_sequence {
+            return None;
+        }
+        self.next_sequence = packet.last.wrapping_add(1);
+        let step = self.response.process(command, packet, self.capabilities)?;
+        if let Some(status) = step.status {
+            self.status = status;
+        }
+        if step.done {
+            self.unanswered.pop_front();
+            self.start_response();
+        } else if self.response == CommandResponse::File {
+            // Without this capability, further commands may be on their way to the server.
+            if !self.capabilities.local_files() {
+                return None;
+            }
+            self.await_client(packet);
+        }
+        Some(())
+    }
+
+    /// Sets the sequence number with which the next answer begins. That answer belongs to the oldest
+    /// unanswered command or, if there is none, to the command that the client sends next. If the endpoint
+    /// ends the session before that, the client reads the last message as the answer to its next command.
+    fn start_response(&mut self) {
+        self.next_sequence = self.unanswered.front().map_or(1, |unanswered| unanswered.last.wrapping_add(1));
+        if self.unanswered.front().is_some_and(|unanswered| unanswered.command.is_none()) {
+            self.unanswered.pop_front();
+            self.phase = Phase::Authentication;
+        }
+    }
+}

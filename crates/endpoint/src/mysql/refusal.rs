@@ -1,0 +1,45 @@
+//! Why the endpoint refuses a client whose packets it could not check.
+
+use crate::termination::{TerminationMessage, TerminationReason};
+
+/// What would keep the endpoint from reading a client's commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnreadableSession {
+    /// The client uses compression, although the greeting does not offer it.
+    Compression,
+    /// The client begins TLS, although the greeting does not offer it.
+    Tls,
+    /// The client uses results without column definitions, although the greeting does not offer them.
+    OptionalMetadata,
+    /// The client has sent a command that the endpoint does not know.
+    UnknownCommand,
+    /// A packet of the client has a wrong sequence number.
+    OutOfOrder,
+    /// The database has sent a packet that the endpoint does not understand.
+    UnknownAnswer,
+}
+
+impl UnreadableSession {
+    /// The reason, for the client and for the log.
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Compression => "the endpoint does not support compression",
+            Self::Tls => "the endpoint does not offer TLS (endpoint.tls)",
+            Self::OptionalMetadata => "the endpoint does not support optional metadata of result sets",
+            Self::UnknownCommand => "the endpoint does not know this command of the protocol",
+            Self::OutOfOrder => "the client has sent a packet out of order",
+            Self::UnknownAnswer => "the endpoint does not understand an answer of the database",
+        }
+    }
+
+    /// The last message to the client.
+    pub(crate) fn message(self) -> TerminationMessage {
+        let is_option = matches!(self, Self::Compression | Self::Tls | Self::OptionalMetadata);
+        TerminationMessage {
+            reason: TerminationReason::Forbidden,
+            message: format!("trine: {}", self.text()),
+            detail: None,
+            hint: is_option.then_some("Switch it off in the client."),
+        }
+    }
+}

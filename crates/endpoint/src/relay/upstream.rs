@@ -1,0 +1,121 @@
+//! The direction from the client to the database.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::AsyncWrite;
+
+use super::{Event, MAX_READS, Relay};
+use crate::conn::begins_tls;
+use crate::flow::{Flow, SendError};
+use crate::mysql::UnreadableSession;
+use crate::session_end::SessionEnd;
+use crate::tracker::SessionRefusal;
+
+/// What happens to a client's bytes in a session without a tracker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Untracked {
+    /// The protocol is unknown, and the bytes are forwarded.
+    Forward,
+    /// The bytes are dropped: the client receives the binary log, and only standbys of the cluster may
+    /// acknowledge commits.
+    Discard,
+    /// The bytes end the session: the tracker is lost, and nothing checks them.
+    Refuse,
+}
+
+impl Relay<'_> {
+    /// Forwards bytes from the client to the database.
+    pub(super) fn forward_to_server(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Result<(), Event> {
+        if self.up.shut {
+            return Ok(());
+        }
+        if let Some(refusal) = self.refusal {
+            return Err(Event::End(SessionEnd::Refused(refusal)));
+        }
+        let mut len = 0;
+        for _ in 0..MAX_READS {
+            match self.up.poll_send(cx, &mut self.backend, buf.get(..len).unwrap_or_default(), || None) {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(SendError::Event(event))) => return Err(event),
+                Poll::Ready(Err(SendError::Closed)) => {
+                    // The database accepts no more bytes. Its last messages, which may contain the reason,
+                    // must still be forwarded.
+                    self.up =
+                        Flow { shut: true, sent: self.up.sent, counted: self.up.counted, ..Flow::default() };
+                    return Ok(());
+                }
+            }
+            if self.up.eof {
+                if Pin::new(&mut self.backend).poll_shutdown(cx).is_ready() {
+                    self.up.shut = true;
+                }
+                return Ok(());
+            }
+            if self.is_paused() {
+                return Ok(());
+            }
+            if !self.held.is_empty() {
+                // These bytes are the rest of one read, so they fit into the buffer.
+                let held = std::mem::take(&mut self.held);
+                let Some(bytes) = buf.get_mut(..held.len()) else {
+                    return Err(Event::End(SessionEnd::Client));
+                };
+                bytes.copy_from_slice(&held);
+                len = self.accept(bytes)?;
+                if self.held.len() == held.len() {
+                    return Ok(());
+                }
+                continue;
+            }
+            len = match self.client.poll_read_into(cx, buf) {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(Err(_)) => return Err(Event::End(SessionEnd::Client)),
+                Poll::Ready(Ok(n)) => n,
+            };
+            if self.offers_tls
+                && self.has_not_started()
+                && self.down.unsent.is_empty()
+                && let Some(client_hello) = buf.get(..len).filter(|bytes| begins_tls(bytes))
+            {
+                self.client_hello = client_hello.to_vec();
+                return Err(Event::End(SessionEnd::BeginsTls));
+            }
+            self.up.eof = len == 0;
+            self.only_opening &= self.up.eof;
+            len = self.accept(buf.get_mut(..len).unwrap_or_default())?;
+        }
+        if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
+            self.up.withhold(bytes);
+        }
+        cx.waker().wake_by_ref();
+        Ok(())
+    }
+
+    /// Checks bytes of the client. Returns how many of them may be forwarded now, and holds the others.
+    fn accept(&mut self, bytes: &mut [u8]) -> Result<usize, Event> {
+        let refused = |why| Err(Event::End(SessionEnd::Refused(why)));
+        let accepted = match (&mut self.tracker, self.untracked) {
+            _ if bytes.is_empty() => 0,
+            (Some(t), _) => {
+                let accepted = t.on_client_bytes(bytes);
+                if let Some(refusal) = t.refusal() {
+                    return refused(refusal);
+                }
+                self.held = bytes.get(accepted..).unwrap_or_default().to_vec();
+                accepted
+            }
+            (None, Untracked::Forward) => bytes.len(),
+            (None, Untracked::Discard) => 0,
+            (None, Untracked::Refuse) => {
+                return refused(SessionRefusal::Unreadable(UnreadableSession::UnknownAnswer));
+            }
+        };
+        if accepted > 0 {
+            self.idle_detector.client_sent();
+        }
+        self.drop_lost_tracker();
+        Ok(accepted)
+    }
+}
