@@ -103,8 +103,10 @@ fn follow(trackers: [Option<Tracker>; 2], bytes: &[u8]) {
         let was_lost = whole.is_lost();
         let (mut first, mut second) = (held.clone(), held.clone());
         let accepted = whole.on_client_bytes(&mut first);
-        let singly = second.chunks_mut(1).map(|byte| single.on_client_bytes(byte)).take_while(|n| *n == 1);
-        let singly = singly.count();
+        let mut singly = 0;
+        for end in 1..=second.len() {
+            singly += single.on_client_bytes(second.get_mut(singly..end).unwrap_or_default());
+        }
         assert!(!was_lost || accepted == 0, "a lost tracker accepts nothing");
         assert_eq!(whole.is_lost(), single.is_lost());
         assert_eq!(whole.refusal(), single.refusal());
@@ -121,5 +123,6 @@ fn follow(trackers: [Option<Tracker>; 2], bytes: &[u8]) {
         assert!(is_question || first == second, "both get the same bytes");
         assert_eq!((whole.state(), whole.is_idle()), (single.state(), single.is_idle()));
         held.drain(..accepted);
+        assert_eq!(whole.own_command(&held), single.own_command(&held));
     }
 }

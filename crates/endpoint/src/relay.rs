@@ -67,7 +67,7 @@ pub(crate) struct Relay<'a> {
     idle_detector: IdleDetector,
     /// Why no further bytes of the client may be forwarded.
     refusal: Option<SessionRefusal>,
-    /// Bytes of the client that the tracker has not accepted yet. They wait for the server's next bytes.
+    /// Bytes of the client that the tracker has not accepted yet. They fit into the buffer of one read.
     held: Vec<u8>,
     /// What happens to the client's bytes if there is no tracker.
     untracked: Untracked,
@@ -298,6 +298,9 @@ impl<'a> Relay<'a> {
                     return Err(Event::End(SessionEnd::NotReady));
                 }
                 self.state_before = Some(t.state());
+                if t.awaits_own_answer() {
+                    len = 0;
+                }
                 if let Some(most) = t.on_server_bytes(bytes) {
                     self.cut = true;
                     len = most;

@@ -37,7 +37,7 @@ impl Tracker {
     }
 
     /// Reads bytes on their way to the server. The tracker may change the bytes, but not their number.
-    /// Returns how many bytes may be forwarded. The others must wait for the server's next bytes.
+    /// Returns how many bytes may be forwarded. The others must wait for more bytes from either side.
     pub(crate) fn on_client_bytes(&mut self, bytes: &mut [u8]) -> usize {
         match self {
             Self::Postgres(t) => {
@@ -45,6 +45,24 @@ impl Tracker {
                 bytes.len()
             }
             Self::MySql(t) => t.on_client_bytes(bytes),
+        }
+    }
+
+    /// Returns the command that the endpoint must send before `held`, the client's bytes that have not been
+    /// accepted.
+    pub(crate) fn own_command(&mut self, held: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            Self::Postgres(_) => None,
+            Self::MySql(t) => t.own_command(held),
+        }
+    }
+
+    /// Returns whether the server's next bytes answer the endpoint's own command. The client must not get
+    /// them.
+    pub(crate) fn awaits_own_answer(&self) -> bool {
+        match self {
+            Self::Postgres(_) => false,
+            Self::MySql(t) => t.awaits_own_answer(),
         }
     }
 

@@ -32,6 +32,10 @@ impl Capabilities {
     const CLIENT_OPTIONAL_RESULTSET_METADATA: u64 = 1 << 25;
     /// All packets after the authentication are compressed with zstd.
     const CLIENT_ZSTD_COMPRESSION_ALGORITHM: u64 = 1 << 26;
+    /// A query to MySQL begins with attributes.
+    const CLIENT_QUERY_ATTRIBUTES: u64 = 1 << 27;
+    /// The MariaDB server may report the progress of a statement.
+    const MARIADB_CLIENT_PROGRESS: u64 = 1 << 32;
     /// The MariaDB server may omit column definitions.
     const MARIADB_CLIENT_CACHE_METADATA: u64 = 1 << 36;
 
@@ -101,6 +105,16 @@ impl Capabilities {
     /// Returns whether the server may ask the client for a file.
     pub(super) fn local_files(self) -> bool {
         self.0 & Self::CLIENT_LOCAL_FILES != 0
+    }
+
+    /// Returns whether a query begins with attributes.
+    pub(super) fn query_attributes(self) -> bool {
+        self.0 & Self::CLIENT_QUERY_ATTRIBUTES != 0
+    }
+
+    /// Returns whether the server may send progress reports. Otherwise, their number is that of an error.
+    pub(super) fn progress(self) -> bool {
+        self.0 & Self::MARIADB_CLIENT_PROGRESS != 0
     }
 
     /// Returns whether there are no EOF packets.

@@ -8,8 +8,10 @@ pub(super) const REGISTER_REPLICA: u8 = 0x15;
 pub(super) enum Request {
     /// A command that the server answers.
     Command(MySqlCommand),
-    /// A command that the server does not answer.
-    NoResponse,
+    /// The client sends a part of a statement's parameter. The server does not answer.
+    LongData,
+    /// The client closes a statement. The server does not answer.
+    Close,
     /// The client ends the session.
     Quit,
     /// The client logs in as another user.
@@ -59,8 +61,10 @@ impl Request {
             }
             // COM_CHANGE_USER
             0x11 => Self::ChangeUser,
-            // COM_STMT_SEND_LONG_DATA, COM_STMT_CLOSE
-            0x18 | 0x19 => Self::NoResponse,
+            // COM_STMT_SEND_LONG_DATA
+            0x18 => Self::LongData,
+            // COM_STMT_CLOSE
+            0x19 => Self::Close,
             // COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID
             0x12 | 0x1e => Self::Log,
             _ => return None,

@@ -59,7 +59,7 @@ impl CommandResponse {
             return None;
         }
         if packet.head.first() == Some(&reply::ERR) {
-            if reply::is_progress(reply::error(packet)?) {
+            if reply::is_progress(reply::error(packet)?) && capabilities.progress() {
                 return Some(Step::MORE);
             }
             *self = Self::First;

@@ -4,11 +4,13 @@
 //! an account of the cluster, or acknowledge commits. So the greeting offers nothing that hides packets, a
 //! packet waits until its meaning is certain, and a session that can't be followed sends nothing more.
 
+mod account;
 mod capabilities;
 mod command;
 mod command_response;
 mod error;
 mod greeting;
+mod own_command;
 mod packets;
 mod protocol;
 mod refusal;
@@ -69,8 +71,8 @@ impl MySqlTracker {
     /// Reads bytes on their way to the server, and changes their sequence numbers to those that the server
     /// expects. Changes a replica's question whether the server supports semi-synchronous replication, too.
     ///
-    /// Returns how many bytes may be forwarded. The caller passes the others again after the server's next
-    /// bytes.
+    /// Returns how many bytes may be forwarded. The caller passes the others again when the server or the
+    /// client has sent more bytes. They may also wait for [`Self::own_command`].
     pub(crate) fn on_client_bytes(&mut self, bytes: &mut [u8]) -> usize {
         let mut taken = 0;
         while let Some(length) = bytes.get(taken..).and_then(|rest| self.take_part(rest)) {
@@ -90,11 +92,14 @@ impl MySqlTracker {
     /// `None`: no byte may be forwarded now.
     fn take_part(&mut self, bytes: &[u8]) -> Option<usize> {
         let Self { client, protocol, .. } = self;
-        if bytes.is_empty()
-            || protocol.refusal.is_some()
-            || matches!(protocol.phase, Phase::Over | Phase::Lost)
-            || protocol.is_servers_turn()
-        {
+        if bytes.is_empty() || protocol.refusal.is_some() {
+            return None;
+        }
+        if protocol.phase == Phase::Over && protocol.has_long_data {
+            // The server does not close the connection after this error.
+            protocol.refuse(SessionRefusal::Unreadable(UnreadableSession::LongData));
+        }
+        if matches!(protocol.phase, Phase::Over | Phase::Lost) || protocol.is_servers_turn() {
             return None;
         }
         if protocol.phase == Phase::Greeting {
@@ -103,6 +108,13 @@ impl MySqlTracker {
             protocol.refuse(SessionRefusal::ReservedAccount);
             protocol.phase = Phase::Lost;
             return None;
+        }
+        if protocol.expects_command() && client.between_packets() {
+            // The header waits for the command's code, because the endpoint's own command may come first.
+            let is_empty = matches!(bytes, [0, 0, 0, _, ..]);
+            if !is_empty && protocol.needed_before(*bytes.get(4)?).is_some() {
+                return None;
+            }
         }
         let (length, sequence) = client.next_part(bytes);
         // The databases can skip a header with a wrong number, and then read the content as commands.
@@ -116,6 +128,21 @@ impl MySqlTracker {
             protocol.refuse(SessionRefusal::ReservedAccount);
         }
         Some(length)
+    }
+
+    /// Returns the command that the endpoint must send now. `held` are the client's bytes that have not been
+    /// accepted.
+    pub(crate) fn own_command(&mut self, held: &[u8]) -> Option<Vec<u8>> {
+        let Self { client, server, protocol, .. } = self;
+        if !(protocol.expects_command() && client.between_packets() && server.between_packets()) {
+            return None;
+        }
+        protocol.send_own(protocol.needed_before(*held.get(4)?)?)
+    }
+
+    /// Returns whether the server's next bytes answer the endpoint's own command.
+    pub(crate) fn awaits_own_answer(&self) -> bool {
+        self.protocol.own_command.is_some()
     }
 
     /// Reads bytes from the server before they are forwarded, and changes their sequence numbers to those
@@ -168,6 +195,7 @@ impl MySqlTracker {
         let ProtocolState { phase, unanswered, status, .. } = &self.protocol;
         *phase == Phase::Commands
             && unanswered.is_empty()
+            && !self.awaits_own_answer()
             && *status & status::IN_TRANS == 0
             && self.client.between_packets()
             && self.server.between_packets()

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 
 use super::UnreadableSession;
+use super::account::may_be_reserved;
 use super::capabilities::{self, Capabilities};
 use super::command::{MySqlCommand, REGISTER_REPLICA, Request};
 use super::command_response::CommandResponse;
+use super::own_command::OwnCommand;
 use super::packets::Packet;
 use super::reply;
-use crate::reserved::is_reserved;
 use crate::tracker::SessionRefusal;
 
 /// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
@@ -72,6 +73,12 @@ pub(super) struct ProtocolState {
     pub(super) is_replica: bool,
     /// The client has requested the binary log.
     pub(super) receives_log: bool,
+    /// The endpoint's command whose answer comes next.
+    pub(super) own_command: Option<OwnCommand>,
+    /// The server may still answer long data with an error.
+    pub(super) has_long_data: bool,
+    /// The last command was [`OwnCommand::EndSemiSync`], and it has succeeded.
+    is_asynchronous: bool,
 }
 
 impl ProtocolState {
@@ -98,8 +105,43 @@ impl ProtocolState {
         };
         self.awaited.is_none()
             && (self.phase == Phase::Authentication
+                || self.own_command.is_some()
                 || self.unanswered.len() >= MAX_UNANSWERED
                 || self.unanswered.back().is_some_and(may_ask))
+    }
+
+    /// Returns whether the client's next packet is a command.
+    pub(super) fn expects_command(&self) -> bool {
+        self.phase == Phase::Commands && self.awaited.is_none()
+    }
+
+    /// The endpoint's command that must succeed before the client's command `code` may be forwarded.
+    pub(super) fn needed_before(&self, code: u8) -> Option<OwnCommand> {
+        match Request::of(code)? {
+            Request::LongData | Request::Close | Request::Quit => None,
+            _ if self.has_long_data => Some(OwnCommand::Ping),
+            Request::Log if !self.is_asynchronous => Some(OwnCommand::EndSemiSync),
+            Request::Log | Request::Command(_) | Request::ChangeUser => None,
+        }
+    }
+
+    /// Records that the endpoint sends `command`, and returns its packet. `None`: an answer must come first.
+    pub(super) fn send_own(&mut self, command: OwnCommand) -> Option<Vec<u8>> {
+        if !self.unanswered.is_empty() || self.own_command.is_some() {
+            return None;
+        }
+        self.own_command = Some(command);
+        Some(command.encode(self.capabilities))
+    }
+
+    fn own_answer(&mut self, command: OwnCommand, packet: &Packet<'_>) {
+        if packet.first != 1 || packet.head.first() != Some(&reply::OK) {
+            self.refuse(SessionRefusal::Unreadable(command.failure()));
+            return;
+        }
+        self.own_command = None;
+        self.has_long_data = false;
+        self.is_asynchronous = command == OwnCommand::EndSemiSync;
     }
 
     /// Records why the session must end. The first reason counts.
@@ -146,10 +188,7 @@ impl ProtocolState {
     /// Checks the account that a client asks for. `text` contains the account up to a zero byte.
     fn check_account(&mut self, text: Option<&[u8]>) {
         let name = text.and_then(|text| text.split(|b| *b == 0).next());
-        // The databases remove single quotes around a name.
-        if let Some([b'\'', name @ .., b'\''] | name) = name
-            && is_reserved(name)
-        {
+        if name.is_some_and(may_be_reserved) {
             self.refuse(SessionRefusal::ReservedAccount);
         }
     }
@@ -157,9 +196,15 @@ impl ProtocolState {
     fn request(&mut self, packet: &Packet<'_>) -> Option<()> {
         let code = packet.head.first().copied();
         self.is_replica |= code == Some(REGISTER_REPLICA);
+        self.is_asynchronous = false;
         match code.and_then(Request::of) {
             Some(Request::Command(command)) => self.await_answer(Some(command), packet),
-            Some(Request::NoResponse) => {}
+            // Both contain the number of a statement. Long data has the number of a parameter, too.
+            Some(Request::Close) if packet.length >= 5 => {}
+            Some(Request::LongData) if packet.length >= 7 => self.has_long_data = true,
+            Some(Request::Close | Request::LongData) => {
+                self.refuse(SessionRefusal::Unreadable(UnreadableSession::ShortCommand));
+            }
             Some(Request::Quit) => self.has_quit = true,
             Some(Request::ChangeUser) => {
                 self.check_account(packet.head.get(1..));
@@ -183,6 +228,10 @@ impl ProtocolState {
     }
 
     pub(super) fn server(&mut self, packet: &Packet<'_>) -> Option<()> {
+        if let Some(command) = self.own_command {
+            self.own_answer(command, packet);
+            return Some(());
+        }
         match self.phase {
             Phase::Greeting => {
                 if packet.first != 0 {

@@ -17,6 +17,12 @@ pub(crate) enum UnreadableSession {
     OutOfOrder,
     /// The database has sent a packet that the endpoint does not understand.
     UnknownAnswer,
+    /// A command that has no answer is too short. MySQL would answer it with an error.
+    ShortCommand,
+    /// The database has answered long data with an error.
+    LongData,
+    /// The database has not switched semi-synchronous replication off before a request for the log.
+    SemiSync,
 }
 
 impl UnreadableSession {
@@ -29,6 +35,11 @@ impl UnreadableSession {
             Self::UnknownCommand => "the endpoint does not know this command of the protocol",
             Self::OutOfOrder => "the client has sent a packet out of order",
             Self::UnknownAnswer => "the endpoint does not understand an answer of the database",
+            Self::ShortCommand => "the client has sent a command that is too short",
+            Self::LongData => "the database has refused the long data of a statement",
+            Self::SemiSync => {
+                "the endpoint could not switch semi-synchronous replication off for this session"
+            }
         }
     }
 

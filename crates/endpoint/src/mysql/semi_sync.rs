@@ -7,8 +7,10 @@
 //!   replication on. [`hide`] changes the name in this question. The replica then replicates
 //!   asynchronously. The statement that follows (`set @rpl_semi_sync_slave = 1`) can't be changed instead:
 //!   the replica would expect a header before each event, and would stop without it.
-//! - A client can set the variable in other ways, for example in a procedure. So the relay forwards nothing
-//!   that a client sends after its request for the log. Only acknowledgements can come then.
+//! - A client can set the variable in other ways, for example in a procedure. The position in its request for
+//!   the log would then count as an acknowledgement. So the endpoint sets the variable to 0 before it
+//!   forwards the request ([`OwnCommand::EndSemiSync`](super::own_command::OwnCommand::EndSemiSync)).
+//! - The relay forwards nothing that a client sends after its request for the log.
 
 /// The settings for which replicas of MariaDB and MySQL ask.
 const SETTINGS: [&[u8]; 2] = [b"rpl_semi_sync_master_enabled", b"rpl_semi_sync_source_enabled"];

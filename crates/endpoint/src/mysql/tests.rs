@@ -72,10 +72,14 @@ fn login(takes: u32, extended: u32) -> Vec<Said> {
     vec![greeting(MARIADB, u32::MAX), response(takes, extended), ok(2, 2)]
 }
 
-fn say(t: &mut MySqlTracker, said: &Said) {
+/// Returns the number of bytes that the tracker accepts.
+fn say(t: &mut MySqlTracker, said: &Said) -> usize {
     match said {
-        Client(bytes) => _ = t.on_client_bytes(&mut bytes.clone()),
-        Server(bytes) => t.on_server_bytes(&mut bytes.clone()),
+        Client(bytes) => t.on_client_bytes(&mut bytes.clone()),
+        Server(bytes) => {
+            t.on_server_bytes(&mut bytes.clone());
+            bytes.len()
+        }
     }
 }
 
@@ -101,11 +105,12 @@ fn exchange_after(takes: u32, extended: u32, said: &[Said]) {
         assert!(is_clients || t.error_placement().sequence == bytes[3], "{i}: {:?}", t.error_placement());
         for cut in 1..bytes.len() {
             let mut t = after(&[&before[..], &said[..i]].concat());
-            let (a, b) = bytes.split_at(cut);
             let half = |half: &[u8]| if is_clients { Client(half.to_vec()) } else { Server(half.to_vec()) };
-            say(&mut t, &half(a));
-            assert!(!t.is_idle() && t.between_messages() == is_clients, "{i} {cut}");
-            say(&mut t, &half(b));
+            let taken = say(&mut t, &half(&bytes[..cut]));
+            // The header of a command waits for the command's code.
+            assert_eq!(taken, if i == 0 && cut <= 4 { 0 } else { cut });
+            assert!(t.is_idle() == (taken == 0) && t.between_messages() == is_clients, "{i} {cut}");
+            say(&mut t, &half(&bytes[taken..]));
             assert!(!t.is_lost(), "{i} {cut}");
             assert_eq!(t.is_idle(), i + 1 == said.len(), "{i} {cut}");
         }
@@ -198,7 +203,9 @@ fn a_file_is_sent_between_the_request_for_it_and_the_answer() {
 
 #[test]
 fn progress_is_no_error() {
-    exchange(&[query(), err(1, 0xffff), err(2, 0xffff), ok(3, 2)]);
+    const PROGRESS: u32 = 1;
+    exchange_after(BASE & !1, PROGRESS, &[query(), err(1, 0xffff), err(2, 0xffff), ok(3, 2)]);
+    exchange(&[query(), err(1, 0xffff)]);
 }
 
 #[test]
@@ -242,7 +249,7 @@ fn a_long_row_is_no_end_and_a_long_command_has_a_later_answer() {
 fn some_commands_have_no_answer() {
     for command in [0x18, 0x19] {
         let mut t = after(&login(BASE, 0));
-        say(&mut t, &c(0, &[command, 1, 0, 0, 0]));
+        say(&mut t, &c(0, &[command, 1, 0, 0, 0, 0, 0]));
         assert!(t.is_idle() && !t.in_request());
     }
     let t = after(&[&login(BASE, 0)[..], &[c(0, &[1])]].concat());
@@ -251,8 +258,8 @@ fn some_commands_have_no_answer() {
 
 #[test]
 fn a_pipeline_is_busy_until_its_last_answer() {
-    let mut t =
-        after(&[&login(BASE, 0)[..], &[c(0, &[0x16]), c(0, &[0x19]), c(0, &[0x17]), query()]].concat());
+    let commands = [c(0, &[0x16]), c(0, &[0x19, 1, 0, 0, 0]), c(0, &[0x17]), query()];
+    let mut t = after(&[&login(BASE, 0)[..], &commands].concat());
     let answers = [
         s(1, &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
         s(1, &[1]),

@@ -47,7 +47,7 @@ impl Relay<'_> {
                     return Ok(());
                 }
             }
-            if self.up.eof {
+            if self.up.eof && self.held.is_empty() {
                 if Pin::new(&mut self.backend).poll_shutdown(cx).is_ready() {
                     self.up.shut = true;
                 }
@@ -57,14 +57,18 @@ impl Relay<'_> {
                 return Ok(());
             }
             if !self.held.is_empty() {
-                // These bytes are the rest of one read, so they fit into the buffer.
                 let held = std::mem::take(&mut self.held);
                 let Some(bytes) = buf.get_mut(..held.len()) else {
                     return Err(Event::End(SessionEnd::Client));
                 };
                 bytes.copy_from_slice(&held);
                 len = self.accept(bytes)?;
-                if self.held.len() == held.len() {
+                if self.held.len() < held.len() {
+                    continue;
+                }
+                if let Some(command) = self.tracker.as_mut().and_then(|t| t.own_command(&self.held)) {
+                    self.up.withhold(&command);
+                } else if !self.read_ahead(cx, buf)? {
                     return Ok(());
                 }
                 continue;
@@ -91,6 +95,21 @@ impl Relay<'_> {
         }
         cx.waker().wake_by_ref();
         Ok(())
+    }
+
+    /// Adds the client's next bytes to the held ones, as far as all of them fit into `buf`. So the relay
+    /// notices a disconnect while bytes wait. Returns whether there are new bytes.
+    fn read_ahead(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Result<bool, Event> {
+        let room = buf.get_mut(self.held.len()..).unwrap_or_default();
+        if self.up.eof || room.is_empty() {
+            return Ok(false);
+        }
+        let Poll::Ready(read) = self.client.poll_read_into(cx, room) else { return Ok(false) };
+        let len = read.map_err(|_| Event::End(SessionEnd::Client))?;
+        self.held.extend_from_slice(room.get(..len).unwrap_or_default());
+        self.up.eof = len == 0;
+        self.only_opening &= self.up.eof;
+        Ok(len > 0)
     }
 
     /// Checks bytes of the client. Returns how many of them may be forwarded now, and holds the others.

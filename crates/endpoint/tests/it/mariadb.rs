@@ -1,6 +1,8 @@
 //! Tests an endpoint in front of a real MariaDB, with MariaDB's command-line client and with packets built by
 //! hand.
 
+mod boundary;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -45,7 +47,7 @@ struct MariaDb {
 }
 
 impl MariaDb {
-    fn start() -> Self {
+    fn start(options: &[&str]) -> Self {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
@@ -65,6 +67,7 @@ impl MariaDb {
             .args([&data, &tmp, "--skip-networking", "--max-allowed-packet=64M", "--local-infile=1"])
             .arg(format!("--socket={}", dir.path().join("socket").display()))
             .args(["--innodb-flush-log-at-trx-commit=0", "--innodb-log-file-size=128M"])
+            .args(options)
             .spawn()
             .unwrap();
         Self { dir, server }
@@ -145,7 +148,11 @@ struct MariaDbEnv {
 
 impl MariaDbEnv {
     async fn start(tls: Option<Arc<rustls::ServerConfig>>) -> Self {
-        let db = tokio::task::spawn_blocking(MariaDb::start).await.unwrap();
+        Self::with(tls, &[]).await
+    }
+
+    async fn with(tls: Option<Arc<rustls::ServerConfig>>, options: &'static [&str]) -> Self {
+        let db = tokio::task::spawn_blocking(|| MariaDb::start(options)).await.unwrap();
         let (routes, rx) = tokio::sync::watch::channel(Route::local(Epoch(1)));
         let dialer = Arc::new(Socket(db.dir.path().join("socket")));
         let limits =

@@ -51,6 +51,11 @@ pub(crate) fn query(sql: &str) -> Vec<u8> {
     packet(0, format!("\x03{sql}").as_bytes())
 }
 
+/// The endpoint's own statement before a request for the log. The client has no query attributes.
+fn end_semi_sync() -> Vec<u8> {
+    query("SET @rpl_semi_sync_slave=0, @rpl_semi_sync_replica=0")
+}
+
 /// Checks that `bytes` is one ERR packet with this sequence number, error code and SQLSTATE. Returns its
 /// text.
 fn error(bytes: &[u8], sequence: u8, code: u16, state: &str) -> String {
@@ -278,6 +283,8 @@ async fn the_log_is_passed_on() {
     let db = env.database(Target::Local).await;
     let (mut client, mut server) = session(&env, &db).await;
     client.send(&packet(0, &[0x12])).await;
+    server.expect(&end_semi_sync()).await;
+    server.send(&ok(1, 2)).await;
     server.expect(&packet(0, &[0x12])).await;
     server.send(b"events and so on").await;
     client.expect(b"events and so on").await;

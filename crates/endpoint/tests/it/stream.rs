@@ -73,7 +73,7 @@ async fn every_byte_arrives_once_and_in_order() {
                 rng.fill(&mut body[..]);
                 stream.extend(match (wire, kind) {
                     // COM_STMT_SEND_LONG_DATA has no answer. The server sends rows.
-                    (WireProtocol::MySql, b'd') => mysql::packet(0, &[&[0x18], &body[..]].concat()),
+                    (WireProtocol::MySql, b'd') => mysql::packet(0, &[&[0x18; 7], &body[..]].concat()),
                     (WireProtocol::MySql, _) => mysql::packet(sequence, &[&[kind], &body[..]].concat()),
                     _ => msg(kind, &body),
                 });

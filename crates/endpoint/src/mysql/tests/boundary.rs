@@ -10,9 +10,7 @@ fn accepts(t: &mut MySqlTracker, said: &Said) -> bool {
 
 #[test]
 fn nothing_is_accepted_after_an_answer_that_does_not_fit() {
-    let strange: [&[Said]; 6] = [
-        &[c(0, &[0x12])],
-        &[c(0, &[0x1e])],
+    let strange: [&[Said]; 4] = [
         &[ok(1, 2)],
         &[query(), ok(2, 2)],
         &[query(), s(1, &[0])],
@@ -96,8 +94,20 @@ fn a_request_for_the_log_is_noticed() {
         for said in [c(0, b"\x03call p()"), ok(1, 2)] {
             say(&mut t, &said);
         }
+        let mut request = packet(0, &[command, 4, 0, 0, 0]);
+        assert_eq!(t.on_client_bytes(&mut request), 0);
+        assert!(t.own_command(&request).is_some() && t.awaits_own_answer() && !t.is_idle());
+        assert_eq!((t.on_client_bytes(&mut request), t.own_command(&request)), (0, None));
+        say(&mut t, &ok(1, 2));
         assert!(!t.receives_log());
-        say(&mut t, &c(0, &[command, 4, 0, 0, 0]));
-        assert!(t.receives_log() && t.is_lost());
+        assert_eq!(t.on_client_bytes(&mut request), request.len());
+        assert!(t.receives_log() && t.is_lost() && !accepts(&mut t, &query()));
     }
+}
+
+#[test]
+fn a_command_after_an_error_for_long_data_is_refused() {
+    let mut t = after(&[&login(BASE, 0)[..], &[c(0, &[0x18, 1, 0, 0, 0, 0, 0]), err(1, 1820)]].concat());
+    assert_eq!(say(&mut t, &query()), 0);
+    assert_eq!(t.refusal(), Some(SessionRefusal::Unreadable(UnreadableSession::LongData)));
 }

@@ -15,19 +15,25 @@ pub(crate) struct Client(TcpStream);
 impl Client {
     /// Logs in without a password.
     pub(crate) async fn login(port: u16, deprecate_eof: bool, extended: u32) -> Self {
-        let mut c = Self(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
-        let (sequence, greeting) = c.packet().await;
-        assert_eq!((sequence, greeting[0]), (0, 10), "{}", show(&greeting));
-        // Protocol 4.1, multiple statements and results, plugins.
-        let flags =
-            1u32 << 9 | 1 << 15 | 1 << 16 | 1 << 17 | 1 << 18 | 1 << 19 | u32::from(deprecate_eof) << 24;
-        let head = [&flags.to_le_bytes()[..], &[0, 0, 0, 4, 45], &[0; 19], &extended.to_le_bytes()].concat();
-        c.0.write_all(&packet(1, &[&head[..], b"root\0\0mysql_native_password\0"].concat())).await.unwrap();
+        let mut c = Self::respond(port, u32::from(deprecate_eof) << 24, extended, 45, b"root").await;
         c.authenticate().await;
         c
     }
 
-    async fn authenticate(&mut self) {
+    /// Answers the greeting, with further capabilities and without a password.
+    pub(crate) async fn respond(port: u16, more: u32, extended: u32, charset: u8, name: &[u8]) -> Self {
+        let mut c = Self(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
+        let (sequence, greeting) = c.packet().await;
+        assert_eq!((sequence, greeting[0]), (0, 10), "{}", show(&greeting));
+        // Protocol 4.1, multiple statements and results, plugins.
+        let flags = 1u32 << 9 | 1 << 15 | 1 << 16 | 1 << 17 | 1 << 18 | 1 << 19 | more;
+        let head =
+            [&flags.to_le_bytes()[..], &[0, 0, 0, 4, charset], &[0; 19], &extended.to_le_bytes()].concat();
+        c.0.write_all(&packet(1, &[&head[..], name, b"\0\0mysql_native_password\0"].concat())).await.unwrap();
+        c
+    }
+
+    pub(crate) async fn authenticate(&mut self) {
         let (mut sequence, mut answer) = self.packet().await;
         if answer[0] == 0xfe {
             self.0.write_all(&packet(sequence + 1, b"")).await.unwrap();
@@ -36,7 +42,20 @@ impl Client {
         assert_eq!(answer[0], 0, "{sequence} {}", show(&answer));
     }
 
-    async fn packet(&mut self) -> (u8, Vec<u8>) {
+    /// Sends all commands at once.
+    pub(crate) async fn send(&mut self, commands: &[&[u8]]) {
+        let all: Vec<u8> = commands.iter().flat_map(|c| packet(0, c)).collect();
+        self.0.write_all(&all).await.unwrap();
+    }
+
+    /// Reads all bytes up to the end of the connection.
+    pub(crate) async fn rest(&mut self) -> Vec<u8> {
+        let mut rest = vec![];
+        within(self.0.read_to_end(&mut rest)).await.unwrap();
+        rest
+    }
+
+    pub(crate) async fn packet(&mut self) -> (u8, Vec<u8>) {
         let mut header = [0; 4];
         within(self.0.read_exact(&mut header)).await.unwrap();
         let [a, b, c, sequence] = header;
@@ -48,8 +67,7 @@ impl Client {
     /// Sends all commands at once, with `MARK` as the last one. Returns the packets that arrive before the
     /// answer to `MARK`.
     pub(crate) async fn pipeline(&mut self, commands: &[&[u8]]) -> Vec<Vec<u8>> {
-        let all: Vec<u8> = commands.iter().chain([&&[MARK][..]]).flat_map(|c| packet(0, c)).collect();
-        self.0.write_all(&all).await.unwrap();
+        self.send(&[commands, &[&[MARK]]].concat()).await;
         let mut answers = vec![];
         loop {
             match self.packet().await {
@@ -114,8 +132,7 @@ impl Client {
     /// Reads the error with which the connection has ended. The error must look like the answer to the next
     /// command. Returns its text.
     pub(crate) async fn last_error(&mut self) -> String {
-        let mut rest = vec![];
-        within(self.0.read_to_end(&mut rest)).await.unwrap();
+        let rest = self.rest().await;
         assert_eq!((rest.get(3), rest.get(4)), (Some(&1), Some(&0xff)), "{}", show(&rest));
         String::from_utf8_lossy(&rest[7..]).into_owned()
     }
