@@ -49,7 +49,7 @@ pub enum ConnectError {
     Protocol(String),
     /// HTTP/2 could not begin.
     #[error("HTTP/2 could not begin: {0}")]
-    Http(hyper::Error),
+    Http(h2::Error),
     /// The connection was not ready in time.
     #[error("no connection within {0:?}")]
     Deadline(Duration),

@@ -1,5 +1,10 @@
 //! One connection to one peer.
+//!
+//! The calls use the crate `h2` directly. hyper's client sends the head and the body of a request in two
+//! packets, and passes each call through three more tasks. Both cost wake-ups, at every renewal of the lease.
 
+use std::error::Error;
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,14 +12,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{Ping, PingPong};
+use http::{Request, StatusCode, Uri};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Instant;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
@@ -23,7 +29,7 @@ use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, peer_name};
 use crate::errors::{ConnectError, is_protocol_mismatch};
-use crate::{ALPN_RPC, Identity};
+use crate::{ALPN_RPC, Identity, MAX_BODY};
 
 /// While a call waits for its answer and the peer is silent, an HTTP/2 ping is sent at this interval. The
 /// peer has the same time to reply.
@@ -33,12 +39,24 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// used again. With a shorter time, a peer that waits for its disk would be taken for an unreachable one.
 const SILENCE_LIMIT: Duration = Duration::from_millis(200);
 
+/// The maximum number of calls at the same time until the peer has told its own limit. RFC 9113, section
+/// 6.5.2, recommends that no peer allows fewer.
+const INITIAL_MAX_CALLS: usize = 100;
+
+/// The maximum size of an answer's headers, in bytes. It is the default of hyper.
+const MAX_HEADERS: u32 = 16 << 10;
+
+/// The status and the body of an answer, or the reason why the answer is not complete.
+type Answer = Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>>;
+
 /// An HTTP/2 connection. When the last clone is dropped, the calls in progress finish, and then the
 /// connection closes.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerConnection {
-    pub(crate) sender: SendRequest<Full<Bytes>>,
-    received: Arc<AtomicU64>,
+    sender: SendRequest<Bytes>,
+    /// Asks the task of the connection for a ping. The channel closes with the connection.
+    pings: mpsc::Sender<()>,
+    received: Arc<Reads>,
     /// The first call that timed out since the last bytes arrived: the value of `received` at that time, and
     /// the start of the call.
     first_timeout: Arc<Mutex<Option<(u64, Instant)>>>,
@@ -51,37 +69,80 @@ impl PeerConnection {
         node: &NodeName,
         address: &HostPort,
     ) -> Result<Self, ConnectError> {
-        let received = Arc::new(AtomicU64::new(0));
+        let received = Arc::new(Reads::new());
         let stream = CountingStream { inner: resolver.connect(address).await?, received: received.clone() };
         let tls = handshake(stream, identity.rpc.clone(), identity, node).await?;
         if tls.get_ref().1.alpn_protocol() != Some(ALPN_RPC) {
             return Err(ConnectError::protocol(&[ALPN_RPC]));
         }
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_INTERVAL)
-            .initial_stream_window_size(1 << 20)
+        let (sender, mut connection) = h2::client::Builder::new()
+            .enable_push(false)
+            .initial_max_send_streams(INITIAL_MAX_CALLS)
+            .max_header_list_size(MAX_HEADERS)
+            .initial_window_size(1 << 20)
             .initial_connection_window_size(4 << 20)
-            .handshake(TokioIo::new(tls))
+            .handshake(tls)
             .await
             .map_err(ConnectError::Http)?;
-        let node = node.clone();
+        let (pings, asked) = mpsc::channel(1);
+        let (node, ping_pong) = (node.clone(), connection.ping_pong());
         tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                debug!(peer = %node, %error, "the connection to a peer ended");
+            tokio::select! {
+                biased;
+                ended = connection => {
+                    if let Err(error) = ended {
+                        debug!(peer = %node, %error, "the connection to a peer ended");
+                    }
+                }
+                () = ping_until_lost(ping_pong, asked) => {
+                    debug!(peer = %node, "the connection to a peer ends: a ping has no reply");
+                }
             }
         });
-        Ok(Self { sender, received, first_timeout: Arc::default() })
+        Ok(Self { sender, pings, received, first_timeout: Arc::default() })
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
+        self.pings.is_closed()
+    }
+
+    /// Sends a request. After an error, nothing of it is sent. If the result is dropped, the peer ends its
+    /// work on the request.
+    pub(crate) fn send(&self, uri: Uri, body: Bytes) -> Result<ResponseFuture, h2::Error> {
+        let mut request = Request::new(());
+        (*request.method_mut(), *request.uri_mut()) = (http::Method::POST, uri);
+        // A new clone is always ready. If the peer allows no more calls now, the request waits in `h2`.
+        let (response, mut stream) = self.sender.clone().send_request(request, false)?;
+        // This fails only if the stream has ended in the meantime. The response then has the reason.
+        let _ = stream.send_data(body, true);
+        Ok(response)
+    }
+
+    /// Waits for the answer to a request. Meanwhile, pings find out whether a silent peer is still there.
+    pub(crate) async fn answer(&self, response: ResponseFuture) -> Answer {
+        let mut answer = std::pin::pin!(read_answer(response));
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut answer => return answer,
+                () = self.ping_after_silence() => {}
+            }
+        }
+    }
+
+    async fn ping_after_silence(&self) {
+        let last = self.received.last();
+        sleep_until(last + PING_INTERVAL).await;
+        if self.received.last() == last {
+            // If the channel is full, another call has asked already.
+            let _ = self.pings.try_send(());
+            sleep(PING_INTERVAL).await;
+        }
     }
 
     /// The number of reads that have returned bytes.
     pub(crate) fn received(&self) -> u64 {
-        self.received.load(Ordering::Relaxed)
+        self.received.count.load(Ordering::Relaxed)
     }
 
     /// Returns whether a call has timed out because of the connection, not because of the service. `started`
@@ -105,6 +166,33 @@ impl PeerConnection {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.received, &other.received)
     }
+}
+
+async fn read_answer(response: ResponseFuture) -> Answer {
+    let (head, mut stream) = response.await?.into_parts();
+    let mut body = Vec::new();
+    while let Some(piece) = stream.data().await {
+        let piece = piece?;
+        if body.len() + piece.len() > MAX_BODY {
+            return Err(format!("the answer is longer than {MAX_BODY} bytes").into());
+        }
+        stream.flow_control().release_capacity(piece.len())?;
+        body.extend_from_slice(&piece);
+    }
+    Ok((head.status, body.into()))
+}
+
+/// Sends a ping whenever a call asks for one. Returns when a ping gets no reply in time.
+async fn ping_until_lost(ping_pong: Option<PingPong>, mut asked: mpsc::Receiver<()>) {
+    if let Some(mut ping_pong) = ping_pong {
+        while asked.recv().await.is_some() {
+            if timeout(PING_INTERVAL, ping_pong.ping(Ping::opaque())).await.is_err() {
+                return;
+            }
+        }
+    }
+    // No call is left, so the connection closes by itself.
+    pending().await
 }
 
 /// Performs a TLS handshake as a client. The server must be `node` of this cluster.
@@ -153,10 +241,35 @@ impl Identity {
     }
 }
 
+/// The reads of a connection that have returned bytes.
+#[derive(Debug)]
+struct Reads {
+    count: AtomicU64,
+    opened: Instant,
+    /// The time of the last read, in microseconds after `opened`.
+    last: AtomicU64,
+}
+
+impl Reads {
+    fn new() -> Self {
+        Self { count: AtomicU64::new(0), opened: Instant::now(), last: AtomicU64::new(0) }
+    }
+
+    fn record(&self) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        let micros = u64::try_from(self.opened.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.last.store(micros, Ordering::Relaxed);
+    }
+
+    fn last(&self) -> Instant {
+        self.opened + Duration::from_micros(self.last.load(Ordering::Relaxed))
+    }
+}
+
 /// A stream that counts the reads that return bytes.
 struct CountingStream {
     inner: BoxStream,
-    received: Arc<AtomicU64>,
+    received: Arc<Reads>,
 }
 
 impl AsyncRead for CountingStream {
@@ -168,7 +281,7 @@ impl AsyncRead for CountingStream {
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.received.fetch_add(1, Ordering::Relaxed);
+            self.received.record();
         }
         polled
     }

@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http::{StatusCode, Uri};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncWriteExt;
@@ -19,7 +18,7 @@ use trine_protocol::NodeName;
 
 use crate::errors::{CallError, CallRefused, ConnectError};
 use crate::peer_connection::{PeerConnection, handshake};
-use crate::{ALPN_STREAM, Identity, MAX_BODY, MAX_PREFACE};
+use crate::{ALPN_STREAM, Identity, MAX_PREFACE};
 
 /// The time limit for a connection attempt that calls wait for, including TLS. On a healthy network, an
 /// attempt takes milliseconds. If one of its packets is lost, TCP sends the packet again only after a second.
@@ -159,30 +158,24 @@ impl Peers {
     ) -> Result<Bytes, CallError> {
         let until = Instant::now() + deadline;
         let peer = self.peer(node)?;
-        let mut request = Request::post(format!("https://{node}/{method}"))
-            .body(Full::new(body))
-            .map_err(|e| bad_call(method, &e))?;
-        // There are two attempts, because a connection that has just closed returns the request unsent.
+        let uri = Uri::try_from(format!("https://{node}/{method}")).map_err(|e| bad_call(method, &e))?;
+        // There are two attempts, because a connection that has just closed does not send the request.
         for last in [false, true] {
-            let mut connection = self.connection(&peer, until).await?;
+            let connection = self.connection(&peer, until).await?;
             let (received_before, started) = (connection.received(), Instant::now());
-            let sent = connection.sender.try_send_request(request);
-            let exchange = async {
-                let response = sent.await.map_err(|mut e| (e.take_message(), e.into_error()))?;
-                let status = response.status();
-                let body = Limited::new(response.into_body(), MAX_BODY).collect().await;
-                Ok((status, body.map(http_body_util::Collected::to_bytes)))
-            };
             let broken = |source| CallError::Broken { node: node.clone(), method: method.to_owned(), source };
-            match timeout_at(until, exchange).await {
-                Ok(Ok((StatusCode::OK, Ok(body)))) => return Ok(body),
-                Ok(Ok((_, Ok(body)))) => return Err(refused(node, method, &body)),
-                Ok(Ok((_, Err(e)))) => return Err(broken(e)),
-                Ok(Err((Some(unsent), _))) if !last => {
+            let response = match connection.send(uri.clone(), body.clone()) {
+                Ok(response) => response,
+                Err(e) if last => return Err(broken(e.into())),
+                Err(_) => {
                     peer.retire(&connection);
-                    request = unsent;
+                    continue;
                 }
-                Ok(Err((_, e))) => return Err(broken(e.into())),
+            };
+            match timeout_at(until, connection.answer(response)).await {
+                Ok(Ok((StatusCode::OK, body))) => return Ok(body),
+                Ok(Ok((_, body))) => return Err(refused(node, method, &body)),
+                Ok(Err(e)) => return Err(broken(e)),
                 Err(_) => {
                     if connection.is_unresponsive(received_before, started) {
                         peer.retire(&connection);

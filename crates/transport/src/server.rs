@@ -193,11 +193,8 @@ impl Shared {
         drop(pending);
         match result {
             Ok((node, Purpose::Calls, tls)) => {
-                let shared = self.clone();
-                self.tasks.spawn_on(
-                    async move { shared.serve(node, MigratingStream::new(tls)).await },
-                    &self.runtime,
-                );
+                // The stream is wrapped here, and not in the new task: it records the runtime that it leaves.
+                self.tasks.spawn_on(self.clone().serve(node, MigratingStream::new(tls)), &self.runtime);
             }
             Ok((node, Purpose::Stream(preface), mut tls)) => {
                 let _slot = slot;

@@ -87,6 +87,8 @@ async fn echo(greeting: String, mut stream: BoxStream) {
 struct TestServer {
     address: SocketAddr,
     service: Arc<Example>,
+    /// The thread of the handshakes.
+    relay: Handle,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -98,15 +100,17 @@ impl TestServer {
         let service =
             Arc::new(Example { elsewhere: Handle::current(), hung: Notify::new(), dropped: Arc::default() });
         let stop = CancellationToken::new();
+        let relays = RelayThreads::start(1).unwrap();
+        let relay = relays.reserve().handle();
         let task = tokio::spawn(PeerServer::run(
             listener,
             identity,
             service.clone(),
-            RelayThreads::start(1).unwrap(),
+            relays,
             Handle::current(),
             stop.clone(),
         ));
-        Self { address, service, stop, task }
+        Self { address, service, relay, stop, task }
     }
 
     async fn stop(self) {
@@ -464,6 +468,43 @@ async fn after_a_silent_cut_the_next_call_succeeds() {
     let _ = doomed.await.unwrap();
     server.stop().await;
     healthy.stop().await;
+}
+
+#[tokio::test]
+async fn a_long_call_lasts_while_the_peer_replies_to_pings() {
+    let ca = Authority::create("c1").unwrap();
+    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+    let link = CuttableLink::to(server.address).await;
+    let (peers, n1) = (peers(identity(&ca, "n2"), &[("n1", link.address)]), name("n1"));
+    let mut call = std::pin::pin!(peers.call::<_, ()>(&n1, "hang", &(), 6 * LONG));
+    assert!(tokio::time::timeout(Duration::from_millis(3500), &mut call).await.is_err(), "it still waits");
+    link.cut.send_replace(true);
+    let e = tokio::time::timeout(LONG, call).await.expect("long before its deadline").unwrap_err();
+    assert!(matches!(e, CallError::Broken { .. }), "{e}");
+    link.cut.send_replace(false);
+    assert_eq!(peers.call::<_, i64>(&n1, "add", &[1], LONG).await.unwrap(), 1);
+    server.stop().await;
+}
+
+/// Otherwise a client's session that keeps this thread busy would delay the renewals of the lease.
+#[tokio::test]
+async fn calls_are_answered_while_the_thread_of_their_handshake_hangs() {
+    let ca = Authority::create("c1").unwrap();
+    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+    let (peers, n1) = (peers(identity(&ca, "n2"), &[("n1", server.address)]), name("n1"));
+    let _: i64 = peers.call(&n1, "add", &[1], LONG).await.unwrap();
+    let (go_on, blocks) = std::sync::mpsc::channel::<()>();
+    let (begin, begun) = tokio::sync::oneshot::channel();
+    server.relay.spawn(async move {
+        let _ = begin.send(());
+        let _ = blocks.recv();
+    });
+    begun.await.unwrap();
+    for _ in 0..3 {
+        let _: i64 = peers.call(&n1, "add", &[1], LONG).await.unwrap();
+    }
+    drop(go_on);
+    server.stop().await;
 }
 
 #[tokio::test]
