@@ -17,6 +17,7 @@ use std::time::Duration;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use trine_protocol::Moment;
@@ -266,7 +267,10 @@ impl GuardClient {
         let other = stream.peer_cred().ok().and_then(|c| c.pid()).and_then(Pid::from_raw);
         let other = other.and_then(|p| pidfd_open(p, PidfdFlags::empty()).ok());
         let write = rustix::io::fcntl_dupfd_cloexec(&stream, 0).map_err(|_| ConnectFailure::NotRunning)?;
-        let mut lines = BufReader::new(stream).lines();
+        // The socket is read like a pipe, so that the runtime waits only for bytes to read. It would
+        // otherwise wake up each time the guard has read a deadline, because there is room to write again.
+        let read = stream.into_std().and_then(|s| pipe::Receiver::from_owned_fd_unchecked(s.into()));
+        let mut lines = BufReader::new(read.map_err(|_| ConnectFailure::NotRunning)?).lines();
         let Ok(first) = timeout(HELLO_TIMEOUT, lines.next_line()).await else {
             return Err(ConnectFailure::Unresponsive(other));
         };
@@ -365,7 +369,11 @@ impl Shared {
     }
 
     /// Reads the guard's messages until the guard is gone.
-    async fn read_messages(self: Arc<Self>, mut lines: tokio::io::Lines<BufReader<UnixStream>>, guard: u32) {
+    async fn read_messages(
+        self: Arc<Self>,
+        mut lines: tokio::io::Lines<BufReader<pipe::Receiver>>,
+        guard: u32,
+    ) {
         let mut database_exit = None;
         while let Ok(Some(line)) = lines.next_line().await {
             if let Ok(GuardEvent::Exited(e)) = serde_json::from_str(&line) {
