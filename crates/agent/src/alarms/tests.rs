@@ -39,7 +39,7 @@ async fn a_silent_node_is_investigated_and_becomes_an_alarm_until_it_is_back() {
     let node = t.node.clone();
     tokio::spawn(async move {
         for _ in 0..100 {
-            node.reports.record(name("n2"), report.clone());
+            node.record_report(name("n2"), report.clone());
             sleep(Duration::from_millis(500)).await;
         }
     });

@@ -1,15 +1,17 @@
 //! Runs the controller while this node leads consensus: collects the nodes' reports, decides, and proposes
 //! changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_protocol::{ApplyOutcome, Controller, FeatureLevel};
+use trine_protocol::{ApplyOutcome, Controller, DatabaseState, FeatureLevel, NodeName, ReceivedReport};
 
-use crate::node::Node;
+use crate::node::{MAX_REPORT_GAP, Node};
+use crate::observe::is_steady;
 
-/// How often the controller runs when neither a report arrives nor the cluster's state changes.
+/// How often the controller runs when neither a report has news nor the cluster's state changes.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the controller whenever this node leads consensus.
@@ -27,9 +29,10 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
         tracing::info!("this node leads consensus: it controls the cluster");
         node.report_now.notify_one();
         let mut controller = Controller::default();
+        let mut pause = STEP_INTERVAL;
         while leader.borrow().as_ref() == Some(node.me()) {
             tokio::select! {
-                () = sleep(STEP_INTERVAL) => {}
+                () = sleep(pause) => {}
                 () = node.reports.updated.notified() => {}
                 _ = state.changed() => {}
                 _ = leader.changed() => {}
@@ -39,7 +42,10 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
                 let consensus = node.consensus.status();
                 controller.set_group(consensus.voters.into_iter().chain(consensus.learners).collect());
             }
-            for change in controller.step(&now_state, &node.reports.received(), node.clock.now()) {
+            let reports = node.reports.received();
+            // While all is well, the node's own reports are the only timer that the controller needs.
+            pause = if is_all_well(&node, &reports) { MAX_REPORT_GAP } else { STEP_INTERVAL };
+            for change in controller.step(&now_state, &reports, node.clock.now()) {
                 tracing::info!(?change, "proposing");
                 if let Some(ApplyOutcome::Refused(why)) = node.propose(change).await {
                     tracing::debug!(why, "refused: the cluster's state has changed");
@@ -47,4 +53,19 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
             }
         }
     }
+}
+
+/// Whether the cluster is steady, has no request, and each member reports regularly that it leads or streams.
+fn is_all_well(node: &Node, reports: &BTreeMap<NodeName, ReceivedReport>) -> bool {
+    let (state, now) = (node.state(), node.clock.now());
+    let is_well = |r: &ReceivedReport| {
+        let works = matches!(
+            r.report.database,
+            DatabaseState::Primary { .. } | DatabaseState::Following { streaming: true, .. }
+        );
+        works && now.since(r.at) < MAX_REPORT_GAP
+    };
+    is_steady(node)
+        && state.request.is_none()
+        && state.members.keys().all(|name| reports.get(name).is_some_and(is_well))
 }

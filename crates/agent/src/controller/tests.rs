@@ -12,7 +12,7 @@ use crate::testing::{TestNode, finish, name, wait_for};
 async fn changes_are_proposed_only_by_the_leader_of_consensus() {
     let t = TestNode::new("n1").await;
     // With the report of a node that has a copy, the first epoch can begin.
-    let report = || t.node.reports.record(name("n1"), own_report(&t.node));
+    let report = || t.node.record_report(name("n1"), own_report(&t.node));
     tokio::spawn(run_controller(t.node.clone()));
     report();
     sleep(Duration::from_secs(5)).await;

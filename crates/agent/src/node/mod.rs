@@ -45,7 +45,7 @@ pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
 pub(crate) use notifier::Notifier;
 pub(crate) use position_history::PositionHistory;
-pub(crate) use report_store::ReportStore;
+pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
@@ -220,6 +220,11 @@ impl Node {
         if news {
             self.report_now.notify_one();
         }
+    }
+
+    /// Stores a node's report for the controller, and returns the reports of all nodes.
+    pub(crate) fn record_report(&self, from: NodeName, full_report: FullReport) -> ClusterView {
+        self.reports.record(from, full_report, Duration::from_millis(self.state().settings.suspect_ms))
     }
 
     /// Inspects the database now, and notifies the tasks and the controller of changes.

@@ -19,4 +19,4 @@ pub(crate) use kept_data::{KeptEntry, kept_entries, run_kept_data_cleanup};
 pub(crate) use metrics::run_metrics;
 pub(crate) use problems::problem_finding;
 pub(crate) use reachability::run_reachability_checks;
-pub(crate) use reporter::{is_readable, own_report, run_inspector, run_reporter};
+pub(crate) use reporter::{is_readable, is_steady, own_report, run_inspector, run_reporter};

@@ -96,7 +96,7 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
         let full_report = own_report(&node);
         match leader {
             Some(leader) if leader == *node.me() => {
-                let cluster_view = node.reports.record(node.me().clone(), full_report);
+                let cluster_view = node.record_report(node.me().clone(), full_report);
                 store_cluster_view(&node, cluster_view);
             }
             Some(leader) => {
@@ -117,7 +117,7 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
 
 /// Whether all is well: the epoch is open, the sync rule names every standby, no change is pending, and this
 /// node leads or streams.
-fn is_steady(node: &Node) -> bool {
+pub(crate) fn is_steady(node: &Node) -> bool {
     let state = node.state();
     let Some(led) = state.leadership().filter(|h| h.opened && h.successor.is_none() && h.pending.is_empty())
     else {

@@ -17,7 +17,6 @@ use super::engine_streams::EnginePreface;
 use crate::alarms::{CheckRequest, own_checks};
 use crate::controller::{compare_member_list, own_member_list};
 use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
-use crate::node::FullReport;
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
@@ -38,7 +37,8 @@ pub(crate) struct HistoryResponse {
 const PROMOTION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The service on the peer port. Renewals and the messages of consensus are answered on the runtime of the
-/// connections, the heartbeat. All other calls may take long, so they run on another runtime.
+/// connections, the heartbeat. So are reports: they are only stored in memory, which costs less than the way
+/// to another thread and back. All other calls may take long, so they run on another runtime.
 #[derive(Debug)]
 pub(crate) struct NodeService {
     node: Arc<Node>,
@@ -79,6 +79,7 @@ impl Service for NodeService {
                 node.report_now.notify_one();
                 response_body(&())
             }
+            "controller/report" => response_body(&node.record_report(from.clone(), parse(&body)?)),
             _ => {
                 let (node, from, method) = (node.clone(), from.clone(), method.to_owned());
                 let work: BoxFuture<'static, Result<Bytes, CallRefused>> =
@@ -107,10 +108,6 @@ impl Service for NodeService {
 /// Answers a call that may take long.
 async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
     match method {
-        "controller/report" => {
-            let full_report: FullReport = parse(&body)?;
-            response_body(&node.reports.record(from.clone(), full_report))
-        }
         "node/position" => response_body(&own_position(node)),
         "alarms/check" => {
             let request: CheckRequest = parse(&body)?;
