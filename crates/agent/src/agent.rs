@@ -29,7 +29,7 @@ use crate::errors::AgentError;
 use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics,
+    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -172,6 +172,7 @@ pub async fn start(
     let node = Arc::new(Node {
         reports: ReportStore::new(config.node.clone(), clock.clone()),
         clock: clock.clone(),
+        ticks: Ticks::start(),
         engine,
         consensus: raft,
         peers,

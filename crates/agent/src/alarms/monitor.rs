@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use trine_protocol::{ApplyOutcome, Change, TroubleMonitor};
 
 use super::checks::{CheckRequest, check_from_all_nodes};
 use crate::node::Node;
 
-/// The pause between two steps. The shortest time after which a trouble becomes an alarm is a few seconds.
+/// The time between two steps. The shortest time after which a trouble becomes an alarm is a few seconds.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the trouble monitor whenever this node leads consensus. This is not a part of the controller's task,
@@ -28,7 +27,7 @@ pub(crate) async fn run_trouble_monitor(node: Arc<Node>) {
         let (mut monitor, mut investigator) = (TroubleMonitor::default(), Investigator::default());
         while leader.borrow().as_ref() == Some(node.me()) {
             tokio::select! {
-                () = sleep(STEP_INTERVAL) => {}
+                () = node.ticks.wait(STEP_INTERVAL) => {}
                 Ok(()) = leader.changed() => continue,
             }
             update_troubles(&node, &mut monitor).await;

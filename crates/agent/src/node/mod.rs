@@ -13,6 +13,7 @@ mod report_store;
 mod route_table;
 mod serving;
 mod task_metrics;
+mod ticks;
 mod voter;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,7 @@ pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
+pub(crate) use ticks::Ticks;
 pub(crate) use voter::LocalVoter;
 
 /// How long a proposal may take. After that, the caller checks the state again.
@@ -59,6 +61,8 @@ pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) secrets: Secrets,
     pub(crate) clock: Arc<dyn Clock>,
+    /// The timer of the periodic tasks.
+    pub(crate) ticks: Ticks,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) peers: Arc<Peers>,

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use trine_platform::{Disk, FreeSpace};
 use trine_protocol::{EventKind, Evidence};
 
 use crate::node::Node;
 
-/// The pause between two checks.
+/// The time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// With less free space than this, a database may fail at any moment. A volume refuses its database more
@@ -23,7 +22,7 @@ const RECOVERED_FREE: FreeSpace = FreeSpace { free: 2 * MIN_FREE.free, files: 2 
 /// Checks the free space again and again.
 pub(crate) async fn run_disk_space_monitor(node: Arc<Node>, disk: Arc<dyn Disk>) {
     loop {
-        sleep(CHECK_INTERVAL).await;
+        node.ticks.wait(CHECK_INTERVAL).await;
         let (data, there) = (node.config.data_dir(), disk.clone());
         // The data directory of a volume is a mount point. Its data is in the folder above.
         let others = if node.config.volume.is_none() { vec![data] } else { Vec::new() };

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use trine_protocol::{DatabaseState, NodeName};
 
 use super::reporter::database_state;
 use crate::node::Node;
 
-/// The pause between two checks. Each check starts a process on each of the other nodes, which ends at once.
+/// The time between two checks. Each check starts a process on each of the other nodes, which ends at once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a connection may take. It needs only one round trip, so a slower node counts as not reachable.
@@ -33,7 +33,7 @@ pub(crate) async fn run_reachability_checks(node: Arc<Node>) {
         if news {
             node.report_now.notify_one();
         }
-        sleep(CHECK_INTERVAL).await;
+        node.ticks.wait(CHECK_INTERVAL).await;
     }
 }
 

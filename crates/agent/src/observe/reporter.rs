@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus};
 use trine_engine::{Inspection, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
@@ -49,8 +49,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 pub(crate) async fn run_inspector(node: Arc<Node>) {
     let mut known = Vec::new();
     loop {
+        let period = if is_steady(&node) { IDLE_INSPECT_INTERVAL } else { INSPECT_INTERVAL };
         tokio::select! {
-            () = sleep(if is_steady(&node) { IDLE_INSPECT_INTERVAL } else { INSPECT_INTERVAL }) => {}
+            () = node.ticks.wait(period) => {}
             () = node.inspect_now.notified() => {}
         }
         let seen = node.inspect().await;
@@ -89,7 +90,7 @@ fn record_notices(node: &Arc<Node>, seen: &Inspection, known: &mut Vec<String>) 
 pub(crate) async fn run_reporter(node: Arc<Node>) {
     loop {
         tokio::select! {
-            () = sleep(next_report_in(&node)) => {}
+            () = sleep_until(next_report_at(&node)) => {}
             () = node.report_now.notified() => {}
         }
         let leader = node.consensus.leader().borrow().clone();
@@ -127,18 +128,18 @@ pub(crate) fn is_steady(node: &Node) -> bool {
     complete && (node.inspection.borrow().streaming || node.serving.epoch().is_some())
 }
 
-/// The time until the next report, if nothing happens before.
-fn next_report_in(node: &Node) -> Duration {
+/// The time of the next report, if nothing happens before.
+fn next_report_at(node: &Node) -> Instant {
     let state = node.state();
-    let mut next = if is_steady(node) { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL };
+    let mut next = node.ticks.next(if is_steady(node) { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL });
     // The moment from which the primary has been silent for too long.
     let suspect = Duration::from_millis(state.settings.suspect_ms);
     let left = suspect.checked_sub(node.voter.silence()).filter(|left| !left.is_zero());
-    next = next.min(left.unwrap_or(next));
+    next = left.map_or(next, |left| next.min(Instant::now() + left));
     // The moment at which all leases that this voter has granted are over. An election waits for it.
     let left = node.voter.lease_left();
     if node.reconciler.borrow().sealed.is_some() && !left.is_zero() {
-        next = next.min(left);
+        next = next.min(Instant::now() + left);
     }
     next
 }

@@ -18,7 +18,7 @@ use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wai
 use crate::config::{Config, Secrets};
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics,
+    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 
 const CLUSTER: &str = "test";
@@ -65,6 +65,7 @@ impl TestNode {
         let node = Arc::new(Node {
             reports: ReportStore::new(config.node.clone(), clock.clone()),
             clock: clock.clone(),
+            ticks: Ticks::start(),
             engine: engine.clone(),
             consensus: consensus.clone(),
             peers: Arc::new(peers(&config, primary)),

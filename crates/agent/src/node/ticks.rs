@@ -1,0 +1,47 @@
+//! A common beginning for the periods of a node's tasks.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// Lets periodic tasks wake up together. On an idle node, a wake-up costs more than the work of most tasks.
+#[derive(Debug)]
+pub(crate) struct Ticks {
+    origin: Instant,
+}
+
+impl Ticks {
+    pub(crate) fn start() -> Self {
+        Self { origin: Instant::now() }
+    }
+
+    /// The next multiple of `period` since the start. It is in the future, and at most `period` away.
+    pub(crate) fn next(&self, period: Duration) -> Instant {
+        let now = Instant::now();
+        let past = now.duration_since(self.origin).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+        now + period.saturating_sub(Duration::from_nanos(u64::try_from(past).unwrap_or(0)))
+    }
+
+    /// Waits until the [`next`](Self::next) tick.
+    pub(crate) fn wait(&self, period: Duration) -> Sleep {
+        sleep_until(self.next(period))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn periods_end_together_whenever_they_begin() {
+        let (ticks, ms) = (Ticks::start(), Duration::from_millis);
+        sleep(ms(870)).await;
+        for period in [200, 500, 1000] {
+            assert_eq!(ticks.next(ms(period)), ticks.origin + ms(1000));
+        }
+        ticks.wait(ms(200)).await;
+        assert_eq!(ticks.next(ms(200)), ticks.origin + ms(1200));
+    }
+}
