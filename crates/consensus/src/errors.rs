@@ -7,7 +7,7 @@ use trine_protocol::{FeatureLevel, NodeName};
 
 /// The log on this node's disk can't be used.
 #[derive(Debug, thiserror::Error)]
-pub enum StoreError {
+pub enum RaftLogError {
     /// The disk, or the file, could not be opened.
     #[error("can't open the consensus log")]
     Disk(#[from] DiskError),
@@ -65,7 +65,7 @@ pub enum StoreError {
 pub enum ConsensusError {
     /// The log can't be used.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] RaftLogError),
     /// The configured timings can't work.
     #[error("consensus can't run with these timings: {0}")]
     Timing(String),

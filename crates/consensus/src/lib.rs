@@ -31,7 +31,7 @@ mod types;
 
 pub use config::{ConsensusConfig, StartMode};
 pub use consensus::Consensus;
-pub use errors::{ConsensusError, StoreError};
+pub use errors::{ConsensusError, RaftLogError};
 pub use raft::RaftConsensus;
 pub use types::{ConsensusStatus, Membership};
 

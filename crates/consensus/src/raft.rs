@@ -23,7 +23,7 @@ use trine_transport::{CallError, CallRefused, Peers, parse, response_body};
 use crate::config::{ConsensusConfig, StartMode};
 use crate::consensus::Consensus;
 use crate::election_gate::ElectionGate;
-use crate::errors::{ConsensusError, StoreError};
+use crate::errors::{ConsensusError, RaftLogError};
 use crate::join::JoinTask;
 use crate::leader_contact::LeaderContact;
 use crate::levels;
@@ -115,7 +115,7 @@ impl RaftConsensus {
 
         let log = Log::new(store.clone(), &mut loaded);
         let (machine, view) =
-            StateMachine::new(store.clone(), loaded.snapshot).map_err(|e| StoreError::Damaged {
+            StateMachine::new(store.clone(), loaded.snapshot).map_err(|e| RaftLogError::Damaged {
                 file: place,
                 reason: format!("its snapshot can't be read: {e}"),
                 node: config.me.clone(),

@@ -11,7 +11,7 @@ use trine_platform::{Blocking, Disk, catch_panic};
 use trine_protocol::{FeatureLevel, NodeName};
 
 use crate::backend::BoxedBackend;
-use crate::errors::StoreError;
+use crate::errors::RaftLogError;
 use crate::levels;
 use crate::types::{Entry, LogId, SnapshotMeta, Vote};
 
@@ -104,19 +104,19 @@ impl DbError {
         }
     }
 
-    fn into_store_error(self, file: String, node: &NodeName) -> StoreError {
-        let damaged = |file, reason| StoreError::Damaged { file, reason, node: node.clone() };
+    fn into_store_error(self, file: String, node: &NodeName) -> RaftLogError {
+        let damaged = |file, reason| RaftLogError::Damaged { file, reason, node: node.clone() };
         match self {
-            Self::Redb(redb::Error::DatabaseAlreadyOpen) => StoreError::Busy { file },
+            Self::Redb(redb::Error::DatabaseAlreadyOpen) => RaftLogError::Busy { file },
             Self::Redb(redb::Error::Io(e)) => match e.kind() {
                 io::ErrorKind::InvalidData => damaged(file, e.to_string()),
                 io::ErrorKind::UnexpectedEof => damaged(file, "the file ends too early".to_owned()),
-                _ => StoreError::Io { file, reason: e.to_string() },
+                _ => RaftLogError::Io { file, reason: e.to_string() },
             },
             Self::Redb(e) => damaged(file, e.to_string()),
             Self::Json(what, e) => damaged(file, format!("{what} can't be read: {e}")),
-            Self::Newer(level) => StoreError::Newer { file, level },
-            Self::Closed => StoreError::Io { file, reason: "it is closed".to_owned() },
+            Self::Newer(level) => RaftLogError::Newer { file, level },
+            Self::Closed => RaftLogError::Io { file, reason: "it is closed".to_owned() },
         }
     }
 }
@@ -127,18 +127,18 @@ impl Store {
         disk: &dyn Disk,
         cluster: &str,
         node: &NodeName,
-    ) -> Result<(Self, LoadedState), StoreError> {
+    ) -> Result<(Self, LoadedState), RaftLogError> {
         let file = || disk.display_path(LOG_FILE);
-        let damaged = |reason: String| StoreError::Damaged { file: file(), reason, node: node.clone() };
+        let damaged = |reason: String| RaftLogError::Damaged { file: file(), reason, node: node.clone() };
         let mark = match disk.read(ID_FILE)? {
             None => None,
             Some(text) => Some(serde_json::from_slice::<Owner>(&text).map_err(|e| {
                 let reason = format!("{e}");
-                StoreError::Damaged { file: disk.display_path(ID_FILE), reason, node: node.clone() }
+                RaftLogError::Damaged { file: disk.display_path(ID_FILE), reason, node: node.clone() }
             })?),
         };
         let backend = disk.open_log(LOG_FILE)?;
-        let fresh = backend.len().map_err(|e| StoreError::Io { file: file(), reason: e.to_string() })? == 0;
+        let fresh = backend.len().map_err(|e| RaftLogError::Io { file: file(), reason: e.to_string() })? == 0;
         if fresh && mark.is_some() {
             return Err(damaged("the log is missing or empty, but this node had one before".to_owned()));
         }
@@ -148,7 +148,7 @@ impl Store {
             .map_err(|_| damaged("its structure is broken".to_owned()))?
             .map_err(|error| error.into_store_error(file(), node))?;
         if owner.cluster != cluster || owner.node != node.as_str() {
-            return Err(StoreError::Foreign { file: file(), node: owner.node, cluster: owner.cluster });
+            return Err(RaftLogError::Foreign { file: file(), node: owner.node, cluster: owner.cluster });
         }
         match mark {
             None => disk.write(ID_FILE, &serde_json::to_vec(&owner).unwrap_or_default())?,

@@ -22,7 +22,7 @@ fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Vec<u8>)> {
     range.map(|i| (i, serde_json::to_vec(&entry(i)).unwrap())).collect()
 }
 
-fn open(dir: &std::path::Path) -> Result<(Store, LoadedState), StoreError> {
+fn open(dir: &std::path::Path) -> Result<(Store, LoadedState), RaftLogError> {
     Store::open(&FileDisk::open(dir).unwrap(), "c1", &node())
 }
 
@@ -39,7 +39,7 @@ fn everything_survives_reopening() {
     store.save_was_voter().unwrap();
     let meta = SnapshotMeta { last_log_id: Some(id(2)), ..SnapshotMeta::default() };
     store.save_snapshot(&StoredSnapshot { meta: meta.clone(), data: b"{}".to_vec() }).unwrap();
-    assert!(matches!(open(dir.path()), Err(StoreError::Busy { .. })));
+    assert!(matches!(open(dir.path()), Err(RaftLogError::Busy { .. })));
     // A copy of the files as they are after a SIGKILL: nothing is closed in order.
     let copy = tempfile::tempdir().unwrap();
     for file in [LOG_FILE, ID_FILE] {
@@ -103,7 +103,7 @@ fn a_lost_file_is_no_fresh_start() {
     {
         spoil(&path);
         let e = open(dir.path()).unwrap_err();
-        assert!(matches!(e, StoreError::Damaged { .. }), "{e}");
+        assert!(matches!(e, RaftLogError::Damaged { .. }), "{e}");
         let said = e.to_string();
         assert!(
             said.contains(&path.display().to_string()) && said.contains("trine node replace n1"),
@@ -125,7 +125,7 @@ fn a_damaged_file_is_reported_and_left_alone() {
     {
         fs::write(&path, &spoiled).unwrap();
         let e = open(dir.path()).unwrap_err();
-        assert!(matches!(e, StoreError::Damaged { .. }), "{e}");
+        assert!(matches!(e, RaftLogError::Damaged { .. }), "{e}");
     }
     // Flips one bit at a time. Either the damage is found, or the bit was in an unused page.
     let mut found = 0;
@@ -135,7 +135,7 @@ fn a_damaged_file_is_reported_and_left_alone() {
         fs::write(&path, &spoiled).unwrap();
         match open(dir.path()) {
             Ok((_, loaded)) => assert_eq!((loaded.log.len(), loaded.vote), (500, Some(Vote::new(5, 9)))),
-            Err(StoreError::Damaged { .. }) => found += 1,
+            Err(RaftLogError::Damaged { .. }) => found += 1,
             Err(e) => panic!("{e}"),
         }
     }
@@ -218,7 +218,7 @@ fn a_panic_about_a_damaged_file_does_not_end_the_agent() {
     }));
     let opened = Store::open(&disk, "c1", &node());
     drop(panic::take_hook());
-    assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{opened:?}");
+    assert!(matches!(opened, Err(RaftLogError::Damaged { .. })), "{opened:?}");
     assert_eq!(*seen.lock().unwrap(), [true]);
 }
 
@@ -247,7 +247,7 @@ fn a_log_of_a_newer_version_is_refused_by_name() {
     store.close();
     for dir in [in_log, in_reform, in_snapshot] {
         let e = open(dir.path()).unwrap_err();
-        assert!(matches!(&e, StoreError::Newer { level, .. } if *level == newer), "{e}");
+        assert!(matches!(&e, RaftLogError::Newer { level, .. } if *level == newer), "{e}");
         assert!(e.to_string().contains("install the version that the other nodes run"), "{e}");
     }
 }
@@ -258,9 +258,9 @@ fn a_log_of_another_node_or_cluster_is_refused() {
     let disk = FileDisk::open(dir.path()).unwrap();
     for (cluster, node) in [("c2", "n1"), ("c1", "n2")] {
         let e = Store::open(&disk, cluster, &node.parse().unwrap()).unwrap_err();
-        assert!(matches!(e, StoreError::Foreign { .. }), "{e}");
+        assert!(matches!(e, RaftLogError::Foreign { .. }), "{e}");
     }
     let other = filled();
     fs::copy(other.path().join(LOG_FILE), dir.path().join(LOG_FILE)).unwrap();
-    assert!(matches!(open(dir.path()).unwrap_err(), StoreError::Damaged { .. }));
+    assert!(matches!(open(dir.path()).unwrap_err(), RaftLogError::Damaged { .. }));
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::{Group, LONG, command, has, leader_of, name, until, until_voters};
-use trine_consensus::{CONSENSUS_FILES, Consensus, ConsensusError, Membership, StartMode, StoreError};
+use trine_consensus::{CONSENSUS_FILES, Consensus, ConsensusError, Membership, RaftLogError, StartMode};
 use trine_protocol::{Change, ClusterSettings, Command, FeatureLevel, Member, NodeName};
 use trine_transport::CallRefused;
 
@@ -202,7 +202,7 @@ async fn a_feature_level_of_tomorrow_stops_this_version() {
     assert!(tokio::time::timeout(Duration::from_millis(200), state.changed()).await.is_err());
     node.stop().await;
     let e = group.try_start("n1", StartMode::Join).await.err().unwrap();
-    assert!(matches!(e, ConsensusError::Store(StoreError::Newer { level, .. }) if level == newer), "{e}");
+    assert!(matches!(e, ConsensusError::Store(RaftLogError::Newer { level, .. }) if level == newer), "{e}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -334,7 +334,7 @@ async fn a_damaged_log_stops_the_start_with_what_to_do() {
     let path = group.dirs[&name("n3")].path().join(CONSENSUS_FILES[0]);
     std::fs::write(&path, b"not what it was").unwrap();
     let e = group.try_start("n3", StartMode::Join).await.err().unwrap();
-    assert!(matches!(e, ConsensusError::Store(StoreError::Damaged { .. })), "{e}");
+    assert!(matches!(e, ConsensusError::Store(RaftLogError::Damaged { .. })), "{e}");
     assert!(e.to_string().contains("consensus.redb") && e.to_string().contains("node replace n3"), "{e}");
     assert_eq!(std::fs::read(&path).unwrap(), b"not what it was");
     for node in nodes {

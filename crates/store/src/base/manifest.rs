@@ -1,0 +1,97 @@
+//! The description of a complete base backup.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use trine_protocol::Position;
+
+use super::{BASES, DATA};
+use crate::StoreError;
+use crate::keyring::random_hex;
+
+/// The id of a base backup: the time of its start in milliseconds since the Unix epoch, and random digits.
+/// Ids sort by this time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct BackupId(String);
+
+impl BackupId {
+    pub(super) fn new(time_ms: u64) -> Result<Self, StoreError> {
+        Ok(Self(format!("{time_ms:013}-{}", random_hex(3)?)))
+    }
+
+    /// Parses a part of an object's name. `None`: the object is not one of trine's.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (time, random) = text.split_once('-')?;
+        let are_digits =
+            |part: &str, count| part.len() == count && part.bytes().all(|b| b.is_ascii_hexdigit());
+        (are_digits(time, 13) && are_digits(random, 6)).then(|| Self(text.to_owned()))
+    }
+
+    pub(crate) fn manifest_name(&self) -> String {
+        format!("{BASES}/{self}")
+    }
+
+    /// The name of an object of the backup `id`, in the chain that begins with this backup.
+    pub(super) fn data_name(&self, id: &Self, kind: &str, number: u32) -> String {
+        format!("{DATA}/{self}/{id}/{kind}-{number}")
+    }
+}
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// Describes a complete base backup.
+///
+/// The files were read while the database changed them. They are consistent only after the replay of the log
+/// from `start` up to at least `end`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The id of the backup.
+    pub id: BackupId,
+    /// The id of the full backup that the chain begins with.
+    pub chain: BackupId,
+    /// The name that a person has given to the backup. Such a backup is a full one, and does not expire.
+    pub name: Option<String>,
+    /// The node whose files were read.
+    pub node: String,
+    /// When the backup began, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
+    /// When the log had reached `end`, in milliseconds since the Unix epoch.
+    pub finished_ms: u64,
+    /// The offset from which on the backup needs the log.
+    pub start: u64,
+    /// The earliest position to which the backup can be restored.
+    pub end: Position,
+    /// The size of all files in bytes.
+    pub size: u64,
+    /// The bytes that this backup has added to the store.
+    pub stored_bytes: u64,
+    /// The bytes that this backup and all its ancestors have added to the store.
+    pub chain_bytes: u64,
+    /// The number of objects that the index consists of.
+    pub(crate) index_parts: u32,
+    /// The seed of the blocks' hashes. It is the same in the whole chain, and unknown to the database's
+    /// clients, who could otherwise write two pages with the same hash.
+    pub(crate) seed: u64,
+}
+
+impl Manifest {
+    /// Whether the backup has all of its blocks itself.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.id == self.chain
+    }
+
+    /// Whether `text` is the name or the id of the backup.
+    #[must_use]
+    pub fn is_called(&self, text: &str) -> bool {
+        self.name.as_deref() == Some(text) || self.id.0 == text
+    }
+
+    pub(super) fn index_name(&self, part: u32) -> String {
+        self.chain.data_name(&self.id, "index", part)
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads the index of the backup that an incremental backup is compared with.
+
+use std::collections::{HashMap, VecDeque};
+
+use super::index::{Block, Extent, FrameLocation, IndexPart};
+use super::{DATA, Manifest};
+use crate::{Store, StoreError};
+
+/// Goes through the index of the parent once. The parent and the new backup have their files in the same
+/// order, so only one part of the index is in memory.
+#[derive(Debug)]
+pub(super) struct ParentIndex {
+    manifest: Manifest,
+    /// The size of each object of the chain in bytes, by its name.
+    sizes: HashMap<String, u64>,
+    next_part: u32,
+    /// `None`: the pack of the frame is missing or cut.
+    frames: Vec<Option<FrameLocation>>,
+    extents: VecDeque<Extent>,
+}
+
+impl ParentIndex {
+    pub(super) async fn open(store: &Store, manifest: Manifest) -> Result<Self, StoreError> {
+        let folder = format!("{DATA}/{}", manifest.chain);
+        let objects = store.list(&folder, "").await?.into_iter();
+        let sizes = objects.map(|object| (format!("{folder}/{}", object.name), object.size)).collect();
+        Ok(Self { manifest, sizes, next_part: 0, frames: Vec::new(), extents: VecDeque::new() })
+    }
+
+    /// Returns the parent's blocks at this place, and passes over everything before the place. There are none
+    /// if the file is new, or comes out of order.
+    pub(super) async fn blocks(
+        &mut self,
+        store: &Store,
+        path: &str,
+        offset: u64,
+    ) -> Result<Vec<Block>, StoreError> {
+        loop {
+            let Some(next) = self.extents.front() else {
+                if self.next_part >= self.manifest.index_parts {
+                    return Ok(Vec::new());
+                }
+                let part = IndexPart::read(store, &self.manifest, self.next_part).await?;
+                let is_there = |frame: &FrameLocation| {
+                    let size = self.sizes.get(&frame.pack_name(&self.manifest.chain));
+                    size.is_some_and(|size| frame.offset.saturating_add(frame.length) <= *size)
+                };
+                self.frames = part.frames.into_iter().map(|frame| Some(frame).filter(is_there)).collect();
+                self.extents = part.extents.into();
+                self.next_part += 1;
+                continue;
+            };
+            let order = (next.path.as_str(), next.offset).cmp(&(path, offset));
+            if order.is_gt() {
+                return Ok(Vec::new());
+            }
+            if let Some(extent) = self.extents.pop_front().filter(|_| order.is_eq()) {
+                return Ok(extent.blocks);
+            }
+        }
+    }
+
+    /// The frame of one of the blocks that were returned last. `None`: the block has to be stored again.
+    pub(super) fn frame(&self, block: &Block) -> Option<&FrameLocation> {
+        self.frames.get(block.frame)?.as_ref()
+    }
+}

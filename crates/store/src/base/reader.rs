@@ -1,0 +1,127 @@
+//! Reads a base backup, and writes its files.
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use trine_platform::Blocking;
+
+use super::Manifest;
+use super::index::{Block, FrameLocation, IndexPart, hash_block};
+use crate::store::PARALLEL_REQUESTS;
+use crate::{Store, StoreError};
+
+/// Blocks that follow each other both in a frame and in a file.
+struct BlockRun {
+    path: Arc<str>,
+    /// The offset in the file.
+    offset: u64,
+    /// The range in the frame.
+    range: Range<usize>,
+    blocks: Vec<Block>,
+}
+
+impl Store {
+    /// Reads all blocks of a backup, and checks their hashes. Writes the files into `folder`, if there is
+    /// one. This folder must be empty, and nobody else may have access to it. The files are not flushed.
+    /// `progress` is called with the number of bytes that were read since its last call.
+    ///
+    /// # Errors
+    /// An object is damaged or missing, the storage fails, or a file can't be written.
+    pub async fn read_backup(
+        &self,
+        manifest: &Manifest,
+        folder: Option<&Path>,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), StoreError> {
+        for number in 0..manifest.index_parts {
+            let part = IndexPart::read(self, manifest, number).await?;
+            let (frames, runs) = (part.frames.clone(), runs_by_frame(&part));
+            if let Some(folder) = folder.map(Path::to_owned) {
+                Blocking::Threads.run(move || create_entries(&part, &folder)).await?;
+            }
+            let read = |(frame, runs)| self.read_frame(manifest, frame, runs, folder.map(Path::to_owned));
+            let mut done =
+                stream::iter(frames.into_iter().zip(runs)).map(read).buffer_unordered(PARALLEL_REQUESTS);
+            while let Some(bytes) = done.try_next().await? {
+                progress(bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the blocks in bytes.
+    async fn read_frame(
+        &self,
+        manifest: &Manifest,
+        frame: FrameLocation,
+        runs: Vec<BlockRun>,
+        folder: Option<PathBuf>,
+    ) -> Result<u64, StoreError> {
+        let range = frame.offset..frame.offset.saturating_add(frame.length);
+        let object = self.read_raw(&frame.pack_name(&manifest.chain), Some(range)).await?;
+        let (store, name, seed) = (self.clone(), frame.frame_name(&manifest.chain), manifest.seed);
+        let write = move || {
+            let content = store.decrypt(&name, &object)?;
+            let is_intact = |block: &Block| {
+                let bytes = content.get(block.at..block.at.saturating_add(block.length));
+                bytes.is_some_and(|bytes| hash_block(bytes, seed) == block.hash)
+            };
+            let mut size = 0;
+            for run in runs {
+                let bytes = content.get(run.range).filter(|_| run.blocks.iter().all(is_intact));
+                let bytes = bytes.ok_or_else(|| StoreError::damaged(&name, "a block has the wrong hash"))?;
+                if let Some(path) = folder.as_ref().map(|folder| folder.join(&*run.path)) {
+                    let file = File::options().write(true).open(&path);
+                    file.and_then(|file| file.write_all_at(bytes, run.offset)).map_err(write_error(path))?;
+                }
+                size += bytes.len() as u64;
+            }
+            Ok(size)
+        };
+        Blocking::Threads.run(write).await
+    }
+}
+
+/// Sorts the blocks of a part by their frames, so that each frame is read once.
+fn runs_by_frame(part: &IndexPart) -> Vec<Vec<BlockRun>> {
+    let mut by_frame: Vec<Vec<BlockRun>> = part.frames.iter().map(|_| Vec::new()).collect();
+    for extent in &part.extents {
+        let path: Arc<str> = extent.path.as_str().into();
+        let mut offset = extent.offset;
+        for blocks in
+            extent.blocks.chunk_by(|a, b| a.frame == b.frame && a.at.saturating_add(a.length) == b.at)
+        {
+            let Some(first) = blocks.first() else { continue };
+            let length: usize = blocks.iter().map(|block| block.length).sum();
+            let range = first.at..first.at.saturating_add(length);
+            if let Some(runs) = by_frame.get_mut(first.frame) {
+                runs.push(BlockRun { path: path.clone(), offset, range, blocks: blocks.to_vec() });
+            }
+            offset += length as u64;
+        }
+    }
+    by_frame
+}
+
+/// Creates the folders and the empty files that begin in this part.
+fn create_entries(part: &IndexPart, folder: &Path) -> Result<(), StoreError> {
+    for extent in part.extents.iter().filter(|extent| extent.offset == 0) {
+        let path = folder.join(&extent.path);
+        let created = if extent.is_folder {
+            DirBuilder::new().mode(0o700).create(&path)
+        } else {
+            File::options().write(true).create_new(true).mode(0o600).open(&path).map(drop)
+        };
+        created.map_err(write_error(path))?;
+    }
+    Ok(())
+}
+
+fn write_error(path: PathBuf) -> impl FnOnce(io::Error) -> StoreError {
+    move |source| StoreError::Write { path, source }
+}

@@ -1,0 +1,226 @@
+//! Writes a base backup.
+
+use std::collections::HashMap;
+
+use trine_protocol::Position;
+
+use super::index::{BLOCK_BYTES, Block, Extent, FrameLocation, IndexPart, hash_block};
+use super::packer::Packer;
+use super::parent::ParentIndex;
+use super::{BackupId, DATA, Manifest};
+use crate::keyring::random_hex;
+use crate::{Store, StoreError};
+
+/// The size of a [`FileChunk`] in bytes, except the last chunk of a file.
+pub const CHUNK_BYTES: usize = 1 << 20;
+
+/// A frame is compressed when it has this many bytes.
+const FRAME_BYTES: usize = 1 << 20;
+
+/// A part of the index is stored when it has this many blocks and extents: 256 MiB of files, and about 1 MiB
+/// of memory.
+const PART_ENTRIES: usize = 32_768;
+
+/// A folder, or a chunk of a file. An empty file has one empty chunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileChunk {
+    /// The relative path, with `/` between its parts.
+    pub path: String,
+    /// The offset in the file: a multiple of [`CHUNK_BYTES`].
+    pub offset: u64,
+    /// The content. `None`: the path is a folder.
+    pub bytes: Option<Vec<u8>>,
+}
+
+/// What is known about a backup when it begins.
+#[derive(Clone, Debug)]
+pub struct NewBackup {
+    /// The name that a person has given to the backup. Such a backup has no parent.
+    pub name: Option<String>,
+    /// The node whose files are read.
+    pub node: String,
+    /// The present time, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
+    /// The backup that this one is compared with. `None`: a full backup. Any backup without a name is correct
+    /// here, because blocks are compared by their content.
+    pub parent: Option<Manifest>,
+}
+
+/// Writes one base backup. After an error, the writer can't be used any more. A backup that is neither
+/// finished nor aborted leaves objects that no manifest names; they are deleted with their chain.
+#[derive(Debug)]
+pub struct BaseWriter {
+    store: Store,
+    /// The manifest so far.
+    manifest: Manifest,
+    parent: Option<ParentIndex>,
+    packer: Packer,
+    part: IndexPart,
+    part_entries: usize,
+    /// The parent's frames that `part` refers to, with their indexes in `part.frames`.
+    inherited: HashMap<FrameLocation, usize>,
+    /// The frame that is being filled: its index in `part.frames`, and its blocks.
+    open_frame: Option<(usize, Vec<u8>)>,
+}
+
+impl BaseWriter {
+    /// Begins a backup.
+    ///
+    /// # Errors
+    /// [`StoreError::NameInUse`], or the storage fails.
+    pub async fn begin(store: &Store, new: NewBackup) -> Result<Self, StoreError> {
+        let NewBackup { name, node, started_ms, parent } = new;
+        if let Some(name) = &name
+            && store.backups().await?.iter().any(|other| other.is_called(name))
+        {
+            return Err(StoreError::NameInUse(name.clone()));
+        }
+        // A named backup is deleted on its own, so it is the only backup of its chain.
+        let parent = parent.filter(|parent| name.is_none() && parent.name.is_none());
+        let id = BackupId::new(started_ms)?;
+        let (chain, chain_bytes, seed) = match &parent {
+            Some(parent) => (parent.chain.clone(), parent.chain_bytes, parent.seed),
+            None => (id.clone(), 0, xxhash_rust::xxh3::xxh3_64(random_hex(16)?.as_bytes())),
+        };
+        let parent = match parent {
+            Some(parent) => Some(ParentIndex::open(store, parent).await?),
+            None => None,
+        };
+        let packer = Packer::new(store.clone(), chain.clone(), id.clone());
+        let manifest = Manifest {
+            id,
+            chain,
+            name,
+            node,
+            started_ms,
+            finished_ms: 0,
+            start: 0,
+            end: Position::default(),
+            size: 0,
+            stored_bytes: 0,
+            chain_bytes,
+            index_parts: 0,
+            seed,
+        };
+        Ok(Self {
+            store: store.clone(),
+            manifest,
+            parent,
+            packer,
+            part: IndexPart::default(),
+            part_entries: 0,
+            inherited: HashMap::new(),
+            open_frame: None,
+        })
+    }
+
+    /// Adds a chunk. A folder must come before its content. Chunks should be sorted by path and offset: a
+    /// chunk that is out of order is stored although it has not changed.
+    ///
+    /// # Errors
+    /// The storage fails, or the index of the parent is damaged.
+    pub async fn add(&mut self, chunk: FileChunk) -> Result<(), StoreError> {
+        let FileChunk { path, offset, bytes } = chunk;
+        let old_blocks = match &mut self.parent {
+            Some(parent) => parent.blocks(&self.store, &path, offset).await?,
+            None => Vec::new(),
+        };
+        let content = bytes.as_deref().unwrap_or_default();
+        let mut blocks = Vec::new();
+        for (number, block) in content.chunks(BLOCK_BYTES).enumerate() {
+            let hash = hash_block(block, self.manifest.seed);
+            let old = old_blocks.get(number).filter(|old| old.hash == hash && old.length == block.len());
+            let inherited = old.and_then(|old| self.inherit(old));
+            blocks.push(inherited.unwrap_or_else(|| self.append(block, hash)));
+        }
+        self.manifest.size += content.len() as u64;
+        self.part_entries += blocks.len() + 1;
+        self.part.extents.push(Extent { path, is_folder: bytes.is_none(), offset, blocks });
+        if self.part_entries >= PART_ENTRIES {
+            self.write_part().await?;
+        } else if self.open_frame.as_ref().is_some_and(|(_, frame)| frame.len() >= FRAME_BYTES) {
+            self.close_frame().await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the backup. The arguments are those of the [`Manifest`].
+    ///
+    /// # Errors
+    /// [`StoreError::Expired`], or the storage fails.
+    pub async fn finish(
+        mut self,
+        start: u64,
+        end: Position,
+        finished_ms: u64,
+    ) -> Result<Manifest, StoreError> {
+        self.write_part().await?;
+        self.packer.finish().await?;
+        let stored_bytes = self.packer.stored_bytes;
+        let chain_bytes = self.manifest.chain_bytes + stored_bytes;
+        let manifest = Manifest { finished_ms, start, end, stored_bytes, chain_bytes, ..self.manifest };
+        let name = manifest.id.manifest_name();
+        self.store.create_json(&name, &manifest).await?;
+        // The boundary is read after the manifest is written. If the boundary comes later, then so does the
+        // listing on which deletions rest, and this listing has the manifest.
+        if self.store.boundary().await?.has_passed(&manifest.chain) {
+            self.store.delete(&name).await?;
+            return Err(StoreError::Expired);
+        }
+        Ok(manifest)
+    }
+
+    /// Deletes what the backup has stored so far.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn abort(mut self) -> Result<(), StoreError> {
+        // An upload that is under way would create its pack after the listing.
+        let _ = self.packer.wait_for_upload().await;
+        self.store.delete_folder(&format!("{DATA}/{}/{}", self.manifest.chain, self.manifest.id)).await
+    }
+
+    /// Refers to a block of the parent.
+    fn inherit(&mut self, old: &Block) -> Option<Block> {
+        let location = self.parent.as_ref()?.frame(old)?;
+        let frame = self.inherited.get(location).copied().unwrap_or_else(|| {
+            self.inherited.insert(location.clone(), self.part.frames.len());
+            self.part.frames.push(location.clone());
+            self.part.frames.len() - 1
+        });
+        Some(Block { frame, ..*old })
+    }
+
+    /// Adds a block to the open frame.
+    fn append(&mut self, block: &[u8], hash: [u8; 16]) -> Block {
+        let (frame, content) = self.open_frame.get_or_insert_with(|| {
+            // The location is known when the frame is closed.
+            self.part.frames.push(FrameLocation::default());
+            (self.part.frames.len() - 1, Vec::with_capacity(FRAME_BYTES))
+        });
+        let at = content.len();
+        content.extend_from_slice(block);
+        Block { hash, frame: *frame, at, length: block.len() }
+    }
+
+    async fn close_frame(&mut self) -> Result<(), StoreError> {
+        let Some((index, content)) = self.open_frame.take() else { return Ok(()) };
+        let location = self.packer.add(content).await?;
+        if let Some(placeholder) = self.part.frames.get_mut(index) {
+            *placeholder = location;
+        }
+        Ok(())
+    }
+
+    async fn write_part(&mut self) -> Result<(), StoreError> {
+        self.close_frame().await?;
+        let name = self.manifest.index_name(self.manifest.index_parts);
+        let part = std::mem::take(&mut self.part);
+        let content = postcard::to_stdvec(&part).map_err(|_| StoreError::Encode(name.clone()))?;
+        self.store.create(&name, content.into(), |a, b| a == b).await?;
+        self.manifest.index_parts += 1;
+        self.part_entries = 0;
+        self.inherited.clear();
+        Ok(())
+    }
+}

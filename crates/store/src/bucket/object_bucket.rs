@@ -1,0 +1,122 @@
+//! A bucket in S3 or in a directory.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use trine_platform::{error_chain, shorten};
+
+use super::http::HyperConnector;
+use super::{Bucket, BucketError, ObjectInfo};
+
+/// How often a request is repeated after a failure that may pass. The pauses add up to a few seconds.
+const MAX_RETRIES: usize = 5;
+/// After this time, a request is not repeated any more.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum length of a server's error message, in bytes. Some servers send whole pages.
+const MAX_MESSAGE_BYTES: usize = 400;
+
+/// A place in S3, or in a server with the same protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct S3Location {
+    pub(super) bucket: String,
+    pub(super) prefix: Path,
+    /// `None`: the variable `AWS_REGION`, or `us-east-1`.
+    pub(super) region: Option<String>,
+    /// The URL of the server. `None`: Amazon's.
+    pub(super) endpoint: Option<String>,
+}
+
+/// A [`Bucket`] that the crate `object_store` provides.
+#[derive(Debug)]
+pub(super) struct ObjectBucket(Box<dyn ObjectStore>);
+
+impl ObjectBucket {
+    pub(super) fn directory(path: &std::path::Path) -> Result<Self, Error> {
+        Ok(Self(Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true))))
+    }
+
+    pub(super) fn s3(location: &S3Location) -> Result<Self, Error> {
+        let retry =
+            RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() };
+        let mut builder = AmazonS3Builder::from_env()
+            .with_bucket_name(&location.bucket)
+            .with_http_connector(HyperConnector)
+            // A bucket with an object lock accepts no object without a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
+            // Only a single deletion says that it was denied.
+            .with_disable_bulk_delete(true)
+            .with_retry(retry);
+        if let Some(region) = &location.region {
+            builder = builder.with_region(region);
+        }
+        if let Some(endpoint) = &location.endpoint {
+            builder = builder.with_endpoint(endpoint).with_allow_http(true);
+        }
+        Ok(Self(Box::new(PrefixStore::new(builder.build()?, location.prefix.clone()))))
+    }
+}
+
+#[async_trait]
+impl Bucket for ObjectBucket {
+    async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        let created = self.0.put_opts(&Path::from(name), content.into(), PutMode::Create.into()).await;
+        created.map(drop).map_err(bucket_error)
+    }
+
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
+        let path = Path::from(name);
+        match range {
+            Some(range) => self.0.get_range(&path, range).await.map_err(bucket_error),
+            None => self.0.get(&path).await.map_err(bucket_error)?.bytes().await.map_err(bucket_error),
+        }
+    }
+
+    async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError> {
+        let info = |object: ObjectMeta| ObjectInfo {
+            name: object.location.into(),
+            size: object.size,
+            created_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
+        };
+        let folder = Path::from(folder);
+        let objects = match after {
+            "" => self.0.list(Some(&folder)),
+            after => self.0.list_with_offset(Some(&folder), &Path::from(after)),
+        };
+        objects.map_ok(info).try_collect().await.map_err(bucket_error)
+    }
+
+    async fn top_folders(&self) -> Result<Vec<String>, BucketError> {
+        let listing = self.0.list_with_delimiter(None).await.map_err(bucket_error)?;
+        Ok(listing.common_prefixes.into_iter().map(String::from).collect())
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), BucketError> {
+        match self.0.delete(&Path::from(name)).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(bucket_error(error)),
+        }
+    }
+}
+
+fn bucket_error(error: Error) -> BucketError {
+    let text = error_chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
+    match error {
+        Error::AlreadyExists { .. } => BucketError::Exists,
+        Error::NotFound { .. } if text.contains("NoSuchBucket") => {
+            BucketError::Failed("the bucket does not exist: create it".to_owned())
+        }
+        Error::NotFound { .. } => BucketError::NotFound,
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+            BucketError::Denied(shorten(&text, MAX_MESSAGE_BYTES))
+        }
+        _ => BucketError::Failed(shorten(&text, MAX_MESSAGE_BYTES)),
+    }
+}

@@ -1,0 +1,205 @@
+//! What a store can restore, and how.
+
+use serde::Serialize;
+use trine_protocol::Position;
+
+use crate::log::{Cover, PieceName, Span};
+use crate::retention::Hold;
+use crate::{LogHistory, LogReader, Manifest, Store, StoreError};
+
+/// The content of a store at one time, without what has expired.
+#[derive(Debug)]
+pub struct Catalog {
+    pub(crate) store: Store,
+    /// The history of the newest epoch.
+    history: LogHistory,
+    pieces: Vec<PieceName>,
+    pub(crate) cover: Cover,
+    /// The base backups, oldest first.
+    pub backups: Vec<Manifest>,
+    /// The errors of the manifests that can't be read.
+    pub damaged: Vec<StoreError>,
+}
+
+/// A state of the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct RestorePoint {
+    /// The end of the log.
+    pub position: Position,
+    /// When the log had this end, in milliseconds since the Unix epoch. `None`: the time is unknown.
+    pub time_ms: Option<u64>,
+}
+
+/// A range within which each position can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct RecoveryWindow {
+    /// The end of the oldest base backup.
+    pub from: RestorePoint,
+    /// The end of the log, or the beginning of a gap.
+    pub to: RestorePoint,
+}
+
+/// The state that a person wants to restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreTarget {
+    /// The end of the log in the store.
+    Latest,
+    /// The last mark at or before this time, in milliseconds since the Unix epoch.
+    Time(u64),
+    /// This offset of the log.
+    Offset(u64),
+    /// The end of the backup with this name or id.
+    Backup(String),
+}
+
+/// What a restore has to read.
+#[derive(Debug)]
+pub struct RestorePlan {
+    /// The base backup.
+    pub backup: Manifest,
+    /// The state after the restore.
+    pub point: RestorePoint,
+    /// The log from the start of the backup up to `point`.
+    pub log: LogReader,
+}
+
+impl Catalog {
+    /// Lists the store. Reads the manifests, but no log and no blocks.
+    ///
+    /// # Errors
+    /// [`StoreError::NothingRestorable`]: the store has no log. Or the storage fails.
+    pub async fn read(store: &Store) -> Result<Self, StoreError> {
+        let boundary = store.boundary().await?;
+        let manifests = store.read_manifests().await?;
+        let mut backups = manifests.readable;
+        backups.retain(|backup| boundary.keeps_backup(backup));
+        let mut pieces = store.list_pieces(0).await?;
+        // A history is written before its pieces, and listed after them. So the history of a listed piece is
+        // missing only if somebody has removed it. An older history would then lead to a stale log.
+        let epoch = store.newest_epoch().await?;
+        let newest_used = pieces.iter().map(|piece| piece.epoch).max();
+        if let Some(used) = newest_used.filter(|_| newest_used > epoch) {
+            return Err(StoreError::NoHistory(used));
+        }
+        let history = store.read_history(epoch.ok_or(StoreError::NothingRestorable)?).await?;
+        let holds = Hold::of(&backups);
+        pieces.retain(|piece| boundary.keeps_piece(piece, &holds));
+        let cover = Cover::new(&history, &pieces);
+        Ok(Self { store: store.clone(), history, pieces, cover, backups, damaged: manifests.damaged })
+    }
+
+    /// Whether the backup is a part of the newest history, and the store has the log that the backup needs.
+    #[must_use]
+    pub fn is_restorable(&self, backup: &Manifest) -> bool {
+        self.history.contains(backup.end) && self.cover.between(backup.start, backup.end.offset).is_some()
+    }
+
+    /// Whether a position is a part of the newest history.
+    #[must_use]
+    pub fn contains(&self, position: Position) -> bool {
+        self.history.contains(position)
+    }
+
+    /// The ranges that can be restored, oldest first. There is a gap between any two of them.
+    #[must_use]
+    pub fn windows(&self) -> Vec<RecoveryWindow> {
+        let window = |run: &[Span]| {
+            let (first, last) = (run.first()?, run.last()?);
+            let within = |backup: &&Manifest| first.from <= backup.start && backup.end.offset <= last.to;
+            let backups =
+                self.backups.iter().filter(within).filter(|backup| self.history.contains(backup.end));
+            let oldest = backups.min_by_key(|backup| backup.end.offset)?;
+            // The time in the name of a piece may belong to a part that the history does not contain.
+            let whole = run.iter().rev().find(|span| span.to == span.piece.to);
+            let time_ms = whole.map_or(0, |span| span.piece.time_ms).max(oldest.finished_ms);
+            let from = self.point(oldest.end.offset, Some(oldest.finished_ms));
+            Some(RecoveryWindow { from, to: self.point(last.to, Some(time_ms)) })
+        };
+        self.cover.runs().filter_map(window).collect()
+    }
+
+    /// Chooses the newest base backup from which the log leads to `target`.
+    ///
+    /// # Errors
+    /// [`StoreError::OutsideWindows`]: the target is too early, too late, or in a gap. With
+    /// [`RestoreTarget::Latest`] this means that the newest log has no base backup.
+    /// [`StoreError::NothingRestorable`], [`StoreError::NoSuchBackup`], [`StoreError::AmbiguousTime`], or the
+    /// storage fails.
+    pub async fn plan(&self, target: &RestoreTarget) -> Result<RestorePlan, StoreError> {
+        let windows = self.windows();
+        let point = match target {
+            RestoreTarget::Backup(name) => return self.plan_backup(name).await,
+            _ if windows.is_empty() => return Err(StoreError::NothingRestorable),
+            RestoreTarget::Latest => {
+                let end = self.cover.spans().last().map(|span| span.to);
+                windows.last().map(|window| window.to).filter(|to| Some(to.position.offset) == end)
+            }
+            RestoreTarget::Time(time_ms) => self.point_at(*time_ms).await?,
+            RestoreTarget::Offset(offset) => Some(self.point(*offset, None)),
+        };
+        let point = point.ok_or(StoreError::OutsideWindows)?;
+        let to = point.position.offset;
+        let usable = |backup: &&Manifest| backup.end.offset <= to && self.history.contains(backup.end);
+        let plan = |backup: &Manifest| {
+            let log = LogReader::new(&self.store, &self.history, self.cover.between(backup.start, to)?);
+            Some(RestorePlan { backup: backup.clone(), point, log })
+        };
+        self.backups.iter().rev().filter(usable).find_map(plan).ok_or(StoreError::OutsideWindows)
+    }
+
+    async fn plan_backup(&self, name: &str) -> Result<RestorePlan, StoreError> {
+        let backup = self.backups.iter().rev().find(|backup| backup.is_called(name));
+        let backup = backup.ok_or_else(|| StoreError::NoSuchBackup(name.to_owned()))?.clone();
+        // A failover with data loss may have left the backup's part of the log behind.
+        let history = if self.history.contains(backup.end) {
+            self.history.clone()
+        } else {
+            self.store.read_history(backup.end.epoch).await?
+        };
+        let spans = Cover::new(&history, &self.pieces).between(backup.start, backup.end.offset);
+        let log = LogReader::new(&self.store, &history, spans.ok_or(StoreError::OutsideWindows)?);
+        let point = RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) };
+        Ok(RestorePlan { backup, point, log })
+    }
+
+    /// Finds the last mark at or before a time. `None`: the time is before the log, or in a gap.
+    async fn point_at(&self, time_ms: u64) -> Result<Option<RestorePoint>, StoreError> {
+        let spans = self.cover.spans();
+        let first_later = spans.iter().position(|span| span.piece.time_ms > time_ms).unwrap_or(spans.len());
+        let first = self.last_mark(first_later, time_ms).await?;
+        // Two shippers may cut the same log into different pieces, so a piece may repeat earlier marks.
+        let passed = spans.get(first_later).map_or(u64::MAX, |span| span.to);
+        let is_earlier =
+            |span: &Span| span.piece.from >= passed && (1..=time_ms).contains(&span.piece.time_ms);
+        let Some(last_earlier) = spans.iter().rposition(is_earlier) else { return Ok(first) };
+        match (first, self.last_mark(last_earlier + 1, time_ms).await?) {
+            (Some(first), Some(last)) if first != last => {
+                Err(StoreError::AmbiguousTime(first.position.offset, last.position.offset))
+            }
+            (first, last) => Ok(first.or(last)),
+        }
+    }
+
+    /// Searches backwards from the span with the index `start` for a mark at or before a time, up to a gap.
+    async fn last_mark(&self, start: usize, time_ms: u64) -> Result<Option<RestorePoint>, StoreError> {
+        let candidates = self.cover.spans().iter().take(start + 1);
+        let mut next_from = None;
+        for span in candidates.rev() {
+            if next_from.is_some_and(|from| from != span.to) {
+                return Ok(None);
+            }
+            let marks = self.store.read_piece(span.piece).await?.marks;
+            // A mark before the span counts only if the span before has no later one.
+            let within = |offset: u64| (span.from..=span.to).contains(&offset);
+            if let Some(mark) = marks.iter().rfind(|mark| mark.time_ms <= time_ms && within(mark.offset)) {
+                return Ok(Some(self.point(mark.offset, Some(mark.time_ms))));
+            }
+            next_from = Some(span.from);
+        }
+        Ok(None)
+    }
+
+    fn point(&self, offset: u64, time_ms: Option<u64>) -> RestorePoint {
+        RestorePoint { position: Position { epoch: self.history.epoch_before(offset), offset }, time_ms }
+    }
+}

@@ -1,0 +1,105 @@
+//! The object that says whose backups a folder of the store contains.
+
+use futures::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::keyring::random_hex;
+use crate::{Bucket, BucketError, Keyring, StoreError};
+
+/// The newest format that this version can read, and the format that it writes.
+const FORMAT: u32 = 1;
+
+/// Describes a series: the log of one cluster, with its base backups.
+///
+/// The descriptor is not encrypted, so that a person without the key can see what a store contains.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Descriptor {
+    /// The format of all objects of the series.
+    pub format: u32,
+    /// The name of the series, which is also the name of its folder.
+    pub series: String,
+    /// The cluster's name.
+    pub cluster: String,
+    /// The kind of database.
+    pub engine: String,
+    /// When the series began, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// The id of the first key.
+    pub key_id: String,
+    /// A random text. Two nodes that read different texts do not use the same storage.
+    pub instance: String,
+}
+
+/// What a cluster says about a series that it begins. The fields are those of the [`Descriptor`].
+#[derive(Clone, Debug)]
+pub struct NewSeries {
+    /// The name of the series. Epoch numbers must never be used twice within a series.
+    pub series: String,
+    /// The cluster's name.
+    pub cluster: String,
+    /// The kind of database.
+    pub engine: String,
+    /// The present time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+}
+
+impl Descriptor {
+    /// Reads the descriptors of all series in a storage, oldest first. Other folders are ignored.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn list(bucket: &dyn Bucket) -> Result<Vec<Self>, StoreError> {
+        let folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the folders"))?;
+        let read = async |series: &String| match Self::read(bucket, series).await {
+            Err(StoreError::Damaged { .. }) => Ok(None),
+            other => other,
+        };
+        let mut all: Vec<Self> =
+            try_join_all(folders.iter().map(read)).await?.into_iter().flatten().collect();
+        all.sort_by_key(|descriptor| descriptor.created_ms);
+        Ok(all)
+    }
+
+    pub(crate) async fn read(bucket: &dyn Bucket, series: &str) -> Result<Option<Self>, StoreError> {
+        let name = object_name(series);
+        let text = match bucket.read(&name, None).await {
+            Err(BucketError::NotFound) => return Ok(None),
+            read => read.map_err(StoreError::bucket("read", &name))?,
+        };
+        let descriptor = serde_json::from_slice::<Self>(&text).ok().filter(|found| found.series == series);
+        descriptor.map(Some).ok_or_else(|| StoreError::damaged(&name, "it does not describe this folder"))
+    }
+
+    /// Creates the descriptor, unless another node is faster.
+    pub(crate) async fn create(
+        bucket: &dyn Bucket,
+        new: NewSeries,
+        keys: &Keyring,
+    ) -> Result<(), StoreError> {
+        let name = object_name(&new.series);
+        let NewSeries { series, cluster, engine, created_ms } = new;
+        let (key_id, instance) = (keys.current_id(), random_hex(8)?);
+        let descriptor = Self { format: FORMAT, series, cluster, engine, created_ms, key_id, instance };
+        let text = serde_json::to_vec_pretty(&descriptor).map_err(|_| StoreError::Encode(name.clone()))?;
+        match bucket.create(&name, text.into()).await {
+            Ok(()) | Err(BucketError::Exists) => Ok(()),
+            Err(error) => Err(StoreError::bucket("write", &name)(error)),
+        }
+    }
+
+    /// Checks that this version can use the series with these keys.
+    pub(crate) fn check(&self, keys: &Keyring) -> Result<(), StoreError> {
+        if self.format > FORMAT {
+            return Err(StoreError::NewerFormat(self.format));
+        }
+        if !keys.contains(&self.key_id) {
+            let name = format!("the store of {}", self.cluster);
+            return Err(StoreError::WrongKey { name, id: self.key_id.clone() });
+        }
+        Ok(())
+    }
+}
+
+fn object_name(series: &str) -> String {
+    format!("{series}/store.json")
+}

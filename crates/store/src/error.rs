@@ -1,0 +1,125 @@
+//! The errors of the store.
+
+use std::io;
+use std::path::PathBuf;
+
+use trine_protocol::Epoch;
+
+use crate::BucketError;
+
+/// Why an operation on the store did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The storage has refused a request, or has not answered.
+    #[error("can't {action} {name} in the store")]
+    Bucket {
+        /// The attempted action.
+        action: &'static str,
+        /// The name of the object, or the prefix of a listing.
+        name: String,
+        /// The answer of the storage.
+        #[source]
+        source: BucketError,
+    },
+    /// The storage can't be used at all.
+    #[error("can't use the store {url}: {why}")]
+    Unusable {
+        /// The URL of the store.
+        url: String,
+        /// The reason, and what to do.
+        why: String,
+    },
+    /// The storage overwrites objects.
+    #[error(
+        "the store overwrites an object although the request forbids it (If-None-Match): use another store, \
+         or set store.allow_unconditional = true"
+    )]
+    Unconditional,
+    /// The storage does not return what it was given.
+    #[error("the store has accepted the object {0}, but does not list or return it: use another store")]
+    Forgetful(String),
+    /// There is no descriptor.
+    #[error("the store has no backups of {0}")]
+    NoSeries(String),
+    /// A newer version has written the store.
+    #[error("a newer version of trine has written this store (format {0}): use that version")]
+    NewerFormat(u32),
+    /// The key file lacks a key.
+    #[error(
+        "{name} is encrypted with the key {id}, which is not in the key file: use the cluster's store.key"
+    )]
+    WrongKey {
+        /// The name of the object.
+        name: String,
+        /// The id of the missing key.
+        id: String,
+    },
+    /// An object is not what was written under its name.
+    #[error("the object {name} in the store is damaged: {why}")]
+    Damaged {
+        /// The name of the object.
+        name: String,
+        /// What shows this.
+        why: &'static str,
+    },
+    /// An object exists with other content than this node would write.
+    #[error(
+        "the store already has {0} with other content, so two clusters have the same cluster_id: give one of \
+         them another store.url"
+    )]
+    Conflict(String),
+    /// The store lacks the history of an epoch.
+    #[error("the store has no history of epoch {0}")]
+    NoHistory(Epoch),
+    /// The store has no base backup together with its log.
+    #[error("nothing can be restored yet: the store has no base backup with its log")]
+    NothingRestorable,
+    /// No backup has this name or id.
+    #[error("there is no backup {0}")]
+    NoSuchBackup(String),
+    /// A backup with this name exists.
+    #[error("there already is a backup with the name {0}: use another name")]
+    NameInUse(String),
+    /// The target is outside of all recovery windows.
+    #[error("the target is outside of what the store can restore")]
+    OutsideWindows,
+    /// The log has passed a time twice. The offsets are those of the first and of the last pass.
+    #[error("a primary's clock was set back, so the log has this time twice")]
+    AmbiguousTime(u64, u64),
+    /// A base backup took so long that its chain has expired.
+    #[error("the backup has expired before it was complete: raise store.retention_days")]
+    Expired,
+    /// A local file can't be written.
+    #[error("can't write {}", path.display())]
+    Write {
+        /// The path of the file.
+        path: PathBuf,
+        /// The error of the operating system.
+        #[source]
+        source: io::Error,
+    },
+    /// An object can't be encoded, compressed or encrypted.
+    #[error("can't encode {0} for the store")]
+    Encode(String),
+}
+
+impl StoreError {
+    /// For `map_err`: a request to the storage has failed.
+    pub(crate) fn bucket(action: &'static str, name: &str) -> impl FnOnce(BucketError) -> Self {
+        let name = name.to_owned();
+        move |source| Self::Bucket { action, name, source }
+    }
+
+    pub(crate) fn damaged(name: &str, why: &'static str) -> Self {
+        Self::Damaged { name: name.to_owned(), why }
+    }
+
+    /// Whether an object is missing or unreadable, so that another attempt does not help.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Damaged { .. } | Self::WrongKey { .. } | Self::Bucket { source: BucketError::NotFound, .. }
+        )
+    }
+}

@@ -1,0 +1,44 @@
+//! The store: base backups and the log of a cluster, in an object store or a directory outside the nodes.
+//!
+//! This crate knows no database and no consensus. A log is a sequence of bytes with a [`LogHistory`], and a
+//! base backup is a tree of files. Below the store's URL, each cluster has these objects:
+//!
+//! | object | content |
+//! |---|---|
+//! | `store.json` | the [`Descriptor`]; the only object that is not encrypted |
+//! | `epochs/EPOCH` | the history of the log of this epoch |
+//! | `log/FROM-TO-EPOCH-TIME` | a piece of the log, with its [`Mark`]s |
+//! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
+//! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
+//! | `boundaries/CHAIN-OFFSET` | what lies before this boundary has expired |
+//!
+//! # Invariants
+//! - No object is ever changed. An epoch has one primary, so its number and two offsets determine the bytes
+//!   of a piece. Any number of nodes may ship the log at the same time, and no node needs a lock.
+//! - A piece or a base backup counts only as far as the newest history contains its epoch. What a stale
+//!   primary ships is never restored.
+//! - Each object is authenticated together with its name. A damaged, swapped or renamed object is an error,
+//!   never wrong data.
+//! - Nothing is deleted before a boundary has taken it out of the [`Catalog`].
+
+mod base;
+mod bucket;
+mod catalog;
+mod descriptor;
+mod error;
+mod keyring;
+mod log;
+mod retention;
+mod store;
+mod verify;
+
+pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
+pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
+pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget};
+pub use descriptor::{Descriptor, NewSeries};
+pub use error::StoreError;
+pub use keyring::{InvalidKeyFile, Keyring};
+pub use log::{LogHistory, LogReader, MAX_PIECE_BYTES, Mark, Marks};
+pub use retention::Expiry;
+pub use store::Store;
+pub use verify::StoreReport;

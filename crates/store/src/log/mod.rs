@@ -1,0 +1,95 @@
+//! The log in the store: histories, and pieces with their marks.
+
+mod cover;
+mod history;
+mod marks;
+mod piece;
+mod reader;
+
+use trine_protocol::Epoch;
+
+use crate::{Store, StoreError};
+
+pub(crate) use cover::{Cover, Span};
+pub use history::LogHistory;
+pub use marks::{Mark, Marks};
+pub use piece::MAX_PIECE_BYTES;
+pub(crate) use piece::{Piece, PieceName};
+pub use reader::LogReader;
+
+const EPOCHS: &str = "epochs";
+pub(crate) const LOG: &str = "log";
+
+impl Store {
+    /// Stores the history of an epoch. This must happen before a piece or a backup of the epoch is stored.
+    ///
+    /// # Errors
+    /// [`StoreError::Conflict`]: the store has another history of this epoch.
+    pub async fn write_history(&self, history: &LogHistory) -> Result<(), StoreError> {
+        self.create_json(&history_name(history.epoch), history).await
+    }
+
+    /// Stores the bytes from the offset `from` on of the log of `epoch`. `bytes` has 1 to
+    /// [`MAX_PIECE_BYTES`] bytes. The piece gets those of the `marks` that concern it.
+    ///
+    /// # Errors
+    /// [`StoreError::Conflict`]: the store has other bytes for these offsets of this epoch.
+    pub async fn write_log(
+        &self,
+        epoch: Epoch,
+        from: u64,
+        bytes: &[u8],
+        marks: &Marks,
+    ) -> Result<(), StoreError> {
+        let to = from + bytes.len() as u64;
+        let marks = marks.between(from, to);
+        let name = PieceName { from, to, epoch, time_ms: marks.last().map_or(0, |mark| mark.time_ms) }.path();
+        let fits = (1..=MAX_PIECE_BYTES).contains(&bytes.len());
+        let content = Piece::encode(marks, bytes).filter(|_| fits).ok_or(StoreError::Encode(name.clone()))?;
+        self.create(&name, content, Piece::have_same_log).await
+    }
+
+    /// The offset up to which the store has the log of `history`, whatever gaps there are before it. `None`:
+    /// the store has no log from `from` on.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn log_end(&self, history: &LogHistory, from: u64) -> Result<Option<u64>, StoreError> {
+        let pieces = self.list_pieces(from).await?;
+        Ok(Cover::new(history, &pieces).spans().last().map(|span| span.to))
+    }
+
+    /// Whether the store has each byte of the log of `history` from `from` up to `to`.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn has_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<bool, StoreError> {
+        Ok(from >= to || Cover::new(history, &self.list_pieces(from).await?).between(from, to).is_some())
+    }
+
+    /// Lists at least the pieces that end at or after `from`.
+    pub(crate) async fn list_pieces(&self, from: u64) -> Result<Vec<PieceName>, StoreError> {
+        let objects = self.list(LOG, &PieceName::before_all_that_reach(from)).await?;
+        Ok(objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect())
+    }
+
+    pub(crate) async fn read_piece(&self, piece: PieceName) -> Result<Piece, StoreError> {
+        let name = piece.path();
+        let decoded = Piece::decode(&self.read(&name).await?);
+        decoded.filter(|p| p.log.len() as u64 == piece.to - piece.from).ok_or_else(|| self.undecodable(&name))
+    }
+
+    /// The newest epoch with a history.
+    pub(crate) async fn newest_epoch(&self) -> Result<Option<Epoch>, StoreError> {
+        let objects = self.list(EPOCHS, "").await?;
+        Ok(objects.iter().filter_map(|object| object.name.parse().ok()).max().map(Epoch))
+    }
+
+    pub(crate) async fn read_history(&self, epoch: Epoch) -> Result<LogHistory, StoreError> {
+        self.read_json(&history_name(epoch)).await
+    }
+}
+
+fn history_name(epoch: Epoch) -> String {
+    format!("{EPOCHS}/{:010}", epoch.0)
+}

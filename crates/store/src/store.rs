@@ -1,0 +1,168 @@
+//! One series in a storage, and the reading and writing of its encrypted objects.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use trine_platform::Blocking;
+
+use crate::{Bucket, BucketError, BucketFeatures, Descriptor, Keyring, NewSeries, ObjectInfo, StoreError};
+
+/// How many requests one operation sends at the same time. A request to S3 takes some tens of milliseconds,
+/// and each answer may need some MiB of memory.
+pub(crate) const PARALLEL_REQUESTS: usize = 8;
+
+/// The log and the base backups of one cluster. Clones share the connections.
+///
+/// All methods may be dropped at any time, and called again after an error.
+#[derive(Clone, Debug)]
+pub struct Store {
+    bucket: Arc<dyn Bucket>,
+    keys: Arc<Keyring>,
+    descriptor: Arc<Descriptor>,
+}
+
+impl Store {
+    /// Opens an existing series. Writes nothing.
+    ///
+    /// # Errors
+    /// [`StoreError::NoSeries`], [`StoreError::WrongKey`], [`StoreError::NewerFormat`], or the storage fails.
+    pub async fn open(bucket: Arc<dyn Bucket>, series: &str, keys: Keyring) -> Result<Self, StoreError> {
+        let descriptor = Descriptor::read(&*bucket, series).await?;
+        let descriptor = descriptor.ok_or_else(|| StoreError::NoSeries(series.to_owned()))?;
+        descriptor.check(&keys)?;
+        Ok(Self { bucket, keys: Arc::new(keys), descriptor: Arc::new(descriptor) })
+    }
+
+    /// Opens a series for writing, and begins it if it does not exist. Tests the storage first.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open), after which nothing was written. [`StoreError::Unconditional`], unless
+    /// `allow_unconditional` is set.
+    pub async fn open_or_create(
+        bucket: Arc<dyn Bucket>,
+        new: NewSeries,
+        keys: Keyring,
+        allow_unconditional: bool,
+    ) -> Result<(Self, BucketFeatures), StoreError> {
+        let series = new.series.clone();
+        let existing = Descriptor::read(&*bucket, &series).await?;
+        existing.iter().try_for_each(|descriptor| descriptor.check(&keys))?;
+        let features = BucketFeatures::probe(&*bucket, &format!("{series}/probes")).await?;
+        if !features.is_conditional && !allow_unconditional {
+            return Err(StoreError::Unconditional);
+        }
+        if existing.is_none() {
+            Descriptor::create(&*bucket, new, &keys).await?;
+        }
+        Ok((Self::open(bucket, &series, keys).await?, features))
+    }
+
+    /// Describes the series.
+    #[must_use]
+    pub fn descriptor(&self) -> &Descriptor {
+        &self.descriptor
+    }
+
+    /// Checks that the storage still has this series. A directory may be unmounted, and a bucket emptied.
+    ///
+    /// # Errors
+    /// [`StoreError::NoSeries`], or the storage fails.
+    pub async fn check_present(&self) -> Result<(), StoreError> {
+        let series = &self.descriptor.series;
+        let found = Descriptor::read(&*self.bucket, series).await?;
+        found.filter(|found| *found == *self.descriptor).map(drop).ok_or(StoreError::NoSeries(series.clone()))
+    }
+
+    fn full_name(&self, name: &str) -> String {
+        format!("{}/{name}", self.descriptor.series)
+    }
+
+    /// Compresses and encrypts `content`. This blocks.
+    pub(crate) fn encrypt(&self, name: &str, content: &[u8]) -> Result<Vec<u8>, StoreError> {
+        self.keys.encrypt(&self.full_name(name), content)
+    }
+
+    /// Undoes [`encrypt`](Self::encrypt). This blocks.
+    pub(crate) fn decrypt(&self, name: &str, object: &[u8]) -> Result<Vec<u8>, StoreError> {
+        self.keys.decrypt(&self.full_name(name), object)
+    }
+
+    /// Creates an object. Returns the existing object if the name is in use.
+    pub(crate) async fn create_raw(&self, name: &str, object: Bytes) -> Result<Option<Bytes>, StoreError> {
+        let full_name = self.full_name(name);
+        match self.bucket.create(&full_name, object).await {
+            Ok(()) => Ok(None),
+            // S3 also answers so while another request for this name is under way, which may still fail.
+            Err(BucketError::Exists) => self.read_raw(name, None).await.map(Some),
+            Err(error) => Err(StoreError::bucket("write", &full_name)(error)),
+        }
+    }
+
+    pub(crate) async fn read_raw(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let name = self.full_name(name);
+        self.bucket.read(&name, range).await.map_err(StoreError::bucket("read", &name))
+    }
+
+    /// Encrypts and creates an object. If the name is in use, `is_same` compares the existing content with
+    /// `content`.
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        content: Bytes,
+        is_same: fn(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        let (this, own_name, own_content) = (self.clone(), name.to_owned(), content.clone());
+        let object = Blocking::Threads.run(move || this.encrypt(&own_name, &own_content)).await?;
+        let Some(existing) = self.create_raw(name, object.into()).await? else { return Ok(()) };
+        let existing = self.decrypt_in_background(name, existing).await?;
+        if is_same(&existing, &content) { Ok(()) } else { Err(StoreError::Conflict(self.full_name(name))) }
+    }
+
+    /// Reads and decrypts an object.
+    pub(crate) async fn read(&self, name: &str) -> Result<Bytes, StoreError> {
+        self.decrypt_in_background(name, self.read_raw(name, None).await?).await
+    }
+
+    async fn decrypt_in_background(&self, name: &str, object: Bytes) -> Result<Bytes, StoreError> {
+        let (this, name) = (self.clone(), name.to_owned());
+        Blocking::Threads.run(move || this.decrypt(&name, &object)).await.map(Bytes::from)
+    }
+
+    pub(crate) async fn create_json(&self, name: &str, value: &impl Serialize) -> Result<(), StoreError> {
+        let text = serde_json::to_vec(value).map_err(|_| StoreError::Encode(name.to_owned()))?;
+        self.create(name, text.into(), |a, b| a == b).await
+    }
+
+    pub(crate) async fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, StoreError> {
+        serde_json::from_slice(&self.read(name).await?).map_err(|_| self.undecodable(name))
+    }
+
+    /// The error for an authentic object whose content this version does not understand.
+    pub(crate) fn undecodable(&self, name: &str) -> StoreError {
+        StoreError::damaged(&self.full_name(name), "its content can't be decoded")
+    }
+
+    /// Lists the objects in `folder` whose names are greater than `after`. The names are relative to
+    /// `folder`, sorted and unique.
+    pub(crate) async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, StoreError> {
+        let folder = self.full_name(folder);
+        let after = if after.is_empty() { String::new() } else { format!("{folder}/{after}") };
+        let listed = self.bucket.list(&folder, &after).await.map_err(StoreError::bucket("list", &folder))?;
+        let relative = |object: ObjectInfo| {
+            let name = object.name.strip_prefix(&folder)?.strip_prefix('/')?.to_owned();
+            Some(ObjectInfo { name, ..object })
+        };
+        let mut objects: Vec<ObjectInfo> = listed.into_iter().filter_map(relative).collect();
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        objects.dedup_by(|a, b| a.name == b.name);
+        Ok(objects)
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
+        let name = self.full_name(name);
+        self.bucket.delete(&name).await.map_err(StoreError::bucket("delete", &name))
+    }
+}

@@ -1,0 +1,82 @@
+//! The log across failovers, and the targets of a restore.
+
+use trine_protocol::Epoch;
+use trine_store::{Catalog, Mark, Marks, RestoreTarget, StoreError};
+
+use crate::fixture::{Fixture, history, log_bytes, one_file};
+
+#[tokio::test]
+async fn what_a_stale_primary_ships_is_never_restored() {
+    let f = Fixture::new().await;
+    let (stale, abandoned, newest) = (history(&[], 1), history(&[(1, 45)], 2), history(&[(1, 55)], 3));
+    f.ship(&stale, 0..40).await;
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    f.ship(&newest, 40..80).await;
+    f.ship(&abandoned, 30..200).await;
+    f.ship(&stale, 40..300).await;
+    f.back_up(&one_file(2), (1, 40..60), Some("stale"), None).await.unwrap();
+    assert_eq!(
+        f.restore(RestoreTarget::Latest).await.unwrap(),
+        (one_file(1), 0..80, log_bytes(&newest, 0..80))
+    );
+    assert_eq!(f.end_of(RestoreTarget::Time(250_000)).await, Some(80));
+    assert_eq!(f.store.log_end(&newest, 0).await.unwrap(), Some(80));
+    // Who asks for this backup by its name gets the log of its own epoch.
+    let by_name = f.restore(RestoreTarget::Backup("stale".into())).await.unwrap();
+    assert_eq!(by_name, (one_file(2), 40..60, log_bytes(&stale, 40..60)));
+}
+
+#[tokio::test]
+async fn two_shippers_write_the_same_log_and_two_clusters_do_not() {
+    let f = Fixture::new().await;
+    let line = history(&[], 1);
+    for range in [0..30, 0..30, 0..50, 20..70, 60..100] {
+        f.ship(&line, range).await;
+    }
+    f.back_up(&one_file(1), (1, 5..10), None, None).await.unwrap();
+    assert_eq!(f.restore(RestoreTarget::Latest).await.unwrap().2, log_bytes(&line, 5..100));
+    let write = async |bytes: &[u8]| f.store.write_log(Epoch(1), 100, bytes, &Marks::default()).await;
+    write(b"one").await.unwrap();
+    assert!(matches!(write(b"two").await, Err(StoreError::Conflict(_))));
+    assert!(matches!(f.store.write_history(&history(&[(0, 5)], 1)).await, Err(StoreError::Conflict(_))));
+}
+
+#[tokio::test]
+async fn a_time_is_restored_to_the_last_mark_before_it_and_never_across_a_gap() {
+    let f = Fixture::new().await;
+    let line = history(&[], 1);
+    for range in [0..25, 25..28, 28..50, 205..260] {
+        f.ship(&line, range).await;
+    }
+    f.back_up(&one_file(1), (1, 0..20), None, None).await.unwrap();
+    assert_eq!(f.end_of(RestoreTarget::Latest).await, None, "the newest log has no base backup");
+    f.back_up(&one_file(2), (1, 205..220), None, None).await.unwrap();
+    let expected =
+        [(19_999, None), (20_000, Some(20)), (29_999, Some(20)), (30_000, Some(30)), (100_000, None)];
+    let after_gap = [(209_000, None), (219_999, None), (220_000, Some(220)), (999_000, Some(260))];
+    for (time_ms, end) in expected.into_iter().chain(after_gap) {
+        assert_eq!(f.end_of(RestoreTarget::Time(time_ms)).await, end, "at {time_ms}");
+    }
+    for (offset, is_restorable) in [(19, false), (50, true), (51, false), (260, true), (261, false)] {
+        assert_eq!(f.end_of(RestoreTarget::Offset(offset)).await.is_some(), is_restorable, "{offset}");
+    }
+    let windows = Catalog::read(&f.store).await.unwrap().windows();
+    let offsets: Vec<_> = windows.iter().map(|w| (w.from.position.offset, w.to.position.offset)).collect();
+    assert_eq!(offsets, [(20, 50), (220, 260)]);
+}
+
+#[tokio::test]
+async fn a_time_that_the_log_has_twice_is_refused() {
+    let f = Fixture::new().await;
+    f.store.write_history(&history(&[], 1)).await.unwrap();
+    let mut marks = Marks::default();
+    // The clock is set back by 25 s after the third piece.
+    for (second, offset) in [(10, 10), (20, 20), (40, 30), (15, 40), (25, 50), (50, 60)] {
+        marks.add(Mark { time_ms: second * 1000, offset });
+        f.store.write_log(Epoch(1), offset - 10, &[0; 10], &marks).await.unwrap();
+    }
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    assert_eq!(f.end_of(RestoreTarget::Time(12_000)).await, Some(10));
+    assert!(matches!(f.restore(RestoreTarget::Time(30_000)).await, Err(StoreError::AmbiguousTime(20, 50))));
+    assert_eq!(f.end_of(RestoreTarget::Time(45_000)).await, Some(50));
+}

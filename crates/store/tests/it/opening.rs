@@ -1,0 +1,52 @@
+//! Stores that must not be used.
+
+use std::sync::Arc;
+
+use trine_store::{BucketFeatures, Descriptor, Keyring, Store, StoreError};
+
+use crate::fixture::{Fixture, series};
+use crate::memory_bucket::MemoryBucket;
+
+async fn open(bucket: &Arc<MemoryBucket>, allow_unconditional: bool) -> Result<BucketFeatures, StoreError> {
+    let opened =
+        Store::open_or_create(bucket.clone(), series(), Keyring::generate()?, allow_unconditional).await;
+    opened.map(|(_, features)| features)
+}
+
+#[tokio::test]
+async fn a_wrong_key_or_a_newer_format_writes_nothing() {
+    let f = Fixture::new().await;
+    f.bucket.state().writes_left = Some(0);
+    assert!(matches!(open(&f.bucket, false).await, Err(StoreError::WrongKey { .. })));
+    let newer = serde_json::to_vec(&Descriptor { format: 2, ..f.store.descriptor().clone() }).unwrap();
+    f.bucket.state().objects.insert("c1/store.json".into(), (newer.into(), 0));
+    assert!(matches!(open(&f.bucket, false).await, Err(StoreError::NewerFormat(2))));
+}
+
+#[tokio::test]
+async fn a_storage_that_overwrites_or_does_not_list_is_refused() {
+    let bucket = Arc::new(MemoryBucket::default());
+    bucket.state().denies_list = true;
+    assert!(open(&bucket, false).await.unwrap_err().to_string().starts_with("can't list"));
+    bucket.state().denies_list = false;
+    bucket.state().overwrites = true;
+    assert!(matches!(open(&bucket, false).await, Err(StoreError::Unconditional)));
+    assert_eq!(bucket.names(), [""; 0]);
+    bucket.state().denies_delete = true;
+    assert_eq!(
+        open(&bucket, true).await.unwrap(),
+        BucketFeatures { is_conditional: false, can_delete: false }
+    );
+}
+
+#[tokio::test]
+async fn the_objects_of_other_programs_are_ignored() {
+    let f = Fixture::new().await;
+    for name in ["other/store.json", "photos/a.jpg"] {
+        f.bucket.state().objects.insert(name.into(), ("{}".into(), 0));
+    }
+    assert_eq!(Descriptor::list(&*f.bucket).await.unwrap(), [f.store.descriptor().clone()]);
+    f.store.check_present().await.unwrap();
+    f.bucket.state().objects.clear();
+    assert!(matches!(f.store.check_present().await, Err(StoreError::NoSeries(_))));
+}
