@@ -1,6 +1,8 @@
 # make demo      starts a cluster on this machine, kills its primary under load, and links to the web console
 #                (ENGINE=postgres, mariadb, mysql or redis)
 # make demo-down stops this cluster and removes its data
+# make demo-restore
+#                destroys a cluster with all of its disks, and restores a chosen moment from its store
 # make build     builds the program for release: target/release/trine
 # make check     formatting, names, clippy, and the unit tests of the crates that you changed
 # make test      all checks and tests
@@ -19,7 +21,7 @@ DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
 
-.PHONY: help demo demo-down build check test soak fuzz bench torture sim model
+.PHONY: help demo demo-down demo-restore build check test soak fuzz bench torture sim model
 
 help:
 	@sed -n 's/^# //p' $(firstword $(MAKEFILE_LIST))
@@ -29,6 +31,9 @@ demo:
 
 demo-down:
 	@"$(CARGO_TARGET_DIR)/demo/trine" local down --dir "$(DIR)" --wipe
+
+demo-restore:
+	@bash scripts/demo-restore.sh
 
 build:
 	cargo build --release -p trine

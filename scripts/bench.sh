@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
+# The argument `store` runs only bench/store.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
@@ -7,6 +8,10 @@ export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
 cargo build --release -p trine -p trine-bench -p trine-tests
+if [ "${1:-store}" = store ]; then
+    bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/release/trine"
+    [ $# -eq 0 ] || exit 0
+fi
 if [ $# -eq 0 ]; then
     TRINE_BIN=$CARGO_TARGET_DIR/release/trine bash scripts/console.sh --first-paint ||
         echo "NOT MEASURED: the first paint of the web console"

@@ -47,6 +47,7 @@ package() {
         # Only Debian's packages: other distributions use other names for programs and folders.
         firebird)  apt="firebird3.0-server firebird3.0-utils" dnf= apk= pacman= ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
+        pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
         haproxy)   apt=haproxy    dnf=haproxy      apk=haproxy    pacman=haproxy ;;
         prometheus)
             apt=prometheus dnf=golang-github-prometheus apk=prometheus pacman=prometheus ;;
@@ -133,6 +134,7 @@ for what in "$@"; do
                 have socat || need socat
             fi
             have haproxy || need haproxy
+            [ "$what" != bench ] || have pgbackrest || need pgbackrest
             ;;
         *) die "install.sh knows postgres, mariadb, mysql, redis, tests, bench, fuzz, console, not $what" ;;
     esac

@@ -17,6 +17,10 @@ if ! bash scripts/patroni-for-tests.sh; then
     say "NO HAPROXY.CFG OF PATRONI HERE: the test with HAProxy prints NOT TRIED"
 fi
 
+if ! bash scripts/s3-for-tests.sh; then
+    say "NO S3 SERVER HERE: the test with S3 prints NOT TRIED"
+fi
+
 if [ "${NEXTEST_PROFILE:-}" = soak ]; then
     # The upgrade test starts with this version.
     bash scripts/previous-version.sh --build

@@ -31,6 +31,7 @@ pub mod scenario;
 mod semisync_scenario;
 pub mod sql;
 pub mod status;
+pub mod store;
 pub mod torture;
 pub mod volume;
 pub mod wait;

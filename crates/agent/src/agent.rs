@@ -29,7 +29,7 @@ use crate::errors::AgentError;
 use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
+    ReconcilerState, ReportStore, RouteTable, Serving, StoreState, TaskMetrics, Ticks,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -40,6 +40,7 @@ use crate::operator::{drill_database, run_drills, run_verifier, status};
 use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
 use crate::shutdown::shut_down;
+use crate::store::run_store;
 
 pub use database::{database_spec, engine};
 
@@ -165,6 +166,7 @@ pub async fn start(
     // context they are created.
     let (peers, raft) = TokioContext::new(connect, heartbeat.clone()).await?;
     engine.set_peers(Arc::new(PeerEngines(peers.clone())));
+    let source = config.store.as_ref().and_then(|_| engine.enable_backups());
     engine.attach().await?;
 
     let serving = Arc::new(Serving::new(clock.clone()));
@@ -204,6 +206,7 @@ pub async fn start(
         verify_now: Notify::new(),
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
+        store: StoreState { source, ..StoreState::default() },
         restart: watch::channel(None).0,
         inspect_now: Notify::new(),
         report_now: Notify::new(),
@@ -250,6 +253,7 @@ pub async fn start(
     task("verifying", Box::pin(run_verifier(node.clone())));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
+    task("store", Box::pin(run_store(node.clone(), api.clone())));
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config)));
     task("metrics", Box::pin(run_metrics(node.clone(), api, host, status)));
     start_lease_tasks(&node, &disk, &heartbeat, &mut tasks);

@@ -12,6 +12,7 @@
 //! | `dns/` | the cluster's names in DNS |
 //! | `ports.rs` | serves the ports, apart from the other tasks |
 //! | `operator/` | handles operator requests, runs drills, and shows the state of the cluster |
+//! | `store/` | ships the log to the store, and makes base backups |
 //! | `alarms/` | finds and investigates troubles while this node leads consensus |
 //! | `endpoints/` | chooses where the endpoints lead, and opens the connections |
 //! | `observe/` | inspects the database, the disk and the network; reports to the controller; measures |
@@ -43,6 +44,7 @@ mod ports;
 mod reconciler;
 mod restart;
 mod shutdown;
+mod store;
 #[cfg(test)]
 mod testing;
 
@@ -50,7 +52,8 @@ pub use agent::{Machine, database_spec, engine, run, start};
 pub use config::{
     CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig, Durability, EndpointConfig,
     EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig, NotifyReceiver, NotifySecret,
-    Ports, SECRETS_FILE, Secrets, SyncConfig, Timing, VolumeSection,
+    Ports, SECRETS_FILE, STORE_KEY_FILE, Secrets, StoreConfig, SyncConfig, Timing, VolumeSection,
+    load_store_keys,
 };
 pub use errors::AgentError;
 pub use restart::RestartReason;

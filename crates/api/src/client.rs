@@ -17,8 +17,8 @@ use trine_platform::{HostPort, Network};
 use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
 use crate::{
-    Accepted, ApiError, AvailabilityReport, DrillStatus, ErrorCode, EventView, Events, Findings,
-    FinishedDrill, Month, NotificationTest, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, ErrorCode, EventView,
+    Events, Findings, FinishedDrill, Month, NotificationTest, Request, Status, Uris,
 };
 
 pub use error::ClientError;
@@ -162,6 +162,14 @@ impl Client {
     /// [`ClientError`].
     pub async fn record_drill(&self, drill: &FinishedDrill) -> Result<String, ClientError> {
         self.post_to_any("/v1/drills", json_body(drill)?, QUICK_RESPONSE_TIMEOUT).await
+    }
+
+    /// Asks the first node that answers for a base backup. Returns when the node has accepted the request.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn start_backup(&self, request: &BackupRequest) -> Result<BackupStatus, ClientError> {
+        self.post_to_any("/v1/backup", json_body(request)?, RESPONSE_TIMEOUT).await
     }
 
     /// Makes all nodes examine their databases, and returns the findings. The client asks one node after the

@@ -4,8 +4,9 @@ use async_trait::async_trait;
 use trine_protocol::Actor;
 
 use crate::{
-    Accepted, ApiError, AvailabilityReport, DrillStatus, EventView, Findings, FinishedDrill, MetricsHistory,
-    MetricsText, Month, NodeHealth, NotificationTest, Preview, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, EventView, Findings,
+    FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest, Preview, Request,
+    Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -59,6 +60,17 @@ pub trait Control: NodeHealth {
     async fn record_drill(&self, drill: FinishedDrill, actor: Actor) -> Result<String, ApiError> {
         let _ = (drill, actor);
         Err(ApiError::wrong_use("this node stores no drills"))
+    }
+
+    /// Makes this node begin a base backup. The node's status shows the progress. Only for callers with the
+    /// token.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the request is not valid, or an earlier one has not ended. By default, there is no
+    /// store.
+    async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
+        let _ = request;
+        Err(ApiError::wrong_use("this node has no store"))
     }
 
     /// Says what a request would do, and whether the cluster would accept it now. Changes nothing. Only for

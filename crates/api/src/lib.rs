@@ -17,6 +17,7 @@
 //! | `GET /v1/endpoints` | callers with the token, because the answer contains passwords |
 //! | `GET /v1/doctor` | callers with the token, because it queries the databases and names tables |
 //! | `POST /v1/notify/test?target=NAME` | callers with the token |
+//! | `POST /v1/backup` | callers with the token. This node makes a base backup |
 //! | `POST /v1/request` | callers with the token |
 //! | `POST /v1/preview` | callers with the token. Says what a request would do |
 //! | `POST /v1/login` `{"token"}` or `{"code"}` | everybody; starts a session of the console |
@@ -68,6 +69,7 @@ pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,
 };
+pub use json::store::{BackupRequest, BackupStatus, StoreStatus};
 pub use json::troubles::TroubleView;
 pub use json::uris::Uris;
 pub use request_monitor::{RequestMonitor, RequestProgress};

@@ -1,5 +1,6 @@
 //! What can be typed.
 
+mod backup;
 mod cluster;
 mod database;
 mod local;
@@ -9,6 +10,9 @@ mod setup;
 
 use clap::{Parser, Subcommand};
 
+pub(crate) use backup::{
+    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, StoreArgs, StoreCommand,
+};
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
 pub(crate) use local::{DownArgs, LocalCommand, LocalNodeArgs, StartNodeArgs, UpArgs};
@@ -21,6 +25,7 @@ pub(crate) use operate::{
 };
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
 
+use backup::{BACKUP_HELP, RESTORE_HELP};
 use database::{IMPORT_HELP, SQL_HELP};
 use observe::{ALARMS_HELP, AVAILABILITY_HELP, CONSOLE_HELP, DOCTOR_HELP, VERIFY_HELP};
 use operate::DRILL_HELP;
@@ -87,6 +92,15 @@ pub(crate) enum CliCommand {
     Pause(PauseArgs),
     /// Resume automatic repair after a pause
     Resume(RequestArgs),
+    /// Make a base backup now, or look at the backups
+    #[command(long_about = BACKUP_HELP)]
+    Backup(BackupArgs),
+    /// Create a new cluster from the store, as the old one was at any time
+    #[command(long_about = RESTORE_HELP)]
+    Restore(RestoreArgs),
+    /// Create or rotate the key with which the backups are encrypted
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Restore a dump, so that every node gets the data
     #[command(long_about = IMPORT_HELP)]
     Import(ImportArgs),

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use rand::Rng;
 use rand::distr::Alphanumeric;
 use toml::{Table, Value};
-use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
+use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE, Secrets};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
+use trine_store::Keyring;
 use trine_transport::Authority;
 
 use crate::args::{CertArgs, InitArgs, NodeSpec};
@@ -103,6 +104,7 @@ impl ClusterPlan {
             let path = dir.join(SECRETS_FILE);
             secrets.create(&path).map_err(|e| io_failure("write", &path, &e))?;
             create_file(&dir.join(CONFIG_FILE), &node.text, 0o644)?;
+            complete_store_key(&out.join("ca"), &node.config, &dir)?;
         }
         if let Some(seed) = self.seed() {
             let text = format!("{}\n", self.cluster_id);
@@ -143,6 +145,25 @@ pub(crate) fn complete_certificates(ca: &Path, config: &Config) -> CliResult {
         create_database_certificate(&load_ca(ca)?, &config.node, &config.dir.join("tls"))?;
     }
     Ok(())
+}
+
+/// Gives a node with a store the cluster's key, unless the node has a key file. `dir` is where the node's
+/// folder is now. The cluster's key is in the folder `ca`, and is created there if it is missing.
+pub(crate) fn complete_store_key(ca: &Path, config: &Config, dir: &Path) -> CliResult {
+    let (original, copy) = (ca.join(STORE_KEY_FILE), dir.join(STORE_KEY_FILE));
+    if config.store.as_ref().is_none_or(|store| store.key_file != config.dir.join(STORE_KEY_FILE))
+        || copy.exists()
+    {
+        return Ok(());
+    }
+    if !original.exists() {
+        create_file(&original, &Keyring::generate()?.to_file(), 0o600)?;
+        print::note(format!(
+            "Keep a copy of {}\noutside the cluster: without it, no backup can be restored.",
+            original.display()
+        ));
+    }
+    create_file(&copy, &fs::read_to_string(&original).map_err(|e| io_failure("read", &original, &e))?, 0o600)
 }
 
 /// Reads the cluster's CA from the folder that `trine init` has created.
@@ -215,7 +236,7 @@ pub(crate) fn create_folder(path: &Path, mode: u32) -> CliResult {
     made().map_err(|e| io_failure("create", path, &e))
 }
 
-fn create_file(path: &Path, text: &str, mode: u32) -> CliResult {
+pub(crate) fn create_file(path: &Path, text: &str, mode: u32) -> CliResult {
     let made = || -> io::Result<()> {
         let mut f = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
         f.set_permissions(Permissions::from_mode(mode))?;

@@ -97,7 +97,7 @@ fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
-fn failure(e: AgentError) -> Failure {
+pub(crate) fn failure(e: AgentError) -> Failure {
     let exit = match &e {
         AgentError::Config(_) | AgentError::Engine(EngineError::Config(_)) => Exit::WrongUse,
         _ => Exit::Failed,
@@ -161,18 +161,24 @@ pub(crate) async fn adopt(args: &args::AdoptArgs) -> CliResult {
     Ok(())
 }
 
-/// Does the same for a node whose configuration is already loaded.
-pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
+/// Checks that a node is the one that makes the first copy of its cluster, and that it has not run yet.
+pub(crate) fn check_new_seed(config: &Config) -> CliResult {
     if !config.seed_marker().exists() {
         let message =
-            format!("{} is not the seed node: only the seed node can adopt a data directory", config.node);
+            format!("{} is not the seed node: only the seed node can get the first copy", config.node);
         return Err(Failure::wrong_use(message)
             .hint("use the configuration of the node whose folder contains the file seed"));
     }
     if !create::list_entries(&config.state_dir())?.is_empty() {
         let message = format!("the agent of {} has run before: the cluster has its first copy", config.node);
-        return Err(Failure::not_safe(message).hint("only a new cluster can adopt a data directory"));
+        return Err(Failure::not_safe(message).hint("only a new cluster can get its data from elsewhere"));
     }
+    Ok(())
+}
+
+/// Adopts a data directory on a node whose configuration is already loaded.
+pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
+    check_new_seed(config)?;
     let data = std::path::absolute(data).map_err(|e| io_failure("use", data, &e))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(failure)?;

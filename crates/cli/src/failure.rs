@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use trine_agent::ConfigError;
 use trine_api::{ClientError, ErrorCode};
 pub(crate) use trine_platform::error_chain;
+use trine_store::StoreError;
 
 /// The result of a command.
 pub(crate) type CliResult<T = ()> = Result<T, Failure>;
@@ -71,6 +72,16 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
 impl From<ConfigError> for Failure {
     fn from(e: ConfigError) -> Self {
         Self::wrong_use(error_chain(&e))
+    }
+}
+
+impl From<StoreError> for Failure {
+    fn from(e: StoreError) -> Self {
+        let message = error_chain(&e);
+        match e {
+            StoreError::Unusable { .. } | StoreError::NoSuchBackup(_) => Self::wrong_use(message),
+            _ => Self::failed(message),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod alarms;
 mod args;
 mod availability;
+mod backup;
 mod client;
 mod confirm;
 mod connect;
@@ -32,7 +33,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, VolumeCommand};
+use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, StoreCommand, VolumeCommand};
 use failure::{CliResult, Failure};
 
 fn main() -> ExitCode {
@@ -98,6 +99,10 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Verify(args) | CliCommand::Volume(VolumeCommand::Verify(args)) => {
             verify::verify(&args).await
         }
+        CliCommand::Backup(args) => backup::backup(&args).await,
+        CliCommand::Restore(args) => backup::restore(&args).await,
+        CliCommand::Store(StoreCommand::CreateKey(args)) => backup::create_key(&args),
+        CliCommand::Store(StoreCommand::RotateKey(args)) => backup::rotate_key(&args),
         CliCommand::Import(args) => import::import(&args).await,
         CliCommand::Sql(args) => sql::sql(&args).await,
         CliCommand::Pause(args) => requests::pause(&args).await,

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table};
 use tokio::time::sleep;
-use trine_api::{Client, Health, NodeRole, NodeState, NodeStatus, Status};
+use trine_api::{Client, Health, NodeRole, NodeState, NodeStatus, Status, StoreStatus};
 
 use crate::alarms;
 use crate::args;
 use crate::availability;
 use crate::connect;
 use crate::failure::{CliResult, error_chain};
+use crate::local_time;
 use crate::print::{self, Colors};
 use crate::progress;
 
@@ -132,6 +133,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
         vec![format!("{}  {}  {health}  epoch {}  {primary}", colors.bold(&s.cluster), s.engine, s.epoch)];
     lines.push(sync(s));
     lines.extend(s.availability.as_ref().and_then(availability::headline));
+    lines.extend(s.store.iter().flat_map(|store| print::wrap(&backups(store), width, 2)));
     if let Some(reason) = &s.paused {
         lines.extend(
             print::wrap(&format!("paused: {reason}"), width, 2).into_iter().map(|l| colors.warning(&l)),
@@ -159,6 +161,15 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
         lines.extend(print::wrap(&text, width, 2).iter().map(|l| colors.warning(l)));
     }
     lines
+}
+
+fn backups(store: &StoreStatus) -> String {
+    let behind = format!("the store is {:.1} s behind", store.behind_seconds);
+    match (store.restorable_to_ms, &store.backup_on) {
+        (Some(time_ms), _) => format!("backups: restorable to {}, {behind}", local_time::from_ms(time_ms)),
+        (None, Some(node)) => format!("backups: {node} makes a base backup, {behind}"),
+        (None, None) => format!("backups: no base backup is known yet, {behind}"),
+    }
 }
 
 fn sync(s: &Status) -> String {

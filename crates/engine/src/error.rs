@@ -213,6 +213,15 @@ pub enum EngineError {
         #[source]
         source: io::Error,
     },
+    /// A base backup can't be made.
+    #[error("{0}")]
+    BackupFailed(String),
+    /// A base backup and its log do not lead to the target.
+    #[error("{0}")]
+    RestoreFailed(String),
+    /// The store can't be read.
+    #[error(transparent)]
+    Store(#[from] trine_store::StoreError),
     /// The operation took too long.
     #[error("the database took too long to {0}")]
     Timeout(&'static str),

@@ -1,7 +1,8 @@
 //! The epochs that a log consists of, and the point where two logs diverge.
 
 use serde::{Deserialize, Serialize};
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, Position};
+use trine_store::LogHistory;
 
 use crate::CopyId;
 
@@ -64,6 +65,13 @@ impl EpochHistory {
             Some(Fork { epoch, end })
         })
         .next_back()
+    }
+}
+
+impl From<&EpochHistory> for LogHistory {
+    fn from(history: &EpochHistory) -> Self {
+        let earlier = history.forks.iter().map(|fork| Position { epoch: fork.epoch, offset: fork.end });
+        Self { earlier: earlier.collect(), epoch: history.epoch }
     }
 }
 

@@ -8,6 +8,7 @@
 //! future of an engine at any time. Every operation can be started again after that, and after a SIGKILL of
 //! any process at any point.
 
+mod backup_source;
 mod commit_times;
 mod common;
 mod compare;
@@ -45,6 +46,7 @@ use trine_platform::BoxStream;
 pub use trine_protocol::{CopyState, SyncSetting};
 use trine_protocol::{Epoch, Moment, NodeName};
 
+pub use backup_source::{BackupSource, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
 pub use error::EngineError;
 pub use finding::{Finding, Severity};
@@ -78,6 +80,13 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// engine whose database connects to the other nodes by itself does not need this connection.
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
         drop(peers);
+    }
+
+    /// Enables backups, and returns the source for them. Called at most once, before
+    /// [`attach`](Self::attach). Without this call, the database keeps no log for a store. `None`: this
+    /// engine has no backups.
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        None
     }
 
     /// Serves a stream that the engine of the node `from` has opened. Returns once the stream may be closed.

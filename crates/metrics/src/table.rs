@@ -109,6 +109,14 @@ metrics! {
             "The time without an open primary. It begins with the last renewal of the old primary's lease, \
              or with the start of the switchover";
     }
+    "The store" {
+        store_behind_seconds: Gauge[] (if "the cluster has a store and a primary")
+            "The age of the oldest log that the store lacks: what would be lost with all nodes";
+        store_behind_bytes: Gauge[] (if "the cluster has a store and a primary")
+            "The log that the store lacks";
+        store_last_backup_timestamp_seconds: Gauge[] (if "the newest log in the store has a base backup")
+            "When the newest base backup without a name began, as a Unix time";
+    }
     "Consensus and the lease" {
         consensus_leader: Gauge[] "1 if the node leads consensus";
         consensus_has_leader: Gauge[] "1 if the node knows a leader that has a majority";

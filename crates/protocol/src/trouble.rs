@@ -126,6 +126,8 @@ pub enum ProblemKind {
     WriterEndpoint,
     /// The disk hangs, or refuses small writes.
     Disk,
+    /// The store lacks log or base backups, or the node can't use the store.
+    Store,
     /// A kind that this version does not know.
     #[serde(other)]
     Other,

@@ -139,6 +139,7 @@ impl Folders {
             notify: Vec::new(),
             api_names: Vec::new(),
             dns: None,
+            store: None,
         })
     }
 }

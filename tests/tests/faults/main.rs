@@ -32,6 +32,7 @@ mod semisync;
 mod semisync_adopt;
 mod semisync_agents;
 mod semisync_repairs;
+mod store;
 mod switchover;
 mod sync_rules;
 mod torture;

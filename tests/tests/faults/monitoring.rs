@@ -17,8 +17,8 @@ use trine_tests::{Cluster, Options, scenario, wait_for, wait_until};
 const SOON: Duration = Duration::from_secs(90);
 
 /// The beginnings of the names of metrics that this cluster may lack. A healthy cluster has no alarms, and
-/// the kernel has no statistics for some file systems.
-const MAY_BE_ABSENT: [&str; 2] = ["trine_alarm", "trine_disk_"];
+/// the kernel has no statistics for some file systems. This cluster has no store.
+const MAY_BE_ABSENT: [&str; 3] = ["trine_alarm", "trine_disk_", "trine_store_"];
 
 /// The list of all metrics. Another test compares this page with the code.
 const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");

@@ -25,6 +25,15 @@ pub enum ConfigError {
         /// The error, with the key.
         message: String,
     },
+    /// The file with the keys of the store has no valid keys.
+    #[error("can't use the keys in {}", path.display())]
+    StoreKeys {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with the file.
+        #[source]
+        source: trine_store::InvalidKeyFile,
+    },
     /// A value is not allowed.
     #[error("{}:{line}: {key} = {value}: {allowed}", path.display())]
     Value {

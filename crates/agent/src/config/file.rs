@@ -9,6 +9,7 @@ use trine_engine::volume::DatabaseTable;
 use trine_notify::NotificationSeverity;
 use trine_protocol::NodeName;
 
+use super::store::StoreTable;
 use super::{ClientTls, ConfigError, Durability, Grade};
 
 #[derive(Deserialize)]
@@ -42,6 +43,7 @@ pub(super) struct ConfigFile {
     pub(super) api: ApiTable,
     #[serde(default)]
     pub(super) dns: DnsTable,
+    pub(super) store: Option<StoreTable>,
 }
 
 #[derive(Default, Deserialize)]

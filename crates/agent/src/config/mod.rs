@@ -14,6 +14,7 @@ mod paths;
 mod ports;
 mod secrets;
 mod settings;
+mod store;
 mod volume;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,7 @@ pub use error::ConfigError;
 pub use notify::{NotifyConfig, NotifyReceiver};
 pub use ports::Ports;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};
+pub use store::{STORE_KEY_FILE, StoreConfig, load_store_keys};
 
 pub(crate) use secrets::read_secret_file;
 
@@ -84,6 +86,8 @@ pub struct Config {
     pub api_names: Vec<String>,
     /// The cluster's names in DNS. `None`: the cluster has no names.
     pub dns: Option<DnsConfig>,
+    /// Where the backups go. `None`: the cluster has no backups.
+    pub store: Option<StoreConfig>,
 }
 
 /// A member of the cluster.

@@ -12,6 +12,7 @@ mod position_history;
 mod report_store;
 mod route_table;
 mod serving;
+mod store_state;
 mod task_metrics;
 mod ticks;
 mod voter;
@@ -49,6 +50,10 @@ pub(crate) use position_history::PositionHistory;
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
+pub(crate) use store_state::{
+    BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreState,
+    StoreTask,
+};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
 pub(crate) use voter::LocalVoter;
@@ -125,6 +130,8 @@ pub(crate) struct Node {
     /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for
     /// people.
     pub(crate) dns_problem: watch::Sender<Option<String>>,
+    /// This node's part in the backups.
+    pub(crate) store: StoreState,
     /// Set when the agent has to restart.
     pub(crate) restart: watch::Sender<Option<RestartReason>>,
     /// Starts an inspection of the database.

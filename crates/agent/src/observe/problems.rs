@@ -100,6 +100,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         let text = strip_os_error_codes(text);
         all.push(NodeProblem { kind: ProblemKind::DnsUpdate, other: None, text });
     }
+    if let Some(text) = node.store.problems.borrow().values().next() {
+        all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
+    }
     let overdue = node.notifier.overdue.borrow().join(", ");
     if !overdue.is_empty() {
         let text = format!(

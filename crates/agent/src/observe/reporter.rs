@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus};
+use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine::{Inspection, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{
@@ -309,7 +309,14 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         } else {
             BTreeMap::new()
         },
+        store: store_status(node),
+        backup: node.store.requested.borrow().as_ref().map(|(_, status)| status.clone()),
     }
+}
+
+fn store_status(node: &Node) -> Option<StoreStatus> {
+    let url = node.config.store.as_ref()?.url.to_string();
+    node.store.shipping.borrow().as_ref().map(|shipping| shipping.status(url, node.clock.now()))
 }
 
 fn node_state(

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_api::{
-    Accepted, ApiError, AvailabilityReport, Control, DrillStatus, EventView, Findings, FinishedDrill,
-    MetricsHistory, MetricsText, Month, NotificationTest, Preview, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, Control, DrillStatus, EventView,
+    Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview, Request, Status,
+    Uris,
 };
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
@@ -105,6 +106,10 @@ impl Control for NodeControl {
 
     async fn test_notifications(&self, target: Option<String>) -> Result<NotificationTest, ApiError> {
         notifications::test(&self.0, target).await
+    }
+
+    async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
+        crate::store::request_backup(&self.0, request)
     }
 
     async fn availability(&self, month: Option<Month>) -> Result<AvailabilityReport, ApiError> {

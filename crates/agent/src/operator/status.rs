@@ -91,6 +91,7 @@ pub(crate) fn status(node: &Node) -> Status {
             instance: hosts(config.ports.instance),
             api,
         },
+        store: nodes.iter().find(|n| state.primary() == Some(&n.name)).and_then(|n| n.store.clone()),
         nodes,
         writable,
         leader: node.consensus.leader().borrow().clone(),
@@ -139,7 +140,10 @@ fn is_writable(state: &ClusterState, cluster_view: &ClusterView) -> bool {
 
 /// Whether a cluster with such a problem is not healthy, even if all of its databases run.
 const fn is_risk(problem: ProblemKind) -> bool {
-    matches!(problem, ProblemKind::DnsUpdate | ProblemKind::WriterEndpoint | ProblemKind::Disk)
+    matches!(
+        problem,
+        ProblemKind::DnsUpdate | ProblemKind::WriterEndpoint | ProblemKind::Disk | ProblemKind::Store
+    )
 }
 
 /// The health of the cluster. `at_risk`: a disk is nearly full, the copies differ, the primary has a problem,
@@ -180,6 +184,8 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         agent_version: None,
         sessions: Sessions::default(),
         round_trip_ms: BTreeMap::new(),
+        store: None,
+        backup: None,
     }
 }
 

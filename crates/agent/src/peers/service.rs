@@ -23,6 +23,7 @@ use crate::operator::{
     check_successor, check_switchover, end_own_database, own_findings, own_position, start_verification,
     switchover_blocker,
 };
+use crate::store::{accept_order, next_sample};
 
 /// A primary's answer to a node that wants to follow it.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -153,6 +154,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             let page = events_for_peer(node, after).await;
             response_body(&page.map_err(|e| CallRefused::Failed(e.to_string()))?)
         }
+        "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
+        "store/sample" => response_body(&next_sample(node).await),
         "engine/examine" => response_body(&own_findings(node).await),
         "engine/verify" => response_body(&start_verification(node)),
         "engine/history" => {

@@ -96,6 +96,7 @@ impl TestNode {
             verification: watch::Sender::default(),
             verify_now: Notify::new(),
             low_disk_space: watch::Sender::default(),
+            store: crate::node::StoreState::default(),
             dns_problem: watch::Sender::default(),
             restart: watch::Sender::default(),
             inspect_now: Notify::new(),

@@ -9,5 +9,6 @@ pub(crate) mod preview;
 pub(crate) mod requests;
 pub(crate) mod settings;
 pub(crate) mod status;
+pub(crate) mod store;
 pub(crate) mod troubles;
 pub(crate) mod uris;

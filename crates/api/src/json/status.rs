@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
-use crate::{AvailabilitySummary, SettingsView, TroubleView};
+use crate::{AvailabilitySummary, BackupStatus, SettingsView, StoreStatus, TroubleView};
 
 /// The status of the whole cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -59,6 +59,9 @@ pub struct Status {
     /// The main settings. `None`: the cluster is not created yet, or the agent is too old to send them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsView>,
+    /// How far the store has the cluster's data. `None`: the cluster has no store, or no primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreStatus>,
     /// The latest operator requests and their results, oldest first.
     #[serde(default)]
     pub requests: Vec<RequestStatus>,
@@ -187,6 +190,12 @@ pub struct NodeStatus {
     /// How long the other voters take to answer the node, in milliseconds. Only the primary measures this.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub round_trip_ms: BTreeMap<NodeName, f64>,
+    /// How far the store has the cluster's data. Set only on the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreStatus>,
+    /// The latest base backup that a person has asked this node for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
 }
 
 fn default_true() -> bool {

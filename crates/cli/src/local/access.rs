@@ -20,9 +20,13 @@ struct User {
 }
 
 /// Checks the existing folders from `/` down to `dir`. For a volume, also checks that its database can run.
+/// Also checks that the directory of a store exists.
 pub(crate) fn check(config: &Config, dir: &Path) -> CliResult {
     if config.volume.is_some() {
         check_database(config)?;
+    }
+    if let Some(store) = config.store.as_ref().filter(|store| store.url.directory().is_some()) {
+        store.url.bucket()?;
     }
     // Only root runs the database as another user.
     if !rustix::process::geteuid().is_root() {

@@ -14,4 +14,4 @@ mod up;
 pub(crate) use cluster::LocalCluster;
 pub(crate) use down::down;
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};
-pub(crate) use up::up;
+pub(crate) use up::{up, up_with_data};

@@ -3,13 +3,24 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-use trine_agent::Config;
+use trine_agent::{Config, Ports};
 
 use crate::failure::{CliResult, Failure, error_chain};
 
 use super::processes::{self, Process};
+
+/// Settings that move all ports up by the smallest multiple of 1000 at which they are free. Empty if the
+/// default ports are free, or if no others are.
+pub(super) fn free_ports() -> Vec<String> {
+    let moved = |by: u16| Ports::default().named().map(|(name, port)| (name, port + by));
+    let is_free =
+        |port: u16| (1..=3).all(|node| TcpListener::bind((Ipv4Addr::new(127, 0, 0, node), port)).is_ok());
+    let found = (0..20).map(|step| step * 1000).find(|by| moved(*by).iter().all(|(_, port)| is_free(*port)));
+    let ports = found.filter(|by| *by > 0).into_iter().flat_map(moved);
+    ports.map(|(name, port)| format!("ports.{name}={port}")).collect()
+}
 
 /// Checks all ports of a node before anything is started. Ports that the node's own processes use are
 /// accepted.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use toml::Table;
-use trine_agent::CONFIG_FILE;
+use trine_agent::{CONFIG_FILE, Config};
 use trine_api::{Client, Health, Status, Uris};
 use trine_protocol::NodeName;
 
@@ -28,6 +28,44 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `trine local up`.
 pub(crate) async fn up(args: &UpArgs) -> CliResult {
+    let adopt = async |seed: &Config| match &args.adopt {
+        Some(data) => daemon::adopt_into(seed, data).await,
+        None => Ok(()),
+    };
+    create_and_start(args, adopt).await
+}
+
+/// Creates a new cluster whose first copy `fill` makes, and starts it. The cluster gets free ports, because
+/// the cluster that the data comes from may run on this machine. The other arguments are those of `trine
+/// local up`.
+pub(crate) async fn up_with_data(
+    dir: &Path,
+    engine: String,
+    set: &[String],
+    json: bool,
+    fill: impl AsyncFnOnce(&Config) -> CliResult,
+) -> CliResult {
+    if ClusterRecord::read(&canonical_path(dir)?)?.is_some_and(|record| record.complete) {
+        let message = format!("{} holds a cluster, and a restore overwrites nothing", dir.display());
+        return Err(Failure::not_safe(message).hint("use a new or an empty folder"));
+    }
+    let args = UpArgs {
+        dir: dir.to_owned(),
+        engine: Some(engine),
+        config: None,
+        set: [ports::free_ports().as_slice(), set].concat(),
+        unset: Vec::new(),
+        adopt: None,
+        // The other nodes clone the first copy, which takes as long as the data is large.
+        timeout: 86_400,
+        keep: true,
+        json,
+    };
+    create_and_start(&args, fill).await
+}
+
+/// `fill` may make the first copy of a new cluster, on the seed node.
+async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliResult) -> CliResult {
     let dir = canonical_path(&args.dir)?;
     let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
     let record = ClusterRecord::read(&dir)?;
@@ -44,9 +82,9 @@ pub(crate) async fn up(args: &UpArgs) -> CliResult {
             // An earlier call was interrupted while it created the files. No process has run yet.
             let half = LocalCluster::of(dir.clone(), record);
             down::wipe(&half)?;
-            create_cluster(args, &dir, &overrides).await?
+            create_cluster(args, &dir, &overrides, fill).await?
         }
-        None => create_cluster(args, &dir, &overrides).await?,
+        None => create_cluster(args, &dir, &overrides, fill).await?,
     };
     let mut started = Vec::new();
     let done = tokio::select! {
@@ -78,7 +116,12 @@ pub(crate) async fn up(args: &UpArgs) -> CliResult {
 }
 
 /// Creates the files of a new cluster.
-async fn create_cluster(args: &UpArgs, dir: &Path, overrides: &Table) -> CliResult<LocalCluster> {
+async fn create_cluster(
+    args: &UpArgs,
+    dir: &Path,
+    overrides: &Table,
+    fill: impl AsyncFnOnce(&Config) -> CliResult,
+) -> CliResult<LocalCluster> {
     let others = create::list_entries(dir)?;
     if let Some(first) = others.first() {
         let more = if others.len() > 1 { format!(" and {} more", others.len() - 1) } else { String::new() };
@@ -127,16 +170,13 @@ async fn create_cluster(args: &UpArgs, dir: &Path, overrides: &Table) -> CliResu
     create::create_folder(dir, 0o755)?;
     record.write(dir)?;
     plan.write(dir)?;
-    if let Some(data) = &args.adopt {
-        let seed = plan.configs().find(|c| c.seed_marker().exists());
-        let adopted = match seed {
-            Some(config) => daemon::adopt_into(config, data).await,
-            None => Err(Failure::failed("no node may lead, so no node can adopt the data directory")),
-        };
-        if let Err(failure) = adopted {
-            down::wipe(&LocalCluster::of(dir.to_owned(), record))?;
-            return Err(failure);
-        }
+    let filled = match plan.configs().find(|c| c.seed_marker().exists()) {
+        Some(seed) => fill(seed).await,
+        None => Err(Failure::failed("no node may lead, so no node can have the first copy")),
+    };
+    if let Err(failure) = filled {
+        down::wipe(&LocalCluster::of(dir.to_owned(), record))?;
+        return Err(failure);
     }
     record.complete = true;
     record.write(dir)?;
@@ -177,6 +217,7 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
     for node in &cluster.nodes {
         let config = node.config()?;
         create::complete_certificates(&cluster.dir.join("ca"), &config)?;
+        create::complete_store_key(&cluster.dir.join("ca"), &config, &node.dir)?;
         access::check(&config, &node.dir)?;
         if node.agent().is_none() {
             ports::check(&config)?;

@@ -22,6 +22,8 @@ pub(super) struct ControlData {
     pub(super) consistent_timeline: u64,
     /// The size of a WAL file in bytes.
     pub(super) segment: u64,
+    /// The size of a page of a WAL file in bytes.
+    pub(super) wal_page: u64,
     /// The settings for which a standby must not have a lower value than the primary of its data.
     pub(super) min_settings: Vec<(String, u32)>,
 }
@@ -80,6 +82,7 @@ impl ControlData {
             consistent_at: lsn("Minimum recovery ending location")?,
             consistent_timeline: number("Min recovery ending loc's timeline")?,
             segment: number("Bytes per WAL segment")?,
+            wal_page: number("WAL block size")?,
             min_settings: MIN_SETTINGS
                 .iter()
                 .filter_map(|(key, setting)| Some(((*setting).to_owned(), lines.get(key)?.parse().ok()?)))

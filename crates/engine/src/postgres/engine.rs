@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 
+use super::backup::PostgresBackups;
 use super::binaries::{PgBinaries, data_major};
 use super::commit_times::CommitProbe;
 use super::config::LiveSettings;
@@ -27,9 +28,9 @@ use crate::common::threads::Threads;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
 use crate::{
-    AdoptionResult, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding, FollowOutcome,
-    Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped, Sealed,
-    SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
+    FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
+    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 
 /// The engine for PostgreSQL on this node.
@@ -72,6 +73,7 @@ impl PostgresEngine {
             replay_monitor: Mutex::new(ReplayMonitor::new(inspect::STALL_TIMEOUT)),
             notices: Mutex::default(),
             was_primary: AtomicBool::new(false),
+            has_store: AtomicBool::new(false),
             idle: Mutex::new(Vec::new()),
             cached_binaries: Mutex::new(None),
             inspections: InspectionRunner::default(),
@@ -113,6 +115,11 @@ impl Engine for PostgresEngine {
 
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
         let _ = self.inner.peers.set(peers);
+    }
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        self.inner.has_store.store(true, Ordering::Relaxed);
+        Some(Arc::new(PostgresBackups::new(self.inner())))
     }
 
     async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {

@@ -1,8 +1,10 @@
 //! PostgreSQL 13 and later.
 //!
-//! `engine.rs` is the engine as the agent uses it. The operations are in `lifecycle/`, `replication/` and
-//! `observe/`. The other files contain what several operations use: the settings, the paths, the sessions.
+//! `engine.rs` is the engine as the agent uses it. The operations are in `lifecycle/`, `replication/`,
+//! `observe/` and `backup/`. The other files contain what several operations use: the settings, the paths,
+//! the sessions.
 
+mod backup;
 mod binaries;
 mod commit_times;
 mod config;
@@ -115,6 +117,8 @@ struct Postgres {
     notices: Mutex<RecentMessages>,
     /// Whether the copy was a primary before the last start of the database.
     was_primary: AtomicBool,
+    /// Whether the cluster has a store, for which the database keeps its log.
+    has_store: AtomicBool,
     /// The idle connections, each with the process number of the database that it belongs to. A connection is
     /// taken out while it is used, so that a connection with an unfinished operation is never used again.
     idle: Mutex<Vec<(u32, PgSession)>>,

@@ -42,8 +42,20 @@ impl PrivateRun<'_> {
     /// Runs statements in single-user mode, one per line. Without `standby.signal` the database recovers
     /// first, and ends with a checkpoint.
     pub(super) async fn single_user(&self, statements: &str) -> Result<(), EngineError> {
+        self.single_user_with(&[], statements).await
+    }
+
+    /// Replays all WAL files of a base backup along `timeline`, begins the next timeline, and shuts down.
+    pub(super) async fn recover(&self, timeline: u64) -> Result<(), EngineError> {
+        let target = format!("recovery_target_timeline={timeline}");
+        // PostgreSQL insists on a command. When the command fails, PostgreSQL looks in `pg_wal`.
+        self.single_user_with(&["-c", "restore_command=exit 1", "-c", &target, "-c", "hot_standby=off"], "")
+            .await
+    }
+
+    async fn single_user_with(&self, options: &[&str], statements: &str) -> Result<(), EngineError> {
         self.write_settings()?;
-        let mut command = self.command(&["--single", "-c", "exit_on_error=on"]);
+        let mut command = self.command(&[&["--single", "-c", "exit_on_error=on"], options].concat());
         command.arg("postgres").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let program = self.binaries.program("postgres");
         let mut child = command.spawn().map_err(EngineError::io("run", &program))?;
@@ -109,6 +121,12 @@ impl PrivateRun<'_> {
             ("wal_keep_size", "1TB"),
         ] {
             command.arg("-c").arg(format!("{}={}", setting.0, setting.1));
+        }
+        // The data may have more slots and subscriptions than the default of 10. The control file does not
+        // say.
+        command.args(["-c", "max_replication_slots=1000"]);
+        if self.binaries.major >= 18 {
+            command.args(["-c", "max_active_replication_origins=1000"]);
         }
         command.current_dir(self.data);
         configure_command(&mut command, self.account);

@@ -221,6 +221,7 @@ fn reported_problem(
         ProblemKind::Notifications => ("notifications-waiting", Warning, MISSING_FOR),
         ProblemKind::DnsUpdate => ("dns-update-fails", Warning, MISSING_FOR),
         ProblemKind::WriterEndpoint => (WRITER_ENDPOINT, Critical, MISSING_FOR),
+        ProblemKind::Store => ("store", Warning, MISSING_FOR),
         ProblemKind::Other => ("other", Warning, MISSING_FOR),
     };
     if matches!(

@@ -23,6 +23,7 @@ const NODE_STATES: [NodeState; 10] = [
 pub(super) fn update(node: &Node, status: &Status, measured: &Measurements) {
     update_cluster(node, status, measured);
     update_replication(node, status, measured);
+    update_store(node, status);
     let metrics = &node.metrics;
     metrics.consensus_leader.set([], flag(node.consensus.is_leader()));
     metrics.consensus_has_leader.set([], flag(status.leader.is_some()));
@@ -70,6 +71,16 @@ fn update_replication(node: &Node, status: &Status, measured: &Measurements) {
     let progress = own.and_then(|own| own.progress.as_ref());
     metrics.copy_done_bytes.set([], progress.map_or(0, |copy| copy.done_bytes) as f64);
     metrics.copy_total_bytes.set([], progress.and_then(|copy| copy.total_bytes).unwrap_or_default() as f64);
+}
+
+fn update_store(node: &Node, status: &Status) {
+    let (metrics, store) = (&node.metrics, status.store.as_ref());
+    metrics.store_behind_seconds.replace(store.map(|store| ([], store.behind_seconds)));
+    metrics
+        .store_behind_bytes
+        .replace(store.and_then(|store| store.behind_bytes).map(|bytes| ([], bytes as f64)));
+    let last_backup = store.and_then(|store| store.last_backup_ms);
+    metrics.store_last_backup_timestamp_seconds.replace(last_backup.map(|ms| ([], ms as f64 / 1000.0)));
 }
 
 /// On a primary: how far each standby is behind.

@@ -8,6 +8,7 @@ use trine_protocol::NodeName;
 
 use crate::EngineError;
 use crate::postgres::Postgres;
+use crate::postgres::backup::STORE_SLOT;
 use crate::postgres::config::slot_name;
 use crate::postgres::session::PgSession;
 
@@ -18,11 +19,16 @@ use crate::postgres::session::PgSession;
 /// the database.
 const DROP_SLOTS: &str = "select slot_name::text, coalesce(database::text, ''), slot_name ~ '^trine_', \
     pg_drop_replication_slot(slot_name) from pg_replication_slots s where pg_is_in_recovery() and not active \
-    and not coalesce((to_jsonb(s) ->> 'synced')::boolean, false) \
+    and not coalesce((to_jsonb(s) ->> 'synced')::boolean, false) and slot_name::text <> $2 \
     and ((slot_type = 'physical' and slot_name ~ '^trine_') or $1 \
         or (slot_type = 'logical' and current_setting('server_version_num')::int < 160000))";
 
 impl Postgres {
+    /// The slot that stays in any role. Empty if the cluster has no store, so that an old slot is dropped.
+    fn store_slot(&self) -> &'static str {
+        if self.has_store.load(Ordering::Relaxed) { STORE_SLOT } else { "" }
+    }
+
     /// Creates a slot for each other member. Drops the slots of nodes that are no longer members, and the
     /// slots that have lost their log.
     pub(in crate::postgres) async fn update_slots(
@@ -33,9 +39,9 @@ impl Postgres {
         let others = members.iter().filter(|m| **m != self.config.me);
         let wanted: Vec<String> = others.map(|m| slot_name(m.as_str())).collect();
         let drop = "select slot_name::text, pg_drop_replication_slot(slot_name) from pg_replication_slots \
-            where slot_type = 'physical' and not active and slot_name ~ '^trine_' \
+            where slot_type = 'physical' and not active and slot_name ~ '^trine_' and slot_name::text <> $2 \
             and (slot_name <> all ($1) or wal_status = 'lost')";
-        let dropped = session.client.query(drop, &[&wanted]).await;
+        let dropped = session.client.query(drop, &[&wanted, &self.store_slot()]).await;
         for row in dropped.map_err(EngineError::sql("drop the slots of former members"))? {
             let slot: String = row.get(0);
             if wanted.contains(&slot) {
@@ -58,7 +64,7 @@ impl Postgres {
     /// Drops the slots that a standby must not keep. Called when a standby starts.
     pub(in crate::postgres) async fn drop_slots(&self, session: &PgSession) {
         let was_primary = self.was_primary.load(Ordering::Relaxed);
-        let dropped = match session.client.query(DROP_SLOTS, &[&was_primary]).await {
+        let dropped = match session.client.query(DROP_SLOTS, &[&was_primary, &self.store_slot()]).await {
             Ok(dropped) => dropped,
             Err(error) => {
                 tracing::warn!(%error, "can't drop the slots of an earlier epoch");

@@ -111,7 +111,7 @@ type Edit = fn(&mut Monitored);
 #[test]
 fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
     let end_problems: Edit = |c| c.problems.clear();
-    let cases: [(&str, u64, Edit, Edit); 18] = [
+    let cases: [(&str, u64, Edit, Edit); 19] = [
         (
             "no-primary",
             5,
@@ -136,6 +136,7 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
         ("replay-stuck/n2", 0, |c| c.reports_problem(2, ProblemKind::ReplayStuck, None), end_problems),
         ("goal-fails/n2", 60, |c| c.reports_problem(2, ProblemKind::GoalFails, None), end_problems),
         ("database-not-ready/n2", 60, |c| c.reports_problem(2, ProblemKind::NotReady, None), end_problems),
+        ("store/n1", 60, |c| c.reports_problem(1, ProblemKind::Store, None), end_problems),
         ("lag/n3", 180, |c| c.reports_problem(3, ProblemKind::Lag, None), end_problems),
         ("link/n1/n2", 60, |c| c.reports_problem(2, ProblemKind::Link, Some(1)), end_problems),
         ("member-lists/n1/n3", 60, |c| c.reports_problem(1, ProblemKind::MemberLists, Some(3)), end_problems),

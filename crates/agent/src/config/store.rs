@@ -1,0 +1,96 @@
+//! `[store]`: where the backups go.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+use toml::Spanned;
+use trine_store::{Keyring, StoreUrl};
+
+use super::check::Checker;
+use super::{ConfigError, read_secret_file};
+
+/// The name of the file with the store's keys, in a node's folder.
+pub const STORE_KEY_FILE: &str = "store.key";
+
+/// The settings of the store. They must be the same on every node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreConfig {
+    /// The address of the store.
+    pub url: StoreUrl,
+    /// The file with the keys. [`STORE_KEY_FILE`] in the node's folder by default.
+    pub key_file: PathBuf,
+    /// The time between two pieces of the log. 1 s by default.
+    pub interval: Duration,
+    /// The time between two automatic base backups. One day by default.
+    pub backup_every: Duration,
+    /// How far back each time can be restored. Seven days by default.
+    pub retention: Duration,
+    /// How fast a base backup may read files, in bytes per second. 200 MiB/s by default.
+    pub backup_rate: u64,
+    /// Whether a storage is accepted that can't refuse to overwrite an object. `false` by default.
+    pub allow_unconditional: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StoreTable {
+    url: Spanned<String>,
+    key_file: Option<Spanned<PathBuf>>,
+    interval_ms: Option<Spanned<i64>>,
+    backup_every_h: Option<Spanned<i64>>,
+    retention_days: Option<Spanned<i64>>,
+    backup_mb_s: Option<Spanned<i64>>,
+    #[serde(default)]
+    allow_unconditional: bool,
+}
+
+/// Reads a file with the keys of a store.
+///
+/// # Errors
+/// [`ConfigError`]: the file can't be read, other users can read it too, or it is not a key file.
+pub fn load_store_keys(path: &Path) -> Result<Keyring, ConfigError> {
+    read_secret_file(path)?.parse().map_err(|source| ConfigError::StoreKeys { path: path.to_owned(), source })
+}
+
+impl Checker<'_> {
+    pub(super) fn store(&self, t: &StoreTable, engine: &str, dir: &Path) -> Result<StoreConfig, ConfigError> {
+        // The text may contain a password, so the error does not repeat it.
+        let refuse = |allowed: String| {
+            self.value_error_at(t.url.span().start, "store.url".into(), "…".into(), allowed)
+        };
+        let url: StoreUrl = t.url.get_ref().parse().map_err(|why| refuse(format!("{why}")))?;
+        if engine != "postgres" {
+            return Err(refuse(format!(
+                "the store supports only PostgreSQL so far: remove [store] for {engine}"
+            )));
+        }
+        if url.directory().is_some_and(|path| path.starts_with(dir)) {
+            return Err(refuse(
+                "is in the node's own folder: use storage that outlives the nodes".to_owned(),
+            ));
+        }
+        if let Some(file) = t.key_file.as_ref().filter(|file| !file.get_ref().is_absolute()) {
+            let allowed = "use an absolute path, beginning with /";
+            return Err(self.value_error(file, "store.key_file", file.get_ref(), allowed));
+        }
+        let hours: u64 =
+            self.number(t.backup_every_h.as_ref(), "store.backup_every_h", 24, 1..=168, " (hours)")?;
+        let days: u64 =
+            self.number(t.retention_days.as_ref(), "store.retention_days", 7, 1..=35, " (days)")?;
+        let rate: u64 =
+            self.number(t.backup_mb_s.as_ref(), "store.backup_mb_s", 200, 1..=100_000, " (MiB/s)")?;
+        Ok(StoreConfig {
+            url,
+            key_file: t
+                .key_file
+                .as_ref()
+                .map_or_else(|| dir.join(STORE_KEY_FILE), |file| file.get_ref().clone()),
+            interval: self.millis(t.interval_ms.as_ref(), "store.interval_ms", 1000, 200..=60_000)?,
+            backup_every: Duration::from_secs(hours * 3600),
+            retention: Duration::from_secs(days * 86_400),
+            backup_rate: rate << 20,
+            allow_unconditional: t.allow_unconditional,
+        })
+    }
+}

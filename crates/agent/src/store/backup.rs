@@ -1,0 +1,149 @@
+//! Makes one base backup.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_api::BackupRequest;
+use trine_engine::EngineError;
+use trine_platform::error_chain;
+use trine_protocol::{EventKind, Evidence, Position};
+use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};
+
+use super::Context;
+use super::coordinator::next_sample;
+use crate::node::{Node, ShipOrder};
+
+/// After this time, the next backup is a full one, in milliseconds: a week. Backups expire chain by chain.
+const MAX_CHAIN_AGE_MS: u64 = 7 * 86_400_000;
+/// A chain may grow to this multiple of its full backup. This bounds what a restore reads.
+const MAX_CHAIN_GROWTH: u64 = 2;
+/// How long the primary may take to name the end of its log.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
+const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
+
+/// Why a base backup has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BackupError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("{0}")]
+    NoStore(String),
+    #[error("the store lacks a part of the log that the backup needs")]
+    NoLog,
+    #[error("the cluster has no primary that answers")]
+    NoPrimary,
+    #[error("the primary has changed during the backup")]
+    PrimaryChanged,
+}
+
+/// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
+/// acknowledged before this call. `progress` is called with the number of bytes that were read so far.
+pub(super) async fn make_backup(
+    cx: &Context,
+    request: BackupRequest,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Manifest, BackupError> {
+    let node = &cx.node;
+    node.store.is_backing_up.send_replace(true);
+    let log =
+        node.store.order.borrow().as_ref().map(|order| order.log.clone()).ok_or(BackupError::NoPrimary)?;
+    let store = node.store.store_of(&log).map_err(BackupError::NoStore)?.store;
+    let started_ms = node.clock.wall_ms();
+    let parent = if request.full { None } else { choose_parent(store.backups().await?, started_ms) };
+    let new = NewBackup { name: request.name, node: node.me().to_string(), started_ms, parent };
+    let mut writer = BaseWriter::begin(&store, new).await?;
+    let made = match store_files(cx, &store, &mut writer, progress).await {
+        Ok((start, end, finished_ms)) => writer.finish(start, end, finished_ms).await?,
+        Err(error) => {
+            if let Err(error) = writer.abort().await {
+                tracing::warn!(
+                    error = error_chain(&error),
+                    "can't delete the objects of a failed base backup"
+                );
+            }
+            return Err(error);
+        }
+    };
+    let kind = if made.is_full() { "full" } else { "incremental" };
+    let name = made.name.clone().unwrap_or_else(|| made.id.to_string());
+    let text = format!("{} has made the {kind} base backup {name}", node.me());
+    tracing::info!(id = %made.id, kind, size = made.size, stored = made.stored_bytes, "made a base backup");
+    node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+    Ok(made)
+}
+
+/// Returns the start and the end of the backup's log, and the time of the end.
+async fn store_files(
+    cx: &Context,
+    store: &Store,
+    writer: &mut BaseWriter,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<(u64, Position, u64), BackupError> {
+    let node = &cx.node;
+    let (before, _) = primary_sample(node).await?;
+    let mut snapshot = cx.source.snapshot(before).await?;
+    let (began, mut read) = (node.clock.now(), 0);
+    while let Some(chunk) = snapshot.next_chunk().await? {
+        read += chunk.bytes.as_ref().map_or(0, Vec::len) as u64;
+        writer.add(chunk).await?;
+        progress(read);
+        let due = Duration::from_secs_f64(read as f64 / cx.config.backup_rate as f64);
+        if let Some(early) = due.checked_sub(node.clock.now().since(began)) {
+            sleep(early).await;
+        }
+    }
+    // Within one epoch, this node has applied nothing that is not in the primary's log.
+    let (end, finished_ms) = primary_sample(node).await?;
+    let range = snapshot.log_range().filter(|range| end.epoch == before.epoch && range.end <= end.offset);
+    let start = range.ok_or(BackupError::PrimaryChanged)?.start;
+    drop(snapshot);
+    wait_until_stored(node, store, start, end).await?;
+    Ok((start, end, finished_ms))
+}
+
+/// The newest backup without a name, unless its chain is too old or too large.
+fn choose_parent(mut backups: Vec<Manifest>, now_ms: u64) -> Option<Manifest> {
+    backups.retain(|backup| backup.name.is_none());
+    let newest = backups.last()?;
+    let full = backups.iter().find(|backup| backup.id == newest.chain)?;
+    let goes_on = now_ms.abs_diff(full.started_ms) < MAX_CHAIN_AGE_MS
+        && newest.chain_bytes <= full.stored_bytes.saturating_mul(MAX_CHAIN_GROWTH);
+    goes_on.then(|| newest.clone())
+}
+
+/// The end of the primary's log at a time after this call, and this time.
+async fn primary_sample(node: &Node) -> Result<(Position, u64), BackupError> {
+    for _ in 0..SAMPLE_ATTEMPTS.0 {
+        let sample = match node.state().primary() {
+            None => None,
+            Some(primary) if primary == node.me() => next_sample(node).await,
+            Some(primary) => {
+                node.peers.call(primary, "store/sample", &(), SAMPLE_TIMEOUT).await.ok().flatten()
+            }
+        };
+        if let Some(sample) = sample {
+            return Ok(sample);
+        }
+        sleep(SAMPLE_ATTEMPTS.1).await;
+    }
+    Err(BackupError::NoPrimary)
+}
+
+/// Waits until the store has the log of a backup. So a manifest always stands for a backup that can be
+/// restored.
+async fn wait_until_stored(node: &Node, store: &Store, start: u64, end: Position) -> Result<(), BackupError> {
+    let is_decided = |order: &ShipOrder| {
+        order.log.epoch >= end.epoch && (order.stored >= Some(end.offset) || !order.history.contains(end))
+    };
+    let mut orders = node.store.order.subscribe();
+    let order =
+        orders.wait_for(|order| order.as_ref().is_some_and(is_decided)).await.ok().and_then(|o| o.clone());
+    let history = order.map(|order| order.history).filter(|history| history.contains(end));
+    if store.has_log(&history.ok_or(BackupError::PrimaryChanged)?, start, end.offset).await? {
+        return Ok(());
+    }
+    Err(BackupError::NoLog)
+}

@@ -1,0 +1,85 @@
+//! Opens the store, and checks that it is still there.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use trine_platform::{Blocking, error_chain};
+use trine_protocol::Moment;
+use trine_store::{Keyring, NewSeries, Store, StoreError};
+
+use super::{Context, series_name};
+use crate::config::load_store_keys;
+use crate::node::{OpenStore, StoreTask};
+
+/// The pause between two checks of a store that works. Each check is one small request.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long opening or checking may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the storage is tested anew, because its rights may change.
+const TEST_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// What the open store was opened with.
+struct Opened {
+    store: Store,
+    key_id: String,
+    at: Moment,
+}
+
+/// Keeps the store open. A new key in the key file, or a new series, takes effect without a restart.
+pub(super) async fn keep_open(cx: &Context) {
+    let mut states = cx.node.consensus.state();
+    let mut opened = None;
+    loop {
+        let Ok(series) = states.wait_for(|state| !state.members.is_empty()).await.map(|s| series_name(&s))
+        else {
+            return;
+        };
+        let checked = timeout(TIMEOUT, check(cx, &series, &mut opened)).await;
+        let problem = checked.unwrap_or_else(|_| Err("the store does not answer".to_owned())).err();
+        let pause = if problem.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
+        cx.node.store.set_problem(StoreTask::Connection, problem);
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = async { drop(states.wait_for(|state| series_name(state) != series).await) } => {}
+        }
+    }
+}
+
+async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), String> {
+    let path = cx.config.key_file.clone();
+    let keys = Blocking::Threads.run(move || load_store_keys(&path)).await.map_err(|e| error_chain(&e))?;
+    let now = cx.node.clock.now();
+    if let Some(Opened { store, key_id, at }) = opened {
+        let is_there = match store.check_present().await {
+            Err(StoreError::NoSeries(_)) => false,
+            present => present.map(|()| store.descriptor().series == series).map_err(|e| error_chain(&e))?,
+        };
+        if !is_there {
+            *opened = None;
+            cx.node.store.open.send_replace(None);
+        } else if *key_id == keys.current_id() && now.since(*at) < TEST_INTERVAL {
+            return Ok(());
+        }
+    }
+    let key_id = keys.current_id();
+    let open = open(cx, series, keys).await.map_err(|e| error_chain(&e))?;
+    tracing::info!(url = %cx.config.url, series, key_id, can_delete = open.can_delete, "the store is open");
+    *opened = Some(Opened { store: open.store.clone(), key_id, at: now });
+    cx.node.store.open.send_replace(Some(open));
+    Ok(())
+}
+
+async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, StoreError> {
+    let url = cx.config.url.clone();
+    let bucket = Blocking::Threads.run(move || url.bucket()).await?;
+    let new = NewSeries {
+        series: series.to_owned(),
+        cluster: cx.node.config.cluster.clone(),
+        engine: cx.node.engine.kind().to_owned(),
+        created_ms: cx.node.clock.wall_ms(),
+    };
+    let (store, features) = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;
+    Ok(OpenStore { store, can_delete: features.can_delete })
+}

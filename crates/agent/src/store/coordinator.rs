@@ -1,0 +1,321 @@
+//! On the primary: samples the end of the log, and orders a node to ship the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
+use trine_store::{LogHistory, Mark, Marks};
+
+use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order};
+use super::takeover::Takeover;
+use super::{Context, series_name};
+use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, Shipping, StoreTask};
+
+/// The time between two samples of the log's end. A restore to a time is exact to this interval.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before the next order while the shipping is behind, if `store.interval_ms` is longer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a call may take on its way.
+const CALL_TIMEOUT: Duration = Duration::from_millis(400);
+/// A shipper is replaced after this many intervals without progress.
+const PATIENCE_INTERVALS: u32 = 3;
+/// The store may be this much later than the patience before this is a problem: the time for a takeover.
+const TAKEOVER_TIME: Duration = Duration::from_secs(3);
+/// How long the log may have no base backup while no node makes one.
+const MAX_TIME_WITHOUT_BACKUP: Duration = Duration::from_secs(60);
+
+/// Coordinates the shipping whenever this node is the primary of an open epoch.
+pub(super) async fn coordinate(cx: &Context) {
+    let node = &cx.node;
+    loop {
+        let epoch = wait_for_epoch(node, |epoch| epoch.is_some()).await;
+        tokio::select! {
+            () = lead(cx, epoch) => sleep(RETRY_INTERVAL).await,
+            _ = wait_for_epoch(node, |now| now != epoch) => {}
+        }
+        node.store.shipping.send_replace(None);
+        node.store.set_problem(StoreTask::Coordinator, None);
+    }
+}
+
+/// Waits until the open epoch that this node leads, if any, `is_wanted`. Before an epoch is open, the next
+/// primary's log need not contain it.
+async fn wait_for_epoch(node: &Node, is_wanted: impl Fn(Option<Epoch>) -> bool) -> Option<Epoch> {
+    let (mut states, mut serving) = (node.consensus.state(), node.serving.changes());
+    loop {
+        let state = states.borrow_and_update().clone();
+        let epoch =
+            Some(*serving.borrow_and_update()).filter(|epoch| *epoch == state.epoch && state.is_open());
+        if is_wanted(epoch) {
+            return epoch;
+        }
+        tokio::select! {
+            Ok(()) = states.changed() => {}
+            Ok(()) = serving.changed() => {}
+            else => return std::future::pending().await,
+        }
+    }
+}
+
+/// Returns only if the database does not give its history.
+async fn lead(cx: &Context, epoch: Option<Epoch>) {
+    let node = &cx.node;
+    let Some(history) = node.engine.history().await.ok().filter(|history| Some(history.epoch) == epoch)
+    else {
+        return;
+    };
+    let standbys = node.config.other_members().map(|member| member.name.clone()).collect();
+    let patience = cx.config.interval.max(ANSWER_WITHIN) * PATIENCE_INTERVALS;
+    let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
+    let order = first_order(node, (&history).into(), takeover.shipper().clone());
+    let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
+    node.store.shipping.send_replace(Some(Shipping::new(order, mark, node.clock.now())));
+    tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover));
+}
+
+/// Takes over what the last order of an earlier epoch says, as far as this log contains that epoch.
+fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder {
+    let series = series_name(&node.state());
+    let earlier = node.store.order.borrow().clone().filter(|earlier| earlier.log.series == series);
+    let mut order = ShipOrder {
+        log: LogId { series, instance: None, epoch: history.epoch, begun_at: None },
+        round: 0,
+        shipper,
+        history,
+        stored: None,
+        end: 0,
+        marks: Marks::default(),
+        last_backup_ms: None,
+        backup_on: None,
+    };
+    if let Some(earlier) = earlier
+        && let Some(shared) = order.history.shared_with(earlier.log.epoch)
+    {
+        order.stored = earlier.stored.map(|stored| stored.min(shared));
+        order.marks = earlier.marks;
+        order.marks.truncate(shared);
+        order.log.instance = earlier.log.instance;
+        if order.log.epoch == earlier.log.epoch {
+            (order.round, order.log.begun_at) = (earlier.round, earlier.log.begun_at);
+        }
+    }
+    order
+}
+
+async fn sample(cx: &Context, epoch: Epoch) {
+    let node = &cx.node;
+    loop {
+        sleep(SAMPLE_INTERVAL).await;
+        if let Ok(end) = cx.source.log_end().await
+            && end.epoch == epoch
+        {
+            // The clock is read after the log's end, so nothing before a mark is later than its time.
+            let mark = Mark { time_ms: node.clock.wall_ms(), offset: end.offset };
+            node.store.shipping.send_modify(|shipping| {
+                if let Some(shipping) = shipping {
+                    shipping.add_sample(mark, node.clock.now());
+                }
+            });
+        }
+    }
+}
+
+/// On the primary: the end of the log at a time after this call, and this time. `None`: this node is not the
+/// primary, or its database does not answer.
+pub(crate) async fn next_sample(node: &Node) -> Option<(Position, u64)> {
+    let mut shipping = node.store.shipping.subscribe();
+    let mut latest = shipping.borrow_and_update().as_ref()?.clone();
+    // The first new sample may have been read before this call.
+    for _ in 0..2 {
+        let is_new = |now: &Option<Shipping>| now.as_ref().is_none_or(|now| now.sample.1 != latest.sample.1);
+        latest = timeout(ANSWER_WITHIN, shipping.wait_for(is_new)).await.ok()?.ok()?.clone()?;
+    }
+    let (mark, _) = latest.sample;
+    Some((Position { epoch: latest.order.log.epoch, offset: mark.offset }, mark.time_ms))
+}
+
+async fn send_orders(cx: &Context, mut takeover: Takeover) {
+    let mut ticks = interval(cx.config.interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut had_backup = cx.node.clock.now();
+    loop {
+        let Some(order) = next_order(&cx.node, takeover.shipper()) else { return };
+        let answers = send_to_all(&cx.node, &order).await;
+        let is_done = evaluate(cx, &mut takeover, &order, &answers).await;
+        if order.last_backup_ms.is_some() {
+            had_backup = cx.node.clock.now();
+        }
+        let problem = log_problem(cx, &takeover, &answers).or_else(|| backup_problem(cx, &order, had_backup));
+        cx.node.store.set_problem(StoreTask::Coordinator, problem);
+        if is_done {
+            ticks.tick().await;
+        } else {
+            sleep(RETRY_INTERVAL.min(cx.config.interval)).await;
+        }
+    }
+}
+
+fn change_order(node: &Node, change: impl FnOnce(&mut ShipOrder)) {
+    node.store.shipping.send_modify(|shipping| {
+        if let Some(shipping) = shipping {
+            change(&mut shipping.order);
+        }
+    });
+}
+
+fn next_order(node: &Node, shipper: &NodeName) -> Option<ShipOrder> {
+    let end = node.store.shipping.borrow().as_ref()?.sample.0.offset;
+    if let Some(instance) = node.store.instance() {
+        use_instance(node, instance);
+    }
+    change_order(node, |order| {
+        (order.round, order.end, order.shipper) = (order.round + 1, end, shipper.clone());
+    });
+    node.store.shipping.borrow().as_ref().map(|shipping| shipping.order.clone())
+}
+
+/// Nothing is known about a store that was replaced.
+fn use_instance(node: &Node, instance: String) {
+    change_order(node, |order| {
+        if order.log.instance.as_ref() != Some(&instance) {
+            (order.log.instance, order.stored, order.last_backup_ms) = (Some(instance), None, None);
+        }
+    });
+}
+
+/// The answer of each node, or the reason why there is none.
+type Answers = BTreeMap<NodeName, Result<ShipAnswer, String>>;
+
+async fn send_to_all(node: &Node, order: &ShipOrder) -> Answers {
+    let send = async |to: &NodeName| {
+        if to == node.me() {
+            return (to.clone(), accept_order(node, to, order.clone()).await);
+        }
+        let limit = if *to == order.shipper { ANSWER_WITHIN + CALL_TIMEOUT } else { CALL_TIMEOUT };
+        let answer = node.peers.call(to, "store/ship", order, limit).await;
+        (to.clone(), answer.unwrap_or_else(|error| Err(error.to_string())))
+    };
+    let mut calls = Vec::new();
+    for member in &node.config.members {
+        calls.push(send(&member.name));
+    }
+    join_all(calls).await.into_iter().collect()
+}
+
+/// Takes in the answers to an order. Returns whether the store has the log up to the end of the order.
+async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answers: &Answers) -> bool {
+    let (node, now) = (&cx.node, cx.node.clock.now());
+    let answered = || answers.iter().filter_map(|(name, answer)| Some((name, answer.as_ref().ok()?)));
+    if order.log.instance.is_none()
+        && let Some(instance) = answered().find_map(|(_, answer)| answer.instance.clone())
+    {
+        // The primary has not opened the store itself.
+        use_instance(node, instance);
+        return false;
+    }
+    // A former shipper may have completed a piece, too.
+    let progress = |answer: &ShipAnswer| answer.progress.clone().filter(|progress| progress.log == order.log);
+    let stored = answered().filter_map(|(_, answer)| progress(answer)?.stored).max().max(order.stored);
+    change_order(node, |next| {
+        next.stored = stored;
+        next.backup_on = answered().find(|(_, answer)| answer.is_backing_up).map(|(name, _)| name.clone());
+        let survey =
+            answered().find(|(name, _)| **name == order.shipper).and_then(|(_, a)| a.survey.as_ref());
+        if let Some(survey) = survey.filter(|survey| survey.log == order.log) {
+            next.last_backup_ms = survey.started_ms;
+        }
+    });
+    let outcome = match answers.get(&order.shipper) {
+        Some(Ok(answer)) => takeover.new_outcome(order.round, progress(answer)),
+        Some(Err(why)) => Some(ShipOutcome::Unavailable(why.clone())),
+        None => None,
+    };
+    let is_done = stored >= Some(order.end);
+    match outcome {
+        Some(ShipOutcome::Empty) if stored.is_none() => begin_anew(cx, takeover).await,
+        Some(failure) if !matches!(failure, ShipOutcome::Done | ShipOutcome::Empty) => {
+            takeover.failed(failure, now)
+        }
+        _ if is_done || stored > order.stored => takeover.succeeded(now),
+        _ => takeover.waited(now),
+    }
+    if takeover.is_log_lost() {
+        begin_anew(cx, takeover).await;
+    } else if is_done && answered().all(|(_, answer)| !answer.is_backing_up) {
+        let streams =
+            |name: &NodeName| node.inspection.borrow().standbys.get(name).is_some_and(|s| s.streaming);
+        let has_store =
+            |name: &NodeName| answered().any(|(n, a)| n == name && a.instance == order.log.instance);
+        takeover.relieve_primary(|name| streams(name) && has_store(name), now);
+    }
+    is_done
+}
+
+/// Begins the log in the store at the present end. The shipper then finds no base backup for this log, and
+/// makes one.
+async fn begin_anew(cx: &Context, takeover: &mut Takeover) {
+    let node = &cx.node;
+    let start = match cx.source.checkpoint().await {
+        Ok(start) => start,
+        Err(error) => {
+            tracing::warn!(
+                error = error.chain(),
+                "can't make the checkpoint that the store's log begins with"
+            );
+            return;
+        }
+    };
+    let mut lost_from = None;
+    change_order(node, |order| {
+        lost_from = order.stored.replace(start);
+        (order.log.begun_at, order.last_backup_ms) = (Some(start), None);
+    });
+    takeover.succeeded(node.clock.now());
+    if let Some(from) = lost_from {
+        let place = |offset| node.engine.offset_unit().format(Position { epoch: Epoch::ZERO, offset });
+        let text = format!(
+            "the store has a gap from {} to {}, because no node has this log any more: no time in the gap \
+             can be restored, and a new base backup begins",
+            place(from),
+            place(start)
+        );
+        tracing::error!(from, to = start, "the store has a gap");
+        node.spawn_record_event(EventKind::Failure, text, Evidence::new());
+    }
+}
+
+fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<String> {
+    let node = &cx.node;
+    let shipping = node.store.shipping.borrow();
+    let shipping = shipping.as_ref()?;
+    let limit = cx.config.interval * PATIENCE_INTERVALS + TAKEOVER_TIME;
+    if shipping.behind(node.clock.now()) > limit {
+        let reason = takeover.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        return Some(format!("the store lacks more than {} s of the log{reason}", limit.as_secs()));
+    }
+    let differs = |instance: &String| shipping.order.log.instance.as_ref().is_some_and(|own| own != instance);
+    let (other, _) = answers.iter().find(|(_, answer)| match answer {
+        Ok(answer) => answer.instance.as_ref().is_some_and(differs),
+        Err(why) => why == NO_STORE,
+    })?;
+    Some(format!(
+        "{other} does not use the same store as {}: make [store] the same on all nodes, and share a \
+         directory between them",
+        node.me()
+    ))
+}
+
+/// Finds a base backup that is missing or overdue, whichever node should have made it. `had_backup` is when
+/// the log last had one.
+fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option<String> {
+    let (clock, every) = (&cx.node.clock, cx.config.backup_every);
+    let Some(started_ms) = order.last_backup_ms else {
+        let limit = if order.backup_on.is_some() { every } else { MAX_TIME_WITHOUT_BACKUP };
+        let text = "the newest log in the store has no base backup, so it can't be restored";
+        return (clock.now().since(had_backup) > limit).then(|| text.to_owned());
+    };
+    let is_overdue = Duration::from_millis(clock.wall_ms().saturating_sub(started_ms)) > every * 2;
+    is_overdue.then(|| format!("the newest base backup is more than {} h old", every.as_secs() / 1800))
+}

@@ -1,0 +1,74 @@
+//! Ships the log to the store, and makes base backups.
+//!
+//! The primary knows the log, so it coordinates: in each interval it sends an order to all nodes
+//! (`coordinator.rs`). The order names one node as the shipper, a standby if possible (`takeover.rs`). This
+//! node ships the log from its own files (`shipper.rs`), and makes the base backups (`schedule.rs`). All
+//! nodes keep their log until the store has it, so any of them can go on.
+//!
+//! Nothing here is in consensus, and nothing needs a fence: two shippers write the same bytes, and the store
+//! never restores what a stale primary has written. No commit and no failover waits for these tasks.
+
+mod backup;
+mod connection;
+mod coordinator;
+mod schedule;
+mod shipper;
+mod takeover;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_engine::BackupSource;
+use trine_platform::RelayThreads;
+use trine_protocol::ClusterState;
+
+use crate::config::StoreConfig;
+use crate::node::Node;
+
+pub(crate) use coordinator::next_sample;
+pub(crate) use schedule::request_backup;
+pub(crate) use shipper::accept_order;
+
+/// The pause before the tasks start again after a defect.
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
+
+/// What each task for the store needs.
+struct Context {
+    node: Arc<Node>,
+    config: StoreConfig,
+    source: Arc<dyn BackupSource>,
+}
+
+/// Runs the tasks for the store on `threads`, apart from the tasks with real-time priority. Never returns.
+pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
+    let Some((config, source)) = node.config.store.clone().zip(node.store.source.clone()) else {
+        return std::future::pending().await;
+    };
+    let context = Arc::new(Context { node, config, source });
+    loop {
+        let cx = context.clone();
+        let tasks = async move {
+            tokio::join!(
+                connection::keep_open(&cx),
+                coordinator::coordinate(&cx),
+                shipper::ship(&cx),
+                shipper::keep_log(&cx),
+                schedule::make_backups(&cx),
+            );
+        };
+        if let Err(error) = threads.run(Box::pin(tasks)).await {
+            tracing::error!(%error, "internal error: the tasks for the store start again");
+        }
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+/// The name of the cluster's folder in the store. A reformed consensus group may use the number of an epoch
+/// again, so it begins a series of its own.
+fn series_name(state: &ClusterState) -> String {
+    match state.generation {
+        0 => state.cluster_id.clone(),
+        generation => format!("{}.{generation}-{}", state.cluster_id, state.group),
+    }
+}

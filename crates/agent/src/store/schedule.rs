@@ -1,0 +1,184 @@
+//! Decides when a base backup is made: when one is due, and when a person asks for one.
+
+use std::time::Duration;
+
+use trine_api::{ApiError, BackupRequest, BackupStatus};
+use trine_platform::error_chain;
+use trine_protocol::Moment;
+use trine_store::{Manifest, Store, StoreError};
+
+use super::Context;
+use super::backup::{BackupError, make_backup};
+use crate::node::{BackupSurvey, Node, ShipOrder, StoreTask};
+
+/// The pause after a failed automatic backup doubles from the first of these times to the second.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
+/// This many failures in a row are a problem. A failover alone makes one or two backups fail.
+const MAX_FAILURES: u32 = 3;
+/// How often the shipper lists the newest log, to find pieces that the storage has accepted and lost.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What the shipper remembers about the automatic backups.
+#[derive(Default)]
+struct Schedule {
+    /// Forgotten whenever another node may have made a backup.
+    checked: Option<CheckedLog>,
+    failures: u32,
+    failed_at: Option<Moment>,
+    /// Whether an attempt has found the previous backup damaged.
+    needs_full: bool,
+}
+
+/// The store had the whole log from the newest backup up to `offset`.
+struct CheckedLog {
+    survey: BackupSurvey,
+    offset: u64,
+    at: Moment,
+}
+
+/// Accepts a person's request. The backup begins when no other backup runs on this node.
+pub(crate) fn request_backup(node: &Node, request: BackupRequest) -> Result<BackupStatus, ApiError> {
+    if node.config.store.is_none() {
+        return Err(ApiError::wrong_use(
+            "this cluster has no store: set store.url in trine.toml on every node",
+        ));
+    }
+    if let Some(flaw) = request.flaw() {
+        return Err(ApiError::wrong_use(flaw));
+    }
+    let status = BackupStatus { requested_ms: node.clock.wall_ms(), ..BackupStatus::default() };
+    let is_accepted = node.store.requested.send_if_modified(|requested| {
+        let is_free = requested.as_ref().is_none_or(|(_, earlier)| earlier.has_ended());
+        if is_free {
+            *requested = Some((request, status.clone()));
+        }
+        is_free
+    });
+    let busy =
+        || ApiError::wrong_use(format!("{} still makes an earlier backup: wait for its end", node.me()));
+    is_accepted.then_some(status).ok_or_else(busy)
+}
+
+pub(super) async fn make_backups(cx: &Context) {
+    let state = &cx.node.store;
+    let (mut orders, mut requests) = (state.order.subscribe(), state.requested.subscribe());
+    let mut schedule = Schedule::default();
+    // The task may have been dropped during a backup.
+    state.is_backing_up.send_replace(false);
+    loop {
+        let requested = requests.borrow_and_update().clone().filter(|(_, status)| !status.has_ended());
+        let order = orders.borrow_and_update().clone();
+        let is_mine = |order: &ShipOrder| {
+            order.shipper == *cx.node.me() && order.backup_on.as_ref().is_none_or(|node| node == cx.node.me())
+        };
+        if let Some((request, _)) = requested {
+            make_requested(cx, request).await;
+            schedule.checked = None;
+        } else if let Some(order) = order.filter(is_mine) {
+            schedule.run(cx, &order).await;
+        } else {
+            schedule = Schedule::default();
+            state.survey.send_replace(None);
+            state.set_problem(StoreTask::Backup, None);
+            state.set_problem(StoreTask::Expiry, None);
+        }
+        state.is_backing_up.send_replace(false);
+        tokio::select! {
+            _ = orders.changed() => {}
+            _ = requests.changed() => {}
+        }
+    }
+}
+
+async fn make_requested(cx: &Context, request: BackupRequest) {
+    let requested = &cx.node.store.requested;
+    let update = |change: &dyn Fn(&mut BackupStatus)| {
+        requested.send_modify(|requested| requested.iter_mut().for_each(|(_, status)| change(status)));
+    };
+    match make_backup(cx, request, &|bytes| update(&|status| status.read_bytes = bytes)).await {
+        Ok(made) => {
+            update(&|status| {
+                status.id = Some(made.id.to_string());
+                status.stored_bytes = made.stored_bytes;
+            });
+            expire(cx).await;
+        }
+        Err(error) => update(&|status| status.problem = Some(error_chain(&error))),
+    }
+}
+
+impl Schedule {
+    /// Makes a backup if one is due, and pauses after failures.
+    async fn run(&mut self, cx: &Context, order: &ShipOrder) {
+        let clock = &cx.node.clock;
+        let pause = RETRY_PAUSES.0.saturating_mul(1 << self.failures.saturating_sub(1).min(16));
+        if self.failed_at.is_some_and(|at| clock.now().since(at) < pause.min(RETRY_PAUSES.1)) {
+            return;
+        }
+        let problem = match self.make_if_due(cx, order).await {
+            Ok(()) => {
+                *self = Self { checked: self.checked.take(), ..Self::default() };
+                None
+            }
+            Err(error) => {
+                (self.failures, self.failed_at) = (self.failures + 1, Some(clock.now()));
+                self.needs_full |= matches!(&error, BackupError::Store(error) if error.is_damage());
+                let error = error_chain(&error);
+                tracing::warn!(error, "a base backup has failed, and is tried again");
+                (self.failures >= MAX_FAILURES).then(|| format!("the base backups fail: {error}"))
+            }
+        };
+        cx.node.store.set_problem(StoreTask::Backup, problem);
+    }
+
+    async fn make_if_due(&mut self, cx: &Context, order: &ShipOrder) -> Result<(), BackupError> {
+        let (state, clock) = (&cx.node.store, &cx.node.clock);
+        let (Ok(open), Some(stored)) = (state.store_of(&order.log), order.stored) else { return Ok(()) };
+        let mut checked = self.check_log(&open.store, order, stored, clock.now()).await?;
+        // A time in the future would make each new backup useless.
+        let useless_before = cx.source.last_replay_barrier().await.filter(|ms| *ms <= clock.wall_ms());
+        checked.survey.started_ms = checked.survey.started_ms.filter(|ms| Some(*ms) >= useless_before);
+        state.survey.send_replace(Some(checked.survey.clone()));
+        let age = |started_ms: u64| Duration::from_millis(clock.wall_ms().abs_diff(started_ms));
+        if checked.survey.started_ms.is_none_or(|started_ms| age(started_ms) >= cx.config.backup_every) {
+            let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
+            (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
+            state.survey.send_replace(Some(checked.survey.clone()));
+            expire(cx).await;
+        }
+        self.checked = Some(checked);
+        Ok(())
+    }
+
+    /// Finds the newest backup without a name, if the store has the whole log from this backup on. Lists only
+    /// the log that was not checked before.
+    async fn check_log(
+        &mut self,
+        store: &Store,
+        order: &ShipOrder,
+        stored: u64,
+        now: Moment,
+    ) -> Result<CheckedLog, StoreError> {
+        let newest = match self.checked.take().filter(|checked| checked.survey.log == order.log) {
+            Some(checked) if now.since(checked.at) < CHECK_INTERVAL => return Ok(checked),
+            Some(checked) => checked.survey.started_ms.zip(Some(checked.offset)),
+            None => {
+                let is_usable = |b: &Manifest| b.name.is_none() && order.history.contains(b.end);
+                store.backups().await?.into_iter().rfind(is_usable).map(|b| (b.started_ms, b.start))
+            }
+        };
+        let mut survey = BackupSurvey { log: order.log.clone(), started_ms: None };
+        if let Some((started_ms, from)) = newest {
+            survey.started_ms = store.has_log(&order.history, from, stored).await?.then_some(started_ms);
+        }
+        Ok(CheckedLog { survey, offset: stored, at: now })
+    }
+}
+
+async fn expire(cx: &Context) {
+    let state = &cx.node.store;
+    let Some(open) = state.open.borrow().clone().filter(|open| open.can_delete) else { return };
+    let error = open.store.expire(cx.config.retention, cx.node.clock.wall_ms()).await.err();
+    let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));
+    state.set_problem(StoreTask::Expiry, problem);
+}

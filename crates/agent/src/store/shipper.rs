@@ -1,0 +1,168 @@
+//! On any node: carries out the primary's orders.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use trine_engine::LogRead;
+use trine_platform::error_chain;
+use trine_protocol::NodeName;
+use trine_store::{MAX_PIECE_BYTES, Store, StoreError};
+
+use super::Context;
+use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, StoreTask};
+
+/// How long the answer to an order waits for the end of the work.
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// The answer of a node without `[store]`.
+pub(super) const NO_STORE: &str = "trine.toml has no [store]";
+/// A standby gets the log a moment after the primary has written it. It looks this often, with this pause.
+const LOG_POLLS: (u32, Duration) = (20, Duration::from_millis(20));
+/// How long the database may take to answer.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the database is told which log it may remove.
+const KEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Takes an order of a primary. The shipper answers when it is done, or after [`ANSWER_WITHIN`].
+///
+/// # Errors
+/// The node has no store, or `from` is not the primary: a text for people.
+pub(crate) async fn accept_order(
+    node: &Node,
+    from: &NodeName,
+    order: ShipOrder,
+) -> Result<ShipAnswer, String> {
+    let state = &node.store;
+    if node.config.store.is_none() {
+        return Err(NO_STORE.to_owned());
+    }
+    let cluster = node.state();
+    if order.log.epoch != cluster.epoch || cluster.primary() != Some(from) {
+        return Err(format!("{from} is not known as the primary of epoch {}", order.log.epoch));
+    }
+    let (log, round, is_shipper) = (order.log.clone(), order.round, order.shipper == *node.me());
+    state.order.send_if_modified(|latest| {
+        let is_older =
+            |old: &ShipOrder| old.log.series != log.series || (old.log.epoch, old.round) < (log.epoch, round);
+        let is_latest = latest.as_ref().is_none_or(is_older);
+        if is_latest {
+            *latest = Some(order);
+        }
+        is_latest
+    });
+    if is_shipper {
+        let has_ended = |p: &ShipProgress| p.log == log && p.round == round && p.outcome.is_some();
+        let mut shipped = state.shipped.subscribe();
+        let _ = timeout(ANSWER_WITHIN, shipped.wait_for(|p| p.as_ref().is_some_and(has_ended))).await;
+    }
+    Ok(ShipAnswer {
+        instance: state.instance(),
+        progress: state.shipped.borrow().clone(),
+        survey: state.survey.borrow().clone(),
+        is_backing_up: *state.is_backing_up.borrow(),
+    })
+}
+
+/// Carries out each order that names this node. Orders that arrive meanwhile are skipped, except the last.
+pub(super) async fn ship(cx: &Context) {
+    let state = &cx.node.store;
+    let mut orders = state.order.subscribe();
+    // The log whose history this node has stored.
+    let mut announced = None;
+    while orders.changed().await.is_ok() {
+        let Some(order) = orders.borrow_and_update().clone().filter(|o| o.shipper == *cx.node.me()) else {
+            continue;
+        };
+        let own =
+            state.shipped.borrow().as_ref().filter(|own| own.log == order.log).and_then(|own| own.stored);
+        let stored = own.max(order.stored);
+        let mut progress = ShipProgress { log: order.log.clone(), round: order.round, stored, outcome: None };
+        let outcome = match state.store_of(&order.log) {
+            Ok(open) => carry_out(cx, &open.store, &order, &mut progress, &mut announced).await,
+            Err(why) => Ok(ShipOutcome::Failed(why)),
+        };
+        let mut outcome = outcome.unwrap_or_else(|error| ShipOutcome::Failed(error_chain(&error)));
+        // The primary waits for a node that can't reach the store only as long as this node has the log.
+        if let (ShipOutcome::Failed(_), Some(from)) =
+            (&outcome, progress.stored.filter(|from| *from < order.end))
+        {
+            outcome = read_log(cx, &order, from..from + 1).await.err().unwrap_or(outcome);
+        }
+        progress.outcome = Some(outcome);
+        state.shipped.send_replace(Some(progress));
+    }
+}
+
+async fn carry_out(
+    cx: &Context,
+    store: &Store,
+    order: &ShipOrder,
+    progress: &mut ShipProgress,
+    announced: &mut Option<LogId>,
+) -> Result<ShipOutcome, StoreError> {
+    if announced.as_ref() != Some(&order.log) {
+        store.write_history(&order.history).await?;
+        *announced = Some(order.log.clone());
+    }
+    let Some(mut from) = progress.stored else {
+        progress.stored = find_end(store, order).await?;
+        return Ok(if progress.stored.is_some() { ShipOutcome::Done } else { ShipOutcome::Empty });
+    };
+    while from < order.end {
+        let bytes = match read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).await {
+            Ok(bytes) => bytes,
+            Err(outcome) => return Ok(outcome),
+        };
+        store.write_log(order.log.epoch, from, &bytes, &order.marks).await?;
+        from += bytes.len() as u64;
+        progress.stored = Some(from);
+        cx.node.store.shipped.send_replace(Some(progress.clone()));
+    }
+    Ok(ShipOutcome::Done)
+}
+
+/// Finds the end of the log in the store. The listing begins at the newest base backup, to keep it short.
+async fn find_end(store: &Store, order: &ShipOrder) -> Result<Option<u64>, StoreError> {
+    let backups = store.backups().await?;
+    let newest = backups.iter().rfind(|backup| order.history.contains(backup.end));
+    match store.log_end(&order.history, newest.map_or(0, |backup| backup.start)).await? {
+        None if newest.is_some() => store.log_end(&order.history, 0).await,
+        end => Ok(end),
+    }
+}
+
+async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<Vec<u8>, ShipOutcome> {
+    let unavailable = |why: &str| ShipOutcome::Unavailable(why.to_owned());
+    for _ in 0..LOG_POLLS.0 {
+        let read =
+            timeout(DATABASE_TIMEOUT, cx.source.read_log(&order.history, range.start, range.end)).await;
+        match read.map_err(|_| unavailable("the database does not answer"))? {
+            Ok(LogRead::Bytes(bytes)) => return Ok(bytes),
+            Ok(LogRead::Gone) => return Err(ShipOutcome::Gone),
+            Ok(LogRead::NotYet) => sleep(LOG_POLLS.1).await,
+            Err(error) => return Err(unavailable(&error.chain())),
+        }
+    }
+    Err(unavailable("the database has not received this log"))
+}
+
+/// Makes the database keep the log that the store lacks, and no more.
+pub(super) async fn keep_log(cx: &Context) {
+    let state = &cx.node.store;
+    loop {
+        let stored = state.order.borrow().as_ref().and_then(|order| order.stored);
+        let pause = match timeout(DATABASE_TIMEOUT, cx.source.keep_log(stored)).await {
+            Ok(Ok(())) => KEEP_INTERVAL,
+            // The database may be starting. Its own reports say if it fails.
+            failed => {
+                tracing::debug!(?failed, "can't make the database keep its log for the store");
+                ANSWER_WITHIN
+            }
+        };
+        // All nodes have the same data, so one of them is enough to report this.
+        let is_primary = state.shipping.borrow().is_some();
+        let blocker = if is_primary { cx.source.restore_blocker().await } else { None };
+        state.set_problem(StoreTask::Database, blocker);
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,188 @@
+//! Chooses the node that ships the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trine_protocol::{Moment, NodeName};
+
+use crate::node::{ShipOutcome, ShipProgress};
+
+/// The longest time that a shipper may work without a result. A slow store is slow for every node.
+const MAX_PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long the primary ships before a standby gets another try.
+const PRIMARY_TURN: Duration = Duration::from_secs(30);
+
+/// Passes the shipping on from node to node until one succeeds. The standbys come first, because the primary
+/// has the most to do.
+#[derive(Debug)]
+pub(super) struct Takeover {
+    standbys: Vec<NodeName>,
+    primary: NodeName,
+    shipper: NodeName,
+    /// When the shipper was chosen.
+    chosen: Moment,
+    /// When the shipper was chosen, or last made progress.
+    active: Moment,
+    least_patience: Duration,
+    patience: Duration,
+    /// The first round whose outcome has not been acted on. `None`: the shipper has had no order yet.
+    open_round: Option<u64>,
+    /// Why each node has failed, since the last progress.
+    failures: BTreeMap<NodeName, ShipOutcome>,
+}
+
+impl Takeover {
+    /// A shipper is replaced at once when it fails, and after `patience` without progress.
+    pub(super) fn new(standbys: Vec<NodeName>, primary: NodeName, patience: Duration, now: Moment) -> Self {
+        let shipper = standbys.first().unwrap_or(&primary).clone();
+        let failures = BTreeMap::new();
+        Self {
+            standbys,
+            primary,
+            shipper,
+            chosen: now,
+            active: now,
+            least_patience: patience,
+            patience,
+            open_round: None,
+            failures,
+        }
+    }
+
+    pub(super) fn shipper(&self) -> &NodeName {
+        &self.shipper
+    }
+
+    /// The outcome in the shipper's answer to the order `round`, if it is news. A slow shipper answers with
+    /// the outcome of an earlier order.
+    pub(super) fn new_outcome(&mut self, round: u64, progress: Option<ShipProgress>) -> Option<ShipOutcome> {
+        let open_round = *self.open_round.get_or_insert(round);
+        let progress =
+            progress.filter(|progress| progress.round >= open_round && progress.outcome.is_some())?;
+        self.open_round = Some(progress.round + 1);
+        progress.outcome
+    }
+
+    /// The shipper has stored more, or has nothing left to do.
+    pub(super) fn succeeded(&mut self, now: Moment) {
+        self.failures.clear();
+        self.patience = self.least_patience.max(now.since(self.active).min(self.patience));
+        self.active = now;
+    }
+
+    /// The shipper has failed.
+    pub(super) fn failed(&mut self, outcome: ShipOutcome, now: Moment) {
+        self.failures.insert(self.shipper.clone(), outcome);
+        let mut later = self.standbys.iter().skip_while(|node| **node != self.shipper).skip(1);
+        let next = if self.shipper == self.primary { self.standbys.first() } else { later.next() };
+        self.choose(next.unwrap_or(&self.primary).clone(), now);
+    }
+
+    /// The shipper still works, without a result so far.
+    pub(super) fn waited(&mut self, now: Moment) {
+        if now.since(self.active) > self.patience {
+            self.patience = (self.patience * 2).min(MAX_PATIENCE.max(self.least_patience));
+            self.failed(ShipOutcome::Failed("the store does not answer".to_owned()), now);
+        }
+    }
+
+    /// Relieves the primary after its turn, if one of the standbys `is_ready`.
+    pub(super) fn relieve_primary(&mut self, is_ready: impl Fn(&NodeName) -> bool, now: Moment) {
+        if self.shipper == self.primary
+            && now.since(self.chosen) > PRIMARY_TURN
+            && let Some(standby) = self.standbys.iter().find(|node| is_ready(node))
+        {
+            self.choose(standby.clone(), now);
+        }
+    }
+
+    /// Whether no node that answers has the log that the store needs next. A node that only fails to reach
+    /// the store may still have it.
+    pub(super) fn is_log_lost(&self) -> bool {
+        let lacks =
+            |node| matches!(self.failures.get(node), Some(ShipOutcome::Gone | ShipOutcome::Unavailable(_)));
+        self.failures.get(&self.primary) == Some(&ShipOutcome::Gone) && self.standbys.iter().all(lacks)
+    }
+
+    /// Why the log is not shipped, for people.
+    pub(super) fn reason(&self) -> Option<String> {
+        let describe = |(node, outcome): (&NodeName, &ShipOutcome)| match outcome {
+            ShipOutcome::Failed(why) => Some((0, format!("{node}: {why}"))),
+            ShipOutcome::Gone => Some((1, format!("{node} no longer has the log"))),
+            ShipOutcome::Unavailable(why) => Some((2, format!("{node}: {why}"))),
+            ShipOutcome::Done | ShipOutcome::Empty => None,
+        };
+        self.failures.iter().filter_map(describe).min().map(|(_, text)| text)
+    }
+
+    fn choose(&mut self, node: NodeName, now: Moment) {
+        (self.shipper, self.chosen, self.active) = (node, now, now);
+        self.open_round = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trine_protocol::Epoch;
+
+    use super::*;
+    use crate::node::LogId;
+
+    fn at(seconds: u64) -> Moment {
+        Moment::from_nanos(seconds * 1_000_000_000)
+    }
+
+    fn takeover() -> Takeover {
+        let name = |name: &str| name.parse().unwrap();
+        Takeover::new(vec![name("n2"), name("n3")], name("n1"), Duration::from_secs(3), at(0))
+    }
+
+    #[test]
+    fn a_silent_shipper_is_replaced_and_the_next_one_has_more_time() {
+        let mut t = takeover();
+        let shippers = [3, 4, 10, 11, 24].map(|second| {
+            t.waited(at(second));
+            t.shipper().to_string()
+        });
+        assert_eq!(shippers, ["n2", "n3", "n3", "n1", "n2"]);
+    }
+
+    #[test]
+    fn a_late_outcome_counts_once_and_an_outcome_of_an_earlier_turn_never() {
+        let log = LogId { series: "c".into(), instance: None, epoch: Epoch(2), begun_at: None };
+        let ended = |round| {
+            Some(ShipProgress { log: log.clone(), round, stored: None, outcome: Some(ShipOutcome::Empty) })
+        };
+        let mut t = takeover();
+        assert_eq!(t.new_outcome(5, ended(2)), None);
+        assert_eq!(t.new_outcome(6, ended(5)), Some(ShipOutcome::Empty));
+        assert_eq!(t.new_outcome(7, ended(5)), None);
+    }
+
+    #[test]
+    fn the_primary_ships_only_while_no_standby_can() {
+        let mut t = takeover();
+        t.failed(ShipOutcome::Gone, at(1));
+        t.failed(ShipOutcome::Gone, at(1));
+        t.relieve_primary(|_| true, at(2));
+        t.relieve_primary(|_| false, at(40));
+        assert_eq!(t.shipper().as_str(), "n1");
+        t.relieve_primary(|node| node.as_str() == "n3", at(41));
+        assert_eq!(t.shipper().as_str(), "n3");
+    }
+
+    #[test]
+    fn the_log_is_not_lost_while_a_node_only_fails_to_reach_the_store() {
+        let mut t = takeover();
+        for outcome in [ShipOutcome::Failed("503".into()), ShipOutcome::Gone, ShipOutcome::Gone] {
+            t.failed(outcome, at(1));
+        }
+        assert!(!t.is_log_lost());
+        assert_eq!(t.reason().as_deref(), Some("n2: 503"));
+        t.failed(ShipOutcome::Unavailable("no answer".into()), at(2));
+        assert!(t.is_log_lost());
+        t.succeeded(at(3));
+        assert!(!t.is_log_lost());
+    }
+}

@@ -1,0 +1,177 @@
+//! The arguments for backups and restores.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+use jiff::Timestamp;
+use trine_protocol::NodeName;
+use trine_store::{RestoreTarget, StoreUrl};
+
+use super::cluster::ClusterArgs;
+use crate::since::parse_since;
+
+pub(super) const BACKUP_HELP: &str = "\
+Make a base backup now, or look at the backups.
+
+A cluster with [store] in its trine.toml ships its log to the store every second, and makes a base backup \
+every day by itself. This command makes one more, and ends when the backup can be restored. A backup with a \
+name stays until you delete it.";
+
+pub(super) const RESTORE_HELP: &str = "\
+Create a new cluster from the store, as the old one was at any time.
+
+A restore only reads the store, and does not need the old cluster. The new cluster has new passwords for app \
+and for the agents; `trine endpoints` shows them. All other accounts are as they were.
+
+On this machine:
+  trine restore --from URL --key-file store.key --to '10 minutes ago' --dir DIR
+
+On three machines: run `trine init`, then on the first node, before its agent starts:
+  trine restore --from URL --key-file store.key --config DIR/trine.toml";
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<BackupCommand>,
+    /// Keep the backup under this name until it is deleted
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Store all blocks, even those that an earlier backup has
+    #[arg(long)]
+    pub(crate) full: bool,
+    /// The node whose files are read [default: the node that ships the log]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node: Option<NodeName>,
+    #[command(flatten)]
+    pub(crate) target: ClusterArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Show the base backups, and the times that can be restored
+    List(StoreArgs),
+    /// Read and check everything in the store that a restore may need
+    Verify(StoreArgs),
+    /// Delete a backup that has a name
+    Delete(DeleteBackupArgs),
+}
+
+/// Which store.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("store").required(true).args(["dir", "config", "from"])))]
+pub(crate) struct StoreArgs {
+    /// A local cluster's folder
+    #[arg(long)]
+    pub(crate) dir: Option<PathBuf>,
+    /// A node's configuration
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The store: file:///PATH or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL", requires = "key_file")]
+    pub(crate) from: Option<StoreUrl>,
+    /// The cluster's store.key
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// The cluster's name, or its folder in the store, if the key opens several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
+    /// Print one JSON object
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteBackupArgs {
+    /// The name of the backup
+    pub(crate) name: String,
+    /// Confirm that the backup is deleted for ever
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "config", "dry_run"])))]
+pub(crate) struct RestoreArgs {
+    /// The store: file:///PATH or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL")]
+    pub(crate) from: StoreUrl,
+    /// The old cluster's store.key
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: PathBuf,
+    /// The old cluster's name, or its folder in the store, if the key opens several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
+    /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848), or name:BACKUP
+    #[arg(long, value_name = "TARGET", default_value = "latest", value_parser = parse_target)]
+    pub(crate) to: RestoreTarget,
+    /// Create and start a local cluster in this new folder
+    #[arg(long, conflicts_with = "config")]
+    pub(crate) dir: Option<PathBuf>,
+    /// One setting of the local cluster's trine.toml; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "dir")]
+    pub(crate) set: Vec<String>,
+    /// The configuration of the first node of a new cluster, which gets the data
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Only show what would be restored
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// Create a key file, for a cluster that gets a store later
+    CreateKey(KeyFileArgs),
+    /// Add a new key to a key file; the agents encrypt with it once their file has it
+    RotateKey(KeyFileArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct KeyFileArgs {
+    /// The key file
+    pub(crate) file: PathBuf,
+}
+
+fn parse_target(text: &str) -> Result<RestoreTarget, String> {
+    if text == "latest" {
+        return Ok(RestoreTarget::Latest);
+    }
+    if let Some(name) = text.strip_prefix("name:") {
+        return Ok(RestoreTarget::Backup(name.to_owned()));
+    }
+    let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+    if let Some((high, low)) = text.split_once('/').and_then(|(high, low)| half(high).zip(half(low))) {
+        return Ok(RestoreTarget::Offset(high << 32 | low));
+    }
+    let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848), or \
+                 name:BACKUP";
+    let time = parse_since(text.strip_suffix(" ago").unwrap_or(text)).map_err(|_| forms)?;
+    if time > Timestamp::now() {
+        return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
+    }
+    u64::try_from(time.as_millisecond()).map(RestoreTarget::Time).map_err(|_| forms.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forms_of_a_target() {
+        assert_eq!(parse_target("16/B374D848"), Ok(RestoreTarget::Offset(0x16_B374_D848)));
+        assert_eq!(parse_target("name:a"), Ok(RestoreTarget::Backup("a".into())));
+        // The second form is that of PostgreSQL's now().
+        for time in ["1970-01-01T00:00:01.5Z", "1970-01-01 01:00:01.500123+01"] {
+            assert_eq!(parse_target(time), Ok(RestoreTarget::Time(1500)), "{time}");
+        }
+        assert!(matches!(parse_target("10 minutes ago"), Ok(RestoreTarget::Time(_))));
+        assert!(parse_target("2999-01-01").unwrap_err().contains("future"));
+        assert!(parse_target("yesterday").unwrap_err().contains("name:BACKUP"));
+    }
+}

@@ -1,0 +1,134 @@
+//! `trine backup list`, `verify` and `delete`.
+
+use serde_json::json;
+use trine_engine::OffsetUnit;
+use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint};
+
+use super::open::open;
+use super::progress::bytes_bar;
+use crate::args::{DeleteBackupArgs, StoreArgs};
+use crate::failure::{CliResult, Failure, error_chain};
+use crate::{local_time, print};
+
+/// `trine backup list`.
+pub(super) async fn list(args: &StoreArgs) -> CliResult {
+    let store = open(args).await?;
+    let catalog = Catalog::read(&store).await?;
+    let (descriptor, windows) = (store.descriptor(), catalog.windows());
+    let damaged: Vec<String> = catalog.damaged.iter().map(|error| error_chain(error)).collect();
+    if args.json {
+        let backups: Vec<_> = catalog.backups.iter().map(|backup| backup_json(&catalog, backup)).collect();
+        let window =
+            |window: &RecoveryWindow| json!({"from": point_json(window.from), "to": point_json(window.to)});
+        print::json(&json!({
+            "cluster": descriptor.cluster,
+            "series": descriptor.series,
+            "restorable": windows.iter().map(window).collect::<Vec<_>>(),
+            "backups": backups,
+            "damaged": damaged,
+        }));
+        return Ok(());
+    }
+    print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
+    print::line(describe_windows(&windows));
+    print::line(format!("\n{:<21} {:<19} {:<11} {:>9} {:>9}", "BACKUP", "ENDED", "KIND", "SIZE", "STORED"));
+    for backup in &catalog.backups {
+        print::line(format!(
+            "{:<21} {:<19} {:<11} {:>9} {:>9}{}",
+            backup.name.clone().unwrap_or_else(|| backup.id.to_string()),
+            local_time::from_ms(backup.finished_ms),
+            kind(backup),
+            print::bytes(backup.size),
+            print::bytes(backup.stored_bytes),
+            if catalog.is_restorable(backup) { "" } else { " no log" },
+        ));
+    }
+    damaged.iter().for_each(|problem| print::line(format!("! {problem}")));
+    Ok(())
+}
+
+/// The times that can be restored, one range on each line. Names the gaps by the lines around them.
+pub(super) fn describe_windows(windows: &[RecoveryWindow]) -> String {
+    let describe = |window: &RecoveryWindow| {
+        format!(
+            "restorable from {}\n             to {}",
+            describe_point(window.from),
+            describe_point(window.to)
+        )
+    };
+    match windows {
+        [] => "nothing can be restored yet".to_owned(),
+        _ => windows.iter().map(describe).collect::<Vec<_>>().join("\n     then a gap\n"),
+    }
+}
+
+pub(super) fn describe_point(point: RestorePoint) -> String {
+    let position = OffsetUnit::Bytes.format(point.position);
+    match point.time_ms {
+        Some(time_ms) => format!("{}, position {position}", local_time::with_zone(time_ms)),
+        None => format!("position {position}"),
+    }
+}
+
+pub(super) fn point_json(point: RestorePoint) -> serde_json::Value {
+    let position = OffsetUnit::Bytes.format(point.position);
+    json!({"time_ms": point.time_ms, "position": position, "epoch": point.position.epoch})
+}
+
+fn kind(backup: &Manifest) -> &'static str {
+    match backup {
+        Manifest { name: Some(_), .. } => "named",
+        _ if backup.is_full() => "full",
+        _ => "incremental",
+    }
+}
+
+fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
+    json!({
+        "id": backup.id,
+        "name": backup.name,
+        "kind": kind(backup),
+        "node": backup.node,
+        "started_ms": backup.started_ms,
+        "finished_ms": backup.finished_ms,
+        "position": OffsetUnit::Bytes.format(backup.end),
+        "size_bytes": backup.size,
+        "stored_bytes": backup.stored_bytes,
+        "has_log": catalog.is_restorable(backup),
+    })
+}
+
+/// `trine backup verify`.
+pub(super) async fn verify(args: &StoreArgs) -> CliResult {
+    let catalog = Catalog::read(&open(args).await?).await?;
+    let bar = bytes_bar("checking", Some(catalog.verify_bytes()));
+    let report = catalog.verify(&|bytes| bar.inc(bytes)).await;
+    drop(bar);
+    if args.json {
+        print::json(&report);
+    } else {
+        report.problems.iter().for_each(|problem| print::line(format!("! {problem}")));
+        let log = print::bytes(report.intact_log_bytes);
+        print::line(format!("intact: {} base backups, {log} of log", report.intact_backups));
+    }
+    if report.problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed("the store has problems").hint("`trine backup --full` makes later times restorable"))
+}
+
+/// `trine backup delete`.
+pub(super) async fn delete(args: &DeleteBackupArgs) -> CliResult {
+    let store = open(&args.store).await?;
+    if !args.yes {
+        let message = format!("a deleted backup of {} is lost for ever", store.descriptor().cluster);
+        return Err(Failure::not_safe(message).hint("nothing was changed; confirm with --yes"));
+    }
+    let deleted = store.delete_backup(&args.name).await?;
+    if args.store.json {
+        print::json(&json!({"deleted": deleted.id}));
+    } else {
+        print::line(format!("deleted the backup {}", args.name));
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! Finds and opens the store that a command is about.
+
+use std::path::Path;
+
+use trine_agent::{Config, load_store_keys};
+use trine_store::{Descriptor, Store, StoreError, StoreUrl};
+
+use crate::args::StoreArgs;
+use crate::failure::{CliResult, Failure};
+use crate::local::LocalCluster;
+use crate::local_time;
+
+/// Opens the store that the arguments name.
+pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
+    if let Some((url, key_file)) = args.from.as_ref().zip(args.key_file.as_ref()) {
+        return open_url(url, key_file, args.cluster.as_deref()).await;
+    }
+    let config = match (&args.config, &args.dir) {
+        (Some(path), _) => Some(Config::load(path)?),
+        (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
+        (None, None) => None,
+    };
+    let (cluster_id, store) =
+        config.and_then(|config| Some((config.cluster_id, config.store?))).ok_or_else(|| {
+            Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
+        })?;
+    open_url(&store.url, &store.key_file, Some(args.cluster.as_ref().unwrap_or(&cluster_id))).await
+}
+
+/// Opens the one series that the key opens. `cluster` is the name or the id of a cluster, or the name of a
+/// series.
+pub(super) async fn open_url(url: &StoreUrl, key_file: &Path, cluster: Option<&str>) -> CliResult<Store> {
+    let keys = load_store_keys(key_file)?;
+    let bucket = url.bucket()?;
+    let all = Descriptor::list(&*bucket).await?;
+    if all.is_empty() {
+        return Err(
+            Failure::wrong_use(format!("{url} has no backups of trine")).hint("use the cluster's store.url")
+        );
+    }
+    let (mut opened, mut refusal) = (Vec::new(), None);
+    for descriptor in all.iter().filter(|descriptor| cluster.is_none_or(|name| is_called(descriptor, name))) {
+        match Store::open(bucket.clone(), &descriptor.series, keys.clone()).await {
+            Ok(store) => opened.push(store),
+            Err(error @ StoreError::WrongKey { .. }) => refusal = Some(error),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if opened.len() > 1 {
+        let series = describe(opened.iter().map(Store::descriptor));
+        return Err(Failure::wrong_use(format!("the key opens several series of backups:{series}"))
+            .hint("choose one, with its / at the end: --cluster FOLDER/"));
+    }
+    opened.pop().ok_or_else(|| match refusal {
+        Some(refusal) => refusal.into(),
+        None => Failure::wrong_use(format!("{url} has no backups of this cluster, only:{}", describe(&all))),
+    })
+}
+
+/// The first series of a cluster has the cluster's id as its name. Only with `/` does this id mean that
+/// series alone, so that nobody restores an old series by mistake.
+fn is_called(descriptor: &Descriptor, name: &str) -> bool {
+    let Descriptor { series, cluster, .. } = descriptor;
+    match name.strip_suffix('/') {
+        Some(folder) => series == folder,
+        None => {
+            cluster == name
+                || series.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        }
+    }
+}
+
+fn describe<'a>(all: impl IntoIterator<Item = &'a Descriptor>) -> String {
+    let line = |d: &Descriptor| {
+        format!("\n  {}/  {}, since {}", d.series, d.cluster, local_time::from_ms(d.created_ms))
+    };
+    all.into_iter().map(line).collect()
+}

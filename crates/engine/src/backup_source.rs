@@ -1,0 +1,95 @@
+//! What an engine must be able to do for backups.
+
+use std::fmt;
+use std::path::Path;
+
+use async_trait::async_trait;
+use trine_protocol::Position;
+use trine_store::{FileChunk, LogHistory, LogReader};
+
+use crate::EngineError;
+
+/// The log and the files of a database, as the store needs them.
+///
+/// The methods run on the caller's runtime, so that a backup never delays the engine's other operations. They
+/// have no time limits, and may be dropped at any time.
+#[async_trait]
+pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
+    /// On a primary: the end of the durable log. Called ten times a second.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
+    async fn log_end(&self) -> Result<Position, EngineError>;
+
+    /// On a primary: makes a checkpoint. Returns an offset such that no later snapshot needs the log before
+    /// it.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
+    async fn checkpoint(&self) -> Result<u64, EngineError>;
+
+    /// On any node: reads the log of `history` from the offset `from` on, at most up to `to`.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or the log can't be read.
+    async fn read_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<LogRead, EngineError>;
+
+    /// On any node: keeps the log from the offset `from` on, within the limit that protects the disk. `None`:
+    /// keeps what is kept now.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or an error of the database.
+    async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError>;
+
+    /// Why a restore of this database would fail although the store has everything. `None`: no reason is
+    /// known.
+    async fn restore_blocker(&self) -> Option<String>;
+
+    /// When the database last wrote log that a restore can't replay, in milliseconds since the Unix epoch.
+    /// The log after this time needs a base backup that begins after it. The time may be too late, never too
+    /// early.
+    async fn last_replay_barrier(&self) -> Option<u64>;
+
+    /// On any node: begins to read the files, once this node has applied the log up to `after`.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::BackupFailed`], or an error of the database.
+    async fn snapshot(&self, after: Position) -> Result<Box<dyn Snapshot>, EngineError>;
+
+    /// Replays `log` onto the files of a snapshot in `folder`, which belongs to the agent's user. Afterwards
+    /// [`Engine::adopt`](crate::Engine::adopt) accepts the folder. `progress` is called with the number of
+    /// bytes of log that were fetched since its last call.
+    ///
+    /// # Errors
+    /// [`EngineError::RestoreFailed`], or the log can't be read or written. The folder is useless then.
+    async fn recover(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError>;
+}
+
+/// The result of [`BackupSource::read_log`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum LogRead {
+    /// At least one byte.
+    Bytes(Vec<u8>),
+    /// This node has not received this part of the log yet.
+    NotYet,
+    /// This node does not have this part of the log any more.
+    Gone,
+}
+
+/// The files of a running database, which changes them meanwhile.
+#[async_trait]
+pub trait Snapshot: Send {
+    /// Returns the next folder, or the next chunk of a file. `None`: the snapshot is complete.
+    ///
+    /// # Errors
+    /// A file can't be read, or the database was stopped or promoted. The snapshot is useless then.
+    async fn next_chunk(&mut self) -> Result<Option<FileChunk>, EngineError>;
+
+    /// The range of the log whose replay makes the files consistent. `None`: the snapshot is not complete.
+    fn log_range(&self) -> Option<std::ops::Range<u64>>;
+}

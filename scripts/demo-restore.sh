@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Starts a cluster with a store, writes to it, destroys all three nodes with their disks, and restores a
+# chosen moment from the store. Compares the rows. Removes everything at the end.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+: "${CARGO_TARGET_DIR:=$PWD/target}"
+export CARGO_TARGET_DIR
+say() { printf '\n==> %s\n' "$*"; }
+field() { sed -n 's/.*"'"$1"'" *: *"\{0,1\}\([^",]*\).*/\1/p' | head -n 1; }
+uri() { "$trine" endpoints --dir "$1" --json | sed -n 's/.*"writer" *: *"\([^"]*\)".*/\1/p' | head -n 1; }
+
+bash scripts/install.sh postgres
+trine=${TRINE_BIN:-$CARGO_TARGET_DIR/demo/trine}
+if [ -z "${TRINE_BIN:-}" ]; then
+    say "Building"
+    # The same build as that of `make demo`.
+    cargo build --profile demo --config profile.demo.package.trine-engine.opt-level=0 -p trine
+fi
+work=$(mktemp -d /var/tmp/trine-restore.XXXXXX)
+chmod 755 "$work"
+clean_up() {
+    for cluster in shop restored; do
+        "$trine" local down --dir "$work/$cluster" --wipe >/dev/null 2>&1 || true
+    done
+    rm -rf "$work"
+}
+trap clean_up EXIT
+
+say "Three nodes, with a directory as their store"
+mkdir "$work/store"
+"$trine" local up --dir "$work/shop" --set "store.url=file://$work/store" >/dev/null
+cp -p "$work/shop/ca/store.key" "$work/store.key"
+from=(--from "file://$work/store" --key-file "$work/store.key")
+old=$(uri "$work/shop")
+# Waits until the store has all that was committed before.
+wait_for_store() {
+    local now restorable
+    now=$(date +%s%3N)
+    for _ in $(seq 600); do
+        restorable=$("$trine" status --dir "$work/shop" --json | field restorable_to_ms)
+        if [[ "$restorable" =~ ^[0-9]+$ ]] && [ "$restorable" -gt $((now + 200)) ]; then return; fi
+        sleep 0.1
+    done
+    "$trine" status --dir "$work/shop"
+    echo "error: the store does not catch up" >&2
+    exit 1
+}
+write() { seq -f "insert into orders (item) values (md5(random()::text || %g));" "$1" | psql -Xq "$old"; }
+rows() {
+    psql -XAt "$1" -c "select count(*) || ' rows, checksum ' || md5(string_agg(o::text, '' order by id))
+        from orders o"
+}
+wait_for_store
+
+say "A client commits 2,000 orders. The primary changes in between"
+psql -Xq "$old" -c 'create table orders (id serial primary key, item text)'
+write 1000
+"$trine" switchover --dir "$work/shop"
+write 1000
+wait_for_store
+moment=$(date -u +%Y-%m-%dT%H:%M:%S.%3NZ)
+expected=$(rows "$old")
+echo "at $moment: $expected"
+
+say "The client commits 500 more, and then somebody deletes half of the table"
+write 500
+psql -Xq "$old" -c 'delete from orders where id % 2 = 0'
+wait_for_store
+rows "$old"
+"$trine" status --dir "$work/shop"
+
+say "All three nodes are killed, and their disks are wiped. Only the store and the key are left"
+for node in n1 n2 n3; do "$trine" local kill-node "$node" --dir "$work/shop"; done
+"$trine" local down --dir "$work/shop" --wipe
+"$trine" backup list "${from[@]}"
+
+say "trine restore ${from[*]} --to $moment --dir $work/restored"
+"$trine" restore "${from[@]}" --to "$moment" --dir "$work/restored" >/dev/null
+found=$(rows "$(uri "$work/restored")")
+printf '\nat the moment: %s\nrestored:      %s\n' "$expected" "$found"
+if [ "$found" != "$expected" ]; then echo "error: the rows differ" >&2; exit 1; fi
+say "The rows are the same. docs/backup.md says how to do this with your own cluster"
