@@ -79,7 +79,9 @@ impl From<StoreError> for Failure {
     fn from(e: StoreError) -> Self {
         let message = error_chain(&e);
         match e {
-            StoreError::Unusable { .. } | StoreError::NoSuchBackup(_) => Self::wrong_use(message),
+            StoreError::Unusable { .. } | StoreError::NoSuchBackup(_) | StoreError::NotNamed(_) => {
+                Self::wrong_use(message)
+            }
             _ => Self::failed(message),
         }
     }

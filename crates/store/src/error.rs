@@ -39,7 +39,10 @@ pub enum StoreError {
     #[error("the store has accepted the object {0}, but does not list or return it: use another store")]
     Forgetful(String),
     /// There is no descriptor.
-    #[error("the store has no backups of {0}")]
+    #[error(
+        "the store lacks this cluster's folder {0}: mount the store or put it back. To begin anew, use \
+         another store.url"
+    )]
     NoSeries(String),
     /// A newer version has written the store.
     #[error("a newer version of trine has written this store (format {0}): use that version")]
@@ -77,6 +80,9 @@ pub enum StoreError {
     /// No backup has this name or id.
     #[error("there is no backup {0}")]
     NoSuchBackup(String),
+    /// The backup has no name.
+    #[error("only a backup with a name can be deleted: {0} expires by itself")]
+    NotNamed(String),
     /// A backup with this name exists.
     #[error("there already is a backup with the name {0}: use another name")]
     NameInUse(String),

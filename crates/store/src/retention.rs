@@ -137,10 +137,13 @@ impl Store {
     /// Deletes a named backup. Its log expires like any other log.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchBackup`]: no named backup has this name or id. Or the storage fails.
+    /// [`StoreError::NoSuchBackup`], [`StoreError::NotNamed`], or the storage fails.
     pub async fn delete_backup(&self, name: &str) -> Result<Manifest, StoreError> {
-        let named = self.backups().await?.into_iter().find(|b| b.name.is_some() && b.is_called(name));
-        let backup = named.ok_or_else(|| StoreError::NoSuchBackup(format!("with the name {name}")))?;
+        let backup = self.backups().await?.into_iter().find(|backup| backup.is_called(name));
+        let backup = backup.ok_or_else(|| StoreError::NoSuchBackup(name.to_owned()))?;
+        if backup.name.is_none() {
+            return Err(StoreError::NotNamed(name.to_owned()));
+        }
         // The manifest goes first. If the rest is interrupted, it is deleted when its chain expires.
         self.delete(&backup.id.manifest_name()).await?;
         self.delete_folder(&format!("{DATA}/{}", backup.chain)).await?;

@@ -76,6 +76,10 @@ impl Store {
         found.filter(|found| *found == *self.descriptor).map(drop).ok_or(StoreError::NoSeries(series.clone()))
     }
 
+    async fn check_not_vanished(&self) -> Result<(), StoreError> {
+        if self.bucket.may_vanish() { self.check_present().await } else { Ok(()) }
+    }
+
     fn full_name(&self, name: &str) -> String {
         format!("{}/{name}", self.descriptor.series)
     }
@@ -93,7 +97,12 @@ impl Store {
     /// Creates an object. Returns the existing object if the name is in use.
     pub(crate) async fn create_raw(&self, name: &str, object: Bytes) -> Result<Option<Bytes>, StoreError> {
         let full_name = self.full_name(name);
-        match self.bucket.create(&full_name, object).await {
+        // The first check keeps objects out of a bare mount point. The second keeps such an object from
+        // counting.
+        self.check_not_vanished().await?;
+        let created = self.bucket.create(&full_name, object).await;
+        self.check_not_vanished().await?;
+        match created {
             Ok(()) => Ok(None),
             // S3 also answers so while another request for this name is under way, which may still fail.
             Err(BucketError::Exists) => self.read_raw(name, None).await.map(Some),

@@ -121,13 +121,10 @@ fn log_that_no_node_has_any_more_is_a_declared_gap() -> Result<()> {
         let cluster = &s.cluster;
         add_step(cluster, "a")?;
         let before = wait_restorable(cluster)?;
-        // A file in the place of the directory makes each request fail.
         let away = store.objects().with_extension("away");
         fs::rename(store.objects(), &away)?;
-        wait_until("the store to be blocked", SOON, || {
-            let _ = fs::remove_dir_all(store.objects());
-            Ok(fs::write(store.objects(), "").is_ok())
-        })?;
+        // This is what an unmounted file system leaves behind.
+        fs::create_dir_all(store.objects())?;
         let in_gap = add_step(cluster, "b")?;
         cluster.wait_status("the lag to be a problem", SOON, |status| status.health == "degraded")?;
         let has_lost = "select count(*) from pg_replication_slots where slot_name = 'trine__store' \
@@ -141,7 +138,11 @@ fn log_that_no_node_has_any_more_is_a_declared_gap() -> Result<()> {
             }
             Ok(kept.iter().all(|count| count == "0"))
         })?;
-        fs::remove_file(store.objects())?;
+        ensure!(
+            store.trine(cluster, &["backup", "list"])?.status.code() == Some(2),
+            "a series in the mount point"
+        );
+        fs::remove_dir_all(store.objects())?;
         fs::rename(&away, store.objects())?;
         wait_event(cluster, &["the store has a gap"], SOON)?;
         add_step(cluster, "c")?;

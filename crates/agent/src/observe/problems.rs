@@ -46,12 +46,12 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
 /// A finding of `trine doctor` about the problems that this node reports. Leaves out what the findings in
 /// `found` say already.
 pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding> {
-    use ProblemKind::{CopiesDiffer, MemberLists, Notifications};
+    use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Store};
     let seen = node.inspection.borrow().clone();
     let reconciler = node.reconciler.borrow().clone();
     let is_new = |problem: &NodeProblem| {
         // These kinds have findings of their own.
-        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications)
+        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
             && !found.iter().any(|finding| finding.places.contains(&problem.text))
     };
     let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
@@ -64,6 +64,20 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
         why: "While it lasts, the node may be unable to serve clients, or to take over in a failover."
             .to_owned(),
         remedy: "see `trine status`, `trine events` and the node's log/agent.log.".to_owned(),
+    })
+}
+
+/// A finding of `trine doctor` about this node's problems with the store.
+pub(crate) fn store_finding(node: &Node) -> Option<Finding> {
+    let places: Vec<String> =
+        node.store.problems.borrow().values().map(|p| strip_os_error_codes(p)).collect();
+    (!places.is_empty()).then(|| Finding {
+        severity: Severity::Warning,
+        what: "the backups are at risk".to_owned(),
+        places,
+        more: 0,
+        why: "Clients notice nothing. But the newest changes may be lost with the nodes.".to_owned(),
+        remedy: "repair the store. `trine backup list` shows what can be restored.".to_owned(),
     })
 }
 

@@ -15,7 +15,7 @@ use trine_protocol::NodeName;
 use trine_transport::CallRefused;
 
 use crate::node::Node;
-use crate::observe::{KeptEntry, kept_entries, problem_finding};
+use crate::observe::{KeptEntry, kept_entries, problem_finding, store_finding};
 
 /// How long the checks of one node may take: a little longer than the limit of the engine.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(11);
@@ -91,6 +91,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
             .and_then(differing_copies),
     );
     found.extend(crate::controller::config_findings(node));
+    found.extend(store_finding(node));
     found.extend(problem_finding(node, &found));
     NodeFindings { version: VERSION.to_owned(), versions: versions.unwrap_or_default(), found, problem }
 }

@@ -155,6 +155,12 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             response_body(&page.map_err(|e| CallRefused::Failed(e.to_string()))?)
         }
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
+        "store/checkpoint" => {
+            if let Some(source) = &node.store.source {
+                source.checkpoint().await.map_err(|e| CallRefused::Failed(e.chain()))?;
+            }
+            response_body(&())
+        }
         "store/sample" => response_body(&next_sample(node).await),
         "engine/examine" => response_body(&own_findings(node).await),
         "engine/verify" => response_body(&start_verification(node)),

@@ -19,6 +19,8 @@ const MAX_CHAIN_AGE_MS: u64 = 7 * 86_400_000;
 const MAX_CHAIN_GROWTH: u64 = 2;
 /// How long the primary may take to name the end of its log.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a checkpoint on the primary may take.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
 const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
 
@@ -63,6 +65,9 @@ pub(super) async fn make_backup(
                     error = error_chain(&error),
                     "can't delete the objects of a failed base backup"
                 );
+            }
+            if matches!(error, BackupError::NoLog) {
+                request_checkpoint(node).await;
             }
             return Err(error);
         }
@@ -112,6 +117,13 @@ fn choose_parent(mut backups: Vec<Manifest>, now_ms: u64) -> Option<Manifest> {
     let goes_on = now_ms.abs_diff(full.started_ms) < MAX_CHAIN_AGE_MS
         && newest.chain_bytes <= full.stored_bytes.saturating_mul(MAX_CHAIN_GROWTH);
     goes_on.then(|| newest.clone())
+}
+
+/// A standby's backup begins at the primary's last checkpoint. After a gap, only a new checkpoint helps.
+async fn request_checkpoint(node: &Node) {
+    if let Some(primary) = node.state().primary().filter(|primary| *primary != node.me()) {
+        let _: Result<(), _> = node.peers.call(primary, "store/checkpoint", &(), CHECKPOINT_TIMEOUT).await;
+    }
 }
 
 /// The end of the primary's log at a time after this call, and this time.

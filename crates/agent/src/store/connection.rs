@@ -1,5 +1,6 @@
 //! Opens the store, and checks that it is still there.
 
+use std::fs;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -10,6 +11,9 @@ use trine_store::{Keyring, NewSeries, Store, StoreError};
 use super::{Context, series_name};
 use crate::config::load_store_keys;
 use crate::node::{OpenStore, StoreTask};
+
+/// The file in the node's folder with the URL and the series that this node has opened last.
+const USED_STORE_FILE: &str = "store.used";
 
 /// The pause between two checks of a store that works. Each check is one small request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -74,6 +78,14 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
 async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, StoreError> {
     let url = cx.config.url.clone();
     let bucket = Blocking::Threads.run(move || url.bucket()).await?;
+    let (record, used) = (cx.node.config.dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
+    let path = record.clone();
+    let was_used =
+        Blocking::Threads.run(move || fs::read_to_string(path)).await.is_ok_and(|text| text == used);
+    if was_used {
+        // The store may only be unmounted. A new series in its place would take log that the real one needs.
+        Store::open(bucket.clone(), series, keys.clone()).await?;
+    }
     let new = NewSeries {
         series: series.to_owned(),
         cluster: cx.node.config.cluster.clone(),
@@ -81,5 +93,12 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, St
         created_ms: cx.node.clock.wall_ms(),
     };
     let (store, features) = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;
+    if !was_used {
+        let write = move || {
+            let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());
+            written.map_err(|source| StoreError::Write { path: record, source })
+        };
+        Blocking::Threads.run(write).await?;
+    }
     Ok(OpenStore { store, can_delete: features.can_delete })
 }

@@ -82,6 +82,7 @@ pub(crate) struct StoreArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(override_usage = "trine backup delete <NAME> --yes [OPTIONS]")]
 pub(crate) struct DeleteBackupArgs {
     /// The name of the backup
     pub(crate) name: String,
@@ -93,6 +94,7 @@ pub(crate) struct DeleteBackupArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]")]
 #[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "config", "dry_run"])))]
 pub(crate) struct RestoreArgs {
     /// The store: file:///PATH or s3://BUCKET/PREFIX

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trine_engine::OffsetUnit;
-use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint};
+use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint, RestoreTarget};
 
 use super::open::open;
 use super::progress::bytes_bar;
@@ -102,8 +102,11 @@ fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
 pub(super) async fn verify(args: &StoreArgs) -> CliResult {
     let catalog = Catalog::read(&open(args).await?).await?;
     let bar = bytes_bar("checking", Some(catalog.verify_bytes()));
-    let report = catalog.verify(&|bytes| bar.inc(bytes)).await;
+    let mut report = catalog.verify(&|bytes| bar.inc(bytes)).await;
     drop(bar);
+    if catalog.plan(&RestoreTarget::Latest).await.is_err() {
+        report.problems.push("the newest log has no base backup, so it can't be restored".to_owned());
+    }
     if args.json {
         print::json(&report);
     } else {

@@ -34,9 +34,8 @@ pub(super) async fn open_url(url: &StoreUrl, key_file: &Path, cluster: Option<&s
     let bucket = url.bucket()?;
     let all = Descriptor::list(&*bucket).await?;
     if all.is_empty() {
-        return Err(
-            Failure::wrong_use(format!("{url} has no backups of trine")).hint("use the cluster's store.url")
-        );
+        return Err(Failure::wrong_use(format!("{url} has no backups of trine"))
+            .hint("use the cluster's store.url, without the cluster's own folder"));
     }
     let (mut opened, mut refusal) = (Vec::new(), None);
     for descriptor in all.iter().filter(|descriptor| cluster.is_none_or(|name| is_called(descriptor, name))) {

@@ -63,7 +63,12 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
 }
 
 async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult<RestorePlan> {
+    let other_key = catalog.damaged.iter().find(|error| matches!(error, StoreError::WrongKey { .. }));
     catalog.plan(target).await.map_err(|error| match error {
+        StoreError::OutsideWindows | StoreError::NothingRestorable if other_key.is_some() => {
+            Failure::failed("the key file does not open all base backups")
+                .hint("use the cluster's newest store.key")
+        }
         StoreError::OutsideWindows => {
             let what = match target {
                 RestoreTarget::Latest => "the newest log has no base backup".to_owned(),
@@ -94,7 +99,7 @@ fn describe_plan(store: &Store, target: &RestoreTarget, plan: &RestorePlan) -> S
     if let RestoreTarget::Time(time_ms) = target {
         lines.push(format!("  asked for    {}", local_time::with_zone(*time_ms)));
     }
-    lines.push(format!("  last change  {}", describe_point(plan.point)));
+    lines.push(format!("  restores     {}", describe_point(plan.point)));
     lines.push(format!("  base backup  {}, {}", plan.backup.id, print::bytes(plan.backup.size)));
     lines.push(format!("  log          {}", print::bytes(plan.log.to - plan.log.from)));
     lines.join("\n")
@@ -102,11 +107,11 @@ fn describe_plan(store: &Store, target: &RestoreTarget, plan: &RestorePlan) -> S
 
 /// Makes the restored data the first copy of the seed node of a new cluster.
 async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: RestorePlan) -> CliResult {
-    daemon::check_new_seed(config)?;
     if config.data_dir().exists() {
         let message = format!("{} exists, and a restore overwrites nothing", config.data_dir().display());
         return Err(Failure::not_safe(message).hint("use the first node of a new cluster"));
     }
+    daemon::check_new_seed(config)?;
     let (found, wanted) = (&store.descriptor().engine, config.engine.kind.as_str());
     if found != wanted {
         return Err(Failure::wrong_use(format!("the backups are of {found}, but this node runs {wanted}")));

@@ -61,7 +61,13 @@ pub(crate) async fn up_with_data(
         keep: true,
         json,
     };
-    create_and_start(&args, fill).await
+    let started = create_and_start(&args, fill).await;
+    started.map_err(|failure| match LocalCluster::open(dir) {
+        Ok(_) => {
+            failure.hint(format!("the data is restored; go on with: trine local up --dir {}", dir.display()))
+        }
+        Err(_) => failure,
+    })
 }
 
 /// `fill` may make the first copy of a new cluster, on the seed node.

@@ -48,6 +48,12 @@ pub trait Bucket: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`BucketError::Denied`], or another failure of the storage.
     async fn delete(&self, name: &str) -> Result<(), BucketError>;
+
+    /// Whether the storage may disappear, and still accept objects. A directory that is moved or unmounted is
+    /// created anew by the next write, on another disk.
+    fn may_vanish(&self) -> bool {
+        false
+    }
 }
 
 /// An object in a listing.

@@ -36,11 +36,15 @@ pub(super) struct S3Location {
 
 /// A [`Bucket`] that the crate `object_store` provides.
 #[derive(Debug)]
-pub(super) struct ObjectBucket(Box<dyn ObjectStore>);
+pub(super) struct ObjectBucket {
+    objects: Box<dyn ObjectStore>,
+    is_directory: bool,
+}
 
 impl ObjectBucket {
     pub(super) fn directory(path: &std::path::Path) -> Result<Self, Error> {
-        Ok(Self(Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true))))
+        let objects = Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true));
+        Ok(Self { objects, is_directory: true })
     }
 
     pub(super) fn s3(location: &S3Location) -> Result<Self, Error> {
@@ -60,22 +64,23 @@ impl ObjectBucket {
         if let Some(endpoint) = &location.endpoint {
             builder = builder.with_endpoint(endpoint).with_allow_http(true);
         }
-        Ok(Self(Box::new(PrefixStore::new(builder.build()?, location.prefix.clone()))))
+        let objects = Box::new(PrefixStore::new(builder.build()?, location.prefix.clone()));
+        Ok(Self { objects, is_directory: false })
     }
 }
 
 #[async_trait]
 impl Bucket for ObjectBucket {
     async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
-        let created = self.0.put_opts(&Path::from(name), content.into(), PutMode::Create.into()).await;
+        let created = self.objects.put_opts(&Path::from(name), content.into(), PutMode::Create.into()).await;
         created.map(drop).map_err(bucket_error)
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
         let path = Path::from(name);
         match range {
-            Some(range) => self.0.get_range(&path, range).await.map_err(bucket_error),
-            None => self.0.get(&path).await.map_err(bucket_error)?.bytes().await.map_err(bucket_error),
+            Some(range) => self.objects.get_range(&path, range).await.map_err(bucket_error),
+            None => self.objects.get(&path).await.map_err(bucket_error)?.bytes().await.map_err(bucket_error),
         }
     }
 
@@ -87,22 +92,26 @@ impl Bucket for ObjectBucket {
         };
         let folder = Path::from(folder);
         let objects = match after {
-            "" => self.0.list(Some(&folder)),
-            after => self.0.list_with_offset(Some(&folder), &Path::from(after)),
+            "" => self.objects.list(Some(&folder)),
+            after => self.objects.list_with_offset(Some(&folder), &Path::from(after)),
         };
         objects.map_ok(info).try_collect().await.map_err(bucket_error)
     }
 
     async fn top_folders(&self) -> Result<Vec<String>, BucketError> {
-        let listing = self.0.list_with_delimiter(None).await.map_err(bucket_error)?;
+        let listing = self.objects.list_with_delimiter(None).await.map_err(bucket_error)?;
         Ok(listing.common_prefixes.into_iter().map(String::from).collect())
     }
 
     async fn delete(&self, name: &str) -> Result<(), BucketError> {
-        match self.0.delete(&Path::from(name)).await {
+        match self.objects.delete(&Path::from(name)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(bucket_error(error)),
         }
+    }
+
+    fn may_vanish(&self) -> bool {
+        self.is_directory
     }
 }
 

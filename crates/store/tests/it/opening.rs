@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use trine_store::{BucketFeatures, Descriptor, Keyring, Store, StoreError};
+use trine_store::{BucketFeatures, Descriptor, Keyring, Store, StoreError, StoreUrl};
 
-use crate::fixture::{Fixture, series};
+use crate::fixture::{Fixture, history, series};
 use crate::memory_bucket::MemoryBucket;
 
 async fn open(bucket: &Arc<MemoryBucket>, allow_unconditional: bool) -> Result<BucketFeatures, StoreError> {
@@ -49,4 +49,18 @@ async fn the_objects_of_other_programs_are_ignored() {
     f.store.check_present().await.unwrap();
     f.bucket.state().objects.clear();
     assert!(matches!(f.store.check_present().await, Err(StoreError::NoSeries(_))));
+}
+
+#[tokio::test]
+async fn a_directory_that_is_gone_is_not_created_anew() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    let url: StoreUrl = path.to_str().unwrap().parse().unwrap();
+    assert!(matches!(url.bucket(), Err(StoreError::Unusable { .. })));
+    std::fs::create_dir(&path).unwrap();
+    let opened =
+        Store::open_or_create(url.bucket().unwrap(), series(), Keyring::generate().unwrap(), false).await;
+    std::fs::rename(&path, dir.path().join("away")).unwrap();
+    assert!(matches!(opened.unwrap().0.write_history(&history(&[], 1)).await, Err(StoreError::NoSeries(_))));
+    assert!(!path.exists());
 }

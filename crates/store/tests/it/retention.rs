@@ -59,7 +59,7 @@ async fn the_store_stops_growing_and_keeps_the_retention_and_the_named_backups()
     assert_eq!(f.end_of(RestoreTarget::Offset(1110)).await, None);
     f.store.delete_backup("kept").await.unwrap();
     let automatic = parent.unwrap().id.to_string();
-    assert!(matches!(f.store.delete_backup(&automatic).await, Err(StoreError::NoSuchBackup(_))));
+    assert!(matches!(f.store.delete_backup(&automatic).await, Err(StoreError::NotNamed(_))));
 }
 
 #[tokio::test]
