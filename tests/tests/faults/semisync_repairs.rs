@@ -307,14 +307,13 @@ fn what_readers_run_costs_a_standby_nothing(database: TestDatabase) {
         let readers: Vec<NodeSession> = standbys.iter().map(client).collect::<Result<_>>()?;
         for reader in &readers {
             reader.rows("create temporary table mine (id int)")?;
-            for statement in
-                ["analyze table mine", "optimize table mine", "repair table mine", "repair table ledger"]
-            {
+            for statement in ["analyze table mine", "optimize table mine", "repair table mine"] {
                 reader.rows(statement)?;
             }
+            is_interrupted(reader, "repair table ledger")?;
             let statistics =
                 if database == TestDatabase::Mysql { "update histogram on id" } else { "persistent for all" };
-            reader.rows(&format!("analyze table ledger {statistics}"))?;
+            is_interrupted(reader, &format!("analyze table ledger {statistics}"))?;
         }
         writer.wait_acked(100)?;
         s.cluster.trine_ok(&["switchover", "--to", &standbys[0]])?;
@@ -325,6 +324,32 @@ fn what_readers_run_costs_a_standby_nothing(database: TestDatabase) {
         let now: Vec<usize> = standbys.iter().map(|n| rebuilt(s, n)).collect::<Result<_>>()?;
         ensure!(now == had, "what readers run cost a standby its copy: {had:?}, {now:?}");
         writer.wait_acked(50)
+    });
+}
+
+/// Runs a statement on a standby, which the agent interrupts if it is in a deadlock with the applier.
+fn is_interrupted(reader: &NodeSession, statement: &str) -> Result<bool> {
+    match reader.rows(statement) {
+        Err(error) if format!("{error:#}").contains("interrupted") => Ok(true),
+        rows => Ok(rows?.concat().concat().contains("interrupted")),
+    }
+}
+
+/// About one of a hundred such statements gets between two workers of MariaDB's applier.
+#[test]
+fn a_repair_on_a_standby_does_not_stop_the_applier() {
+    scenario_on(TestDatabase::Mariadb, "repairs", Options::local(), |s| {
+        let load = WriterOptions { clients: 8, pace_ms: 0, dsn: s.cluster.writers()?, ..Default::default() };
+        s.writer_with(load)?.wait_acked(200)?;
+        let dir = &s.cluster.node(&s.cluster.wait_healthy()?.standbys()[0]).dir;
+        let password = SecretsFile::read(dir)?.app_password;
+        let reader = NodeSession::open(&dir.join("run/db/mysqld.sock"), "app", Some(password))?;
+        for _ in 0..3000 {
+            if is_interrupted(&reader, "repair table app.ledger")? {
+                break;
+            }
+        }
+        Ok(())
     });
 }
 

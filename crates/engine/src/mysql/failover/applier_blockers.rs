@@ -40,6 +40,33 @@ impl Mysql {
         Ok(session.value::<u64>(ACTION, &waits).await? != 0)
     }
 
+    /// On a standby of MariaDB: interrupts clients' statements that are in a deadlock with the applier.
+    ///
+    /// A statement such as `repair table` asks for an exclusive lock, even on a standby that then refuses the
+    /// statement. The statement waits for a worker of the applier. This worker waits for an earlier
+    /// transaction, whose worker waits behind the statement. MariaDB does not find this cycle. MySQL does.
+    pub(in crate::mysql) async fn interrupt_deadlocked_readers(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<(), EngineError> {
+        let processes = self.info().process_list;
+        let worker = format!("exists (select 1 from {processes} where user = 'system user' and state like");
+        // Other statements wait behind the applier, and never before it.
+        let deadlocked = format!(
+            "select id from {processes} where user <> 'system user' and time >= 1 \
+             and state = 'Waiting for table metadata lock' and info rlike '(?i)(repair|optimize|analyze) ' \
+             and {worker} 'Waiting for table metadata lock') and {worker} 'Waiting for prior transaction%')"
+        );
+        for id in session.rows(ACTION, &deadlocked).await?.iter().filter_map(|row| column::<u32>(row, 0)) {
+            session.run_ignoring("unblock its applier", &format!("kill query {id}"), NO_SUCH_THREAD).await?;
+            tracing::warn!(
+                session = id,
+                "interrupted a client's statement that was in a deadlock with the applier"
+            );
+        }
+        Ok(())
+    }
+
     /// On a standby that is cut off from its primary: ends the sessions of all clients if the applier waits
     /// for a lock. With `unconditionally`, ends them whatever the applier waits for.
     pub(in crate::mysql) async fn kill_applier_blockers(

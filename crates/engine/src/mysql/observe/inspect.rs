@@ -150,6 +150,9 @@ impl Mysql {
             update(false);
             return Ok(None);
         }
+        if self.config.dialect == Dialect::MariaDb && progress.age.is_some_and(|age| !age.is_zero()) {
+            self.interrupt_deadlocked_readers(session).await?;
+        }
         // The search for locks is slow on a busy database, so it is made only if a lock would be a problem.
         let mut problem = update(true);
         if problem.is_some() && !self.applier_waits_for_lock(session).await? {
