@@ -31,7 +31,7 @@ measure() {
     sync
     size=$(bytes "$folder") before=$(ticks)
     { time "$@" >output 2>&1; } 2>time || { cat output >&2; exit 1; }
-    [ "$2" = backup ] || before=$(ticks)
+    [ "${2:-}" = backup ] || before=$(ticks)
     awk -v name="$name" -v agents=$(($(ticks) - before)) -v added=$(($(bytes "$folder") - size)) \
         '{ printf "| %s | %.1f | %.1f | %.1f |\n", name, $1, $2 + $3 + agents / 100, added / 1e6 }' time
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
 use trine_api::{NodeRole, NodeStatus, Status};
 use trine_protocol::NodeName;
 
@@ -119,4 +119,17 @@ pub(crate) fn describe_copy(p: &trine_api::ProgressStatus) -> String {
         _ if p.done_bytes > 0 => format!("{}, {}", p.what, print::bytes(p.done_bytes)),
         _ => p.what.clone(),
     }
+}
+
+/// A bar that shows only on a terminal, and disappears when it is dropped. `total` is in bytes.
+pub(crate) fn bytes_bar(message: &str, total: Option<u64>) -> ProgressBar {
+    let template = match total {
+        Some(_) => "  {msg} {bar:24} {bytes:>10} of {total_bytes}, {eta} left",
+        None => "  {msg} {bytes}",
+    };
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
+    bar.with_style(style.progress_chars("━╸─"))
+        .with_message(message.to_owned())
+        .with_finish(ProgressFinish::AndClear)
 }

@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
 use trine_api::{NodeRole, Request, Status, VerificationStatus};
 
@@ -11,6 +11,7 @@ use crate::args::VerifyArgs;
 use crate::connect;
 use crate::failure::{CliResult, Failure};
 use crate::print;
+use crate::progress::bytes_bar;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -69,11 +70,7 @@ fn bar(message: &str) -> Option<ProgressBar> {
         print::note(format!("  {message}"));
         return None;
     }
-    let style = ProgressStyle::with_template("  {msg} {bar:24} {bytes:>10} of {total_bytes}, {eta} left");
-    let bar = ProgressBar::new(0);
-    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("━╸─"));
-    bar.set_message(message.to_owned());
-    Some(bar)
+    Some(bytes_bar(message, Some(0)))
 }
 
 fn show(bar: Option<&ProgressBar>, now: &VerificationStatus) {

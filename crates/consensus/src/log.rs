@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, RaftLogReader, StorageIOError};
 
-use crate::store::{LoadedState, Store};
+use crate::store::{LoadedState, RaftStore};
 use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
 /// The Raft log. Clones share the same log.
@@ -19,7 +19,7 @@ use crate::types::{Entry, LogId, StorageError, Types, Vote};
 /// a few thousand small commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     memory: Arc<RwLock<Memory>>,
 }
 
@@ -33,7 +33,7 @@ struct Memory {
 
 impl Log {
     /// Takes over everything that was read from disk at the start, except the snapshot.
-    pub(crate) fn new(store: Arc<Store>, loaded: &mut LoadedState) -> Self {
+    pub(crate) fn new(store: Arc<RaftStore>, loaded: &mut LoadedState) -> Self {
         let memory = Memory {
             entries: std::mem::take(&mut loaded.log),
             purged: loaded.purged,
@@ -55,7 +55,7 @@ impl Log {
         &self,
         subject: ErrorSubject<u64>,
         verb: ErrorVerb,
-        f: impl FnOnce(&Store) -> io::Result<()> + Send + 'static,
+        f: impl FnOnce(&RaftStore) -> io::Result<()> + Send + 'static,
     ) -> Result<(), StorageError> {
         let done = self.store.run(f).await;
         done.map_err(|e| StorageIOError::new(subject, verb, AnyError::new(&e)).into())

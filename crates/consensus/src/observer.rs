@@ -11,7 +11,7 @@ use trine_protocol::NodeName;
 
 use crate::leader_contact::LeaderContact;
 use crate::membership_changes::MembershipChanges;
-use crate::store::Store;
+use crate::store::RaftStore;
 use crate::types::{Membership, Metrics, Raft, name_of};
 
 /// The published values.
@@ -37,7 +37,7 @@ pub(crate) struct Observer {
     pub(crate) raft: Raft,
     pub(crate) id: u64,
     pub(crate) me: NodeName,
-    pub(crate) store: Arc<Store>,
+    pub(crate) store: Arc<RaftStore>,
     pub(crate) membership_changes: Arc<MembershipChanges>,
     pub(crate) signals: Signals,
     pub(crate) was_voter: watch::Sender<bool>,
@@ -146,7 +146,7 @@ impl Observer {
     /// yet, but the entry that made the node a member is. So a later leader that does not know the id has
     /// seen its removal.
     async fn record_vote(&self) {
-        match self.store.run(Store::save_was_voter).await {
+        match self.store.run(RaftStore::save_was_voter).await {
             Ok(()) => {
                 self.was_voter.send_replace(true);
             }

@@ -37,7 +37,7 @@ use crate::messages::{
 use crate::network::PeerNetwork;
 use crate::observer::{Observer, Signals};
 use crate::state_machine::{StateMachine, StateView};
-use crate::store::{LOG_FILE, Store};
+use crate::store::{LOG_FILE, RaftStore};
 use crate::types::{ConsensusStatus, Membership, Raft, Types, name_of, next_index};
 
 /// The implementation of [`Consensus`] with openraft.
@@ -45,7 +45,7 @@ pub struct RaftConsensus {
     me: NodeName,
     id: u64,
     raft: Raft,
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     peers: Arc<Peers>,
     membership_changes: Arc<MembershipChanges>,
     view: StateView,
@@ -110,7 +110,7 @@ impl RaftConsensus {
         let settings = Arc::new(config.for_openraft()?);
         let (cluster, me) = (config.cluster_id.clone(), config.me.clone());
         let place = disk.display_path(LOG_FILE);
-        let (store, mut loaded) = disk.blocking().run(move || Store::open(&*disk, &cluster, &me)).await?;
+        let (store, mut loaded) = disk.blocking().run(move || RaftStore::open(&*disk, &cluster, &me)).await?;
         let (store, id, was_voter) = (Arc::new(store), loaded.id, watch::Sender::new(loaded.was_voter));
 
         let log = Log::new(store.clone(), &mut loaded);

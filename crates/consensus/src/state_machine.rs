@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use trine_protocol::ApplyOutcome;
 
 use crate::levels;
-use crate::store::{Store, StoredSnapshot};
+use crate::store::{RaftStore, StoredSnapshot};
 use crate::types::{Entry, LogId, SnapshotMeta, State, StorageError, StoredMembership, Types, next_index};
 
 /// The state machine. The state is in memory; the disk has the last snapshot and the log entries after it.
 #[derive(Debug)]
 pub(crate) struct StateMachine {
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     state: Arc<State>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -41,7 +41,7 @@ impl StateMachine {
     /// Creates the state machine from the snapshot, if there is one. openraft then replays the log entries
     /// after the snapshot.
     pub(crate) fn new(
-        store: Arc<Store>,
+        store: Arc<RaftStore>,
         saved: Option<StoredSnapshot>,
     ) -> Result<(Self, StateView), serde_json::Error> {
         let state = match &saved {
@@ -140,7 +140,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
 /// Makes a snapshot of the state as it was when openraft asked for the snapshot.
 pub(crate) struct SnapshotBuilder {
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     state: Arc<State>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -165,7 +165,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 
 /// Saves a snapshot, first on disk and then in memory. An older snapshot never replaces a newer one.
 async fn save_snapshot(
-    store: &Arc<Store>,
+    store: &Arc<RaftStore>,
     slot: &Arc<Mutex<Option<StoredSnapshot>>>,
     saved: StoredSnapshot,
 ) -> Result<(), StorageError> {

@@ -71,7 +71,7 @@ pub(crate) struct LoadedState {
 /// The log file. Each method that changes the file returns after the change is on disk (fsync). All methods
 /// block.
 #[derive(Debug)]
-pub(crate) struct Store {
+pub(crate) struct RaftStore {
     /// `None` once it is closed.
     db: RwLock<Option<Database>>,
     blocking: Blocking,
@@ -121,7 +121,7 @@ impl DbError {
     }
 }
 
-impl Store {
+impl RaftStore {
     /// Opens the log. If this node has never had a log, creates one under a new random id.
     pub(crate) fn open(
         disk: &dyn Disk,

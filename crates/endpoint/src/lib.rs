@@ -37,9 +37,11 @@ mod session;
 mod session_end;
 mod session_log;
 mod session_monitor;
+mod session_refusal;
 mod shared;
 mod termination;
 mod tracker;
+mod unreadable_session;
 
 pub use conn::{Conn, EndpointListener};
 pub use counters::{BusySessions, CounterValues, Counters};

@@ -22,7 +22,8 @@ use crate::login_queue::LoginTurn;
 use crate::session_end::SessionEnd;
 use crate::session_log::SessionLog;
 use crate::session_monitor::{Decision, SessionMonitor};
-use crate::tracker::{SessionRefusal, SessionState, Tracker};
+use crate::session_refusal::SessionRefusal;
+use crate::tracker::{SessionState, Tracker};
 
 /// The maximum size of one read, in bytes. All sessions of a thread read into one shared buffer, and the
 /// bytes are written from there at once. So a session needs memory only for bytes that the other side has not

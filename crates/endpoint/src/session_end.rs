@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::postgres::ReplicationRefusal;
+use crate::session_refusal::SessionRefusal;
 use crate::termination::{TerminationMessage, TerminationReason};
-use crate::tracker::{SessionRefusal, SessionState};
+use crate::tracker::SessionState;
 use crate::{Conn, Destination, EndpointKind, Route, Target};
 
 /// The maximum number of bytes that the endpoint still reads from a client after the last message. Then it

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use tracing::debug;
 
 use crate::session_end::SessionEnd;
-use crate::tracker::SessionRefusal;
+use crate::session_refusal::SessionRefusal;
 use crate::{EndpointKind, Target};
 
 /// Identifies one session: its endpoint, its client and its database.

@@ -1,5 +1,6 @@
 //! Follows a session, independent of its protocol.
 
+use crate::session_refusal::SessionRefusal;
 use crate::termination::TerminationMessage;
 use crate::{WireProtocol, mysql, postgres};
 
@@ -150,17 +151,6 @@ impl Tracker {
             },
         }
     }
-}
-
-/// What a client has tried that no client of an endpoint may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SessionRefusal {
-    /// The client has asked for an account of the cluster.
-    ReservedAccount,
-    /// The client could acknowledge commits in the place of a PostgreSQL standby.
-    Replication(postgres::ReplicationRefusal),
-    /// The endpoint could not check the commands of a MySQL client.
-    Unreadable(mysql::UnreadableSession),
 }
 
 /// The state of a session at one moment.

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use trine_protocol::Position;
 
-use crate::log::{Cover, PieceName, Span};
+use crate::log::{Cover, PieceName, PieceSpan};
 use crate::retention::Hold;
 use crate::{LogHistory, LogReader, Manifest, Store, StoreError};
 
@@ -103,7 +103,7 @@ impl Catalog {
     /// The ranges that can be restored, oldest first. There is a gap between any two of them.
     #[must_use]
     pub fn windows(&self) -> Vec<RecoveryWindow> {
-        let window = |run: &[Span]| {
+        let window = |run: &[PieceSpan]| {
             let (first, last) = (run.first()?, run.last()?);
             let within = |backup: &&Manifest| first.from <= backup.start && backup.end.offset <= last.to;
             let backups =
@@ -170,7 +170,7 @@ impl Catalog {
         // Two shippers may cut the same log into different pieces, so a piece may repeat earlier marks.
         let passed = spans.get(first_later).map_or(u64::MAX, |span| span.to);
         let is_earlier =
-            |span: &Span| span.piece.from >= passed && (1..=time_ms).contains(&span.piece.time_ms);
+            |span: &PieceSpan| span.piece.from >= passed && (1..=time_ms).contains(&span.piece.time_ms);
         let Some(last_earlier) = spans.iter().rposition(is_earlier) else { return Ok(first) };
         match (first, self.last_mark(last_earlier + 1, time_ms).await?) {
             (Some(first), Some(last)) if first != last => {

@@ -4,7 +4,7 @@ use futures::{StreamExt, stream};
 use trine_platform::error_chain;
 
 use crate::Catalog;
-use crate::log::Span;
+use crate::log::PieceSpan;
 use crate::store::PARALLEL_REQUESTS;
 
 /// The result of [`Catalog::verify`].
@@ -37,8 +37,9 @@ impl Catalog {
                 Err(error) => report.problems.push(format!("backup {}: {}", backup.id, error_chain(&error))),
             }
         }
-        let read =
-            |span: Span| async move { self.store.read_piece(span.piece).await.map(|_| span.to - span.from) };
+        let read = |span: PieceSpan| async move {
+            self.store.read_piece(span.piece).await.map(|_| span.to - span.from)
+        };
         let mut pieces = stream::iter(self.cover.spans().to_vec()).map(read).buffered(PARALLEL_REQUESTS);
         while let Some(result) = pieces.next().await {
             match result {

@@ -220,6 +220,20 @@ fn nodes_with_different_stores_are_not_healthy() -> Result<()> {
         add_step(cluster, "a")?;
         wait_restorable(cluster)?;
         ensure!(store.restored_value(cluster, "latest", STEPS)? == "a");
+
+        // A primary without a store can't report that the backups have stopped.
+        let settings = fs::read_to_string(cluster.config(&node))?;
+        cluster.kill_node(&node)?;
+        cluster.edit_config(&node, |config| drop(config.remove("store")))?;
+        cluster.start_node(&node)?;
+        wait_until("the switchover", SOON, || {
+            Ok(cluster.trine(&["switchover", "--to", &node])?.status.success())
+        })?;
+        wait_until("the standbys to report the primary", SOON, || {
+            Ok(cluster.trine_ok(&["status", "--json"])?.contains("ships no log to the store"))
+        })?;
+        ensure!(!cluster.status()?.is_healthy());
+        fs::write(cluster.config(&node), settings)?;
         restart_with(&store.url)
     });
     Ok(())

@@ -9,7 +9,6 @@ use trine_engine::volume::DatabaseTable;
 use trine_notify::NotificationSeverity;
 use trine_protocol::NodeName;
 
-use super::store::StoreTable;
 use super::{ClientTls, ConfigError, Durability, Grade};
 
 #[derive(Deserialize)]
@@ -170,6 +169,19 @@ pub(super) struct DnsUpdateTable {
     pub(super) server: Spanned<String>,
     pub(super) key_name: Spanned<String>,
     pub(super) key_file: Spanned<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StoreTable {
+    pub(super) url: Spanned<String>,
+    pub(super) key_file: Option<Spanned<PathBuf>>,
+    pub(super) interval_ms: Option<Spanned<i64>>,
+    pub(super) backup_every_h: Option<Spanned<i64>>,
+    pub(super) retention_days: Option<Spanned<i64>>,
+    pub(super) backup_mb_s: Option<Spanned<i64>>,
+    #[serde(default)]
+    pub(super) allow_unconditional: bool,
 }
 
 /// Converts a parser error into one line that names the key.

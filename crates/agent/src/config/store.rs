@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::Deserialize;
-use toml::Spanned;
 use trine_store::{Keyring, StoreUrl};
 
 use super::check::Checker;
+use super::file::StoreTable;
 use super::{ConfigError, read_secret_file};
 
 /// The name of the file with the store's keys, in a node's folder.
@@ -30,19 +29,6 @@ pub struct StoreConfig {
     pub backup_rate: u64,
     /// Whether a storage is accepted that can't refuse to overwrite an object. `false` by default.
     pub allow_unconditional: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StoreTable {
-    url: Spanned<String>,
-    key_file: Option<Spanned<PathBuf>>,
-    interval_ms: Option<Spanned<i64>>,
-    backup_every_h: Option<Spanned<i64>>,
-    retention_days: Option<Spanned<i64>>,
-    backup_mb_s: Option<Spanned<i64>>,
-    #[serde(default)]
-    allow_unconditional: bool,
 }
 
 /// Reads a file with the keys of a store.

@@ -42,6 +42,7 @@ pub(crate) struct StoreState {
 pub(crate) enum StoreTask {
     Connection,
     Coordinator,
+    Shipper,
     Database,
     Backup,
     Expiry,

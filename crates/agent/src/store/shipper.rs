@@ -20,6 +20,8 @@ pub(super) const NO_STORE: &str = "trine.toml has no [store]";
 const LOG_POLLS: (u32, Duration) = (20, Duration::from_millis(20));
 /// How long the database may take to answer.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How late an order may be before this is a problem. A failover is much shorter.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
 /// How often the database is told which log it may remove.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -69,7 +71,12 @@ pub(super) async fn ship(cx: &Context) {
     let mut orders = state.order.subscribe();
     // The log whose history this node has stored.
     let mut announced = None;
-    while orders.changed().await.is_ok() {
+    loop {
+        let has_order = timeout(cx.config.interval + MAX_SILENCE, orders.changed()).await.is_ok();
+        state.set_problem(StoreTask::Shipper, silent_primary(&cx.node).filter(|_| !has_order));
+        if !has_order {
+            continue;
+        }
         let Some(order) = orders.borrow_and_update().clone().filter(|o| o.shipper == *cx.node.me()) else {
             continue;
         };
@@ -91,6 +98,15 @@ pub(super) async fn ship(cx: &Context) {
         progress.outcome = Some(outcome);
         state.shipped.send_replace(Some(progress));
     }
+}
+
+/// The problem if no orders arrive. A primary without a store can't report it.
+fn silent_primary(node: &Node) -> Option<String> {
+    let state = node.state();
+    let primary = state.primary().filter(|primary| state.is_open() && *primary != node.me())?;
+    Some(format!(
+        "the primary {primary} ships no log to the store: add [store] to its trine.toml, if it is missing"
+    ))
 }
 
 async fn carry_out(

@@ -6,11 +6,11 @@ use tokio::time::{Instant, sleep};
 use trine_api::{BackupRequest, BackupStatus, Client};
 use trine_protocol::NodeName;
 
-use super::progress::bytes_bar;
 use crate::args::BackupArgs;
 use crate::connect;
 use crate::failure::{CliResult, Failure};
 use crate::print;
+use crate::progress::bytes_bar;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the node may be silent about the backup. Its agent has restarted then, or its machine is lost.

@@ -5,9 +5,9 @@ use trine_engine::OffsetUnit;
 use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint, RestoreTarget};
 
 use super::open::open;
-use super::progress::bytes_bar;
 use crate::args::{DeleteBackupArgs, StoreArgs};
 use crate::failure::{CliResult, Failure, error_chain};
+use crate::progress::bytes_bar;
 use crate::{local_time, print};
 
 /// `trine backup list`.

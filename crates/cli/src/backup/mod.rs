@@ -7,7 +7,6 @@ mod create;
 mod keys;
 mod list;
 mod open;
-mod progress;
 mod restore;
 
 use crate::args::{BackupArgs, BackupCommand};

@@ -14,10 +14,10 @@ use trine_store::{Catalog, RestorePlan, RestoreTarget, Store, StoreError};
 
 use super::list::{describe_point, describe_windows, point_json};
 use super::open::open_url;
-use super::progress::bytes_bar;
 use crate::args::RestoreArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure, error_chain};
+use crate::progress::bytes_bar;
 use crate::{daemon, local, local_time, print};
 
 /// The folder in which the copy is made, in the node's folder. An interrupted restore leaves it behind, and

@@ -22,8 +22,8 @@ fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Vec<u8>)> {
     range.map(|i| (i, serde_json::to_vec(&entry(i)).unwrap())).collect()
 }
 
-fn open(dir: &std::path::Path) -> Result<(Store, LoadedState), RaftLogError> {
-    Store::open(&FileDisk::open(dir).unwrap(), "c1", &node())
+fn open(dir: &std::path::Path) -> Result<(RaftStore, LoadedState), RaftLogError> {
+    RaftStore::open(&FileDisk::open(dir).unwrap(), "c1", &node())
 }
 
 #[test]
@@ -70,7 +70,7 @@ async fn files_of_earlier_versions_are_read() {
         let owner: Owner = serde_json::from_slice(&fs::read(kept.join(ID_FILE)).unwrap()).unwrap();
         let name: NodeName = owner.node.parse().unwrap();
         let disk = FileDisk::open(dir.path()).unwrap();
-        let (store, loaded) = Store::open(&disk, &owner.cluster, &name).unwrap();
+        let (store, loaded) = RaftStore::open(&disk, &owner.cluster, &name).unwrap();
         assert_eq!(loaded.id, owner.id);
         assert!(loaded.was_voter && loaded.vote.is_some() && loaded.committed.is_some());
         let (mut machine, view) = StateMachine::new(Arc::new(store), loaded.snapshot).unwrap();
@@ -216,7 +216,7 @@ fn a_panic_about_a_damaged_file_does_not_end_the_agent() {
             usual(info);
         }
     }));
-    let opened = Store::open(&disk, "c1", &node());
+    let opened = RaftStore::open(&disk, "c1", &node());
     drop(panic::take_hook());
     assert!(matches!(opened, Err(RaftLogError::Damaged { .. })), "{opened:?}");
     assert_eq!(*seen.lock().unwrap(), [true]);
@@ -257,7 +257,7 @@ fn a_log_of_another_node_or_cluster_is_refused() {
     let dir = filled();
     let disk = FileDisk::open(dir.path()).unwrap();
     for (cluster, node) in [("c2", "n1"), ("c1", "n2")] {
-        let e = Store::open(&disk, cluster, &node.parse().unwrap()).unwrap_err();
+        let e = RaftStore::open(&disk, cluster, &node.parse().unwrap()).unwrap_err();
         assert!(matches!(e, RaftLogError::Foreign { .. }), "{e}");
     }
     let other = filled();

@@ -13,7 +13,6 @@ mod greeting;
 mod own_command;
 mod packets;
 mod protocol;
-mod refusal;
 mod renumber;
 mod reply;
 mod semi_sync;
@@ -21,8 +20,8 @@ mod startup;
 #[cfg(test)]
 mod tests;
 
+use crate::unreadable_session::UnreadableSession;
 pub(crate) use error::{ErrorPlacement, error, is_not_ready};
-pub(crate) use refusal::UnreadableSession;
 pub(crate) use startup::{
     GreetingReply, MySqlStartupError, offer_tls, read_greeting, send_greeting, start_tls,
 };
@@ -33,7 +32,7 @@ use protocol::{Phase, ProtocolState};
 use renumber::Renumber;
 use reply::status;
 
-use crate::tracker::SessionRefusal;
+use crate::session_refusal::SessionRefusal;
 
 /// Follows both directions of one session, packet by packet.
 #[derive(Debug, Default)]

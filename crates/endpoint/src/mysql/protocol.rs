@@ -10,7 +10,7 @@ use super::command_response::CommandResponse;
 use super::own_command::OwnCommand;
 use super::packets::Packet;
 use super::reply;
-use crate::tracker::SessionRefusal;
+use crate::session_refusal::SessionRefusal;
 
 /// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
 pub(super) const MAX_UNANSWERED: usize = 1 << 14;

@@ -8,9 +8,9 @@ use tokio::io::AsyncWrite;
 use super::{Event, MAX_READS, Relay};
 use crate::conn::begins_tls;
 use crate::flow::{Flow, SendError};
-use crate::mysql::UnreadableSession;
 use crate::session_end::SessionEnd;
-use crate::tracker::SessionRefusal;
+use crate::session_refusal::SessionRefusal;
+use crate::unreadable_session::UnreadableSession;
 
 /// What happens to a client's bytes in a session without a tracker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

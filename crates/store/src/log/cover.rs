@@ -4,7 +4,7 @@ use super::{LogHistory, PieceName};
 
 /// A range of the log, and a piece that contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct PieceSpan {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) piece: PieceName,
@@ -15,19 +15,19 @@ pub(crate) struct Span {
 /// # Invariants
 /// The spans are sorted, do not overlap, and are not empty. No span has a byte that is not in the history.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cover(Vec<Span>);
+pub(crate) struct Cover(Vec<PieceSpan>);
 
 impl Cover {
     /// The pieces may overlap, repeat, and come in any order.
     pub(crate) fn new(history: &LogHistory, pieces: &[PieceName]) -> Self {
         let usable = |piece: &PieceName| {
-            Some(Span {
+            Some(PieceSpan {
                 from: piece.from,
                 to: piece.to.min(history.shared_with(piece.epoch)?),
                 piece: *piece,
             })
         };
-        let mut spans: Vec<Span> = pieces.iter().filter_map(usable).collect();
+        let mut spans: Vec<PieceSpan> = pieces.iter().filter_map(usable).collect();
         spans.sort_by_key(|span| (span.from, std::cmp::Reverse(span.to), span.piece));
         let mut end = 0;
         spans.retain_mut(|span| {
@@ -39,17 +39,17 @@ impl Cover {
         Self(spans)
     }
 
-    pub(crate) fn spans(&self) -> &[Span] {
+    pub(crate) fn spans(&self) -> &[PieceSpan] {
         &self.0
     }
 
     /// The parts of the log between the gaps.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = &[Span]> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &[PieceSpan]> {
         self.0.chunk_by(|before, after| before.to == after.from)
     }
 
     /// The spans of exactly this range. `None`: a byte of the range is missing.
-    pub(crate) fn between(&self, from: u64, to: u64) -> Option<Vec<Span>> {
+    pub(crate) fn between(&self, from: u64, to: u64) -> Option<Vec<PieceSpan>> {
         let first = self.0.partition_point(|span| span.to <= from);
         let mut spans = Vec::new();
         let mut end = from;
@@ -57,7 +57,7 @@ impl Cover {
             if span.from > end {
                 return None;
             }
-            spans.push(Span { from: end, to: span.to.min(to), piece: span.piece });
+            spans.push(PieceSpan { from: end, to: span.to.min(to), piece: span.piece });
             end = span.to;
         }
         (end >= to).then_some(spans)

@@ -10,7 +10,7 @@ use trine_protocol::Epoch;
 
 use crate::{Store, StoreError};
 
-pub(crate) use cover::{Cover, Span};
+pub(crate) use cover::{Cover, PieceSpan};
 pub use history::LogHistory;
 pub use marks::{Mark, Marks};
 pub use piece::MAX_PIECE_BYTES;

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
-use super::{LogHistory, Span};
+use super::{LogHistory, PieceSpan};
 use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
 
@@ -21,11 +21,11 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub(crate) fn new(store: &Store, history: &LogHistory, spans: Vec<Span>) -> Self {
+    pub(crate) fn new(store: &Store, history: &LogHistory, spans: Vec<PieceSpan>) -> Self {
         let from = spans.first().map_or(0, |span| span.from);
         let to = spans.last().map_or(0, |span| span.to);
         let store = store.clone();
-        let read = move |span: Span| {
+        let read = move |span: PieceSpan| {
             let store = store.clone();
             async move {
                 let log = store.read_piece(span.piece).await?.log;
