@@ -12,6 +12,7 @@ pub mod chart;
 pub mod commands;
 pub mod engine;
 pub mod faults;
+pub mod foreign_replica;
 pub mod history;
 pub mod kind;
 pub mod plan;

@@ -122,8 +122,7 @@ impl TestedEngine {
             FaultKind::CantStart if on_volume => role == FaultTarget::Primary,
             FaultKind::CantStart => role != FaultTarget::Cluster,
             FaultKind::ReaderInTheWay => !on_volume && role == FaultTarget::Standby,
-            // Only PostgreSQL counts acknowledgements by the name of the receiver.
-            FaultKind::FalseStandby => self == Self::Postgres && role == FaultTarget::Primary,
+            FaultKind::FalseStandby => !on_volume && role == FaultTarget::Primary,
             FaultKind::LogReset => {
                 matches!(self, Self::Mariadb | Self::Mysql) && role == FaultTarget::Primary
             }

@@ -15,8 +15,8 @@ use rustix::process::Signal;
 
 use super::kind::{FaultKind, FaultTarget};
 use super::plan::{PlannedFault, TortureStep};
-use super::user_faults;
-use crate::cluster::{Cluster, DATABASE_PORT, PEER_PORT};
+use super::{foreign_replica, user_faults};
+use crate::cluster::{Cluster, DATABASE_PORT, PEER_PORT, TestDatabase};
 use crate::disks::NodeDisk;
 use crate::process::{self, Process};
 use crate::status::StatusOutput;
@@ -250,9 +250,10 @@ pub fn sustain(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes,
             Ok(())
         }
         FaultKind::ReaderInTheWay => user_faults::block_replay(cluster, &affected.node, stop),
-        FaultKind::FalseStandby => {
+        FaultKind::FalseStandby if cluster.test_database() == TestDatabase::Postgres => {
             user_faults::receive_log(cluster, &affected.node, affected.other(fault.salt), stop)
         }
+        FaultKind::FalseStandby => foreign_replica::acknowledge_log(cluster, &affected.node, stop),
         _ => Ok(()),
     };
     if let Err(e) = done {

@@ -80,7 +80,8 @@ pub enum FaultKind {
     CantStart,
     /// A reader on the standby blocks a change that the standby has to apply.
     ReaderInTheWay,
-    /// A backup tool reads the primary's log under the name of a standby.
+    /// A backup tool reads the primary's log under the name of a standby. MariaDB and MySQL know no such
+    /// names: there, a foreign replica acknowledges the log.
     FalseStandby,
     /// A superuser deletes the binary log: `RESET MASTER`.
     LogReset,

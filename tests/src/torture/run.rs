@@ -10,11 +10,12 @@ use anyhow::{Context as _, Result};
 use super::commands;
 use super::engine::TestedEngine;
 use super::faults::{self, AffectedNodes, Damage};
+use super::foreign_replica;
 use super::kind::FaultKind;
 use super::plan::{TorturePlan, TortureStep};
 use super::record::{StepResult, TortureRecord, seconds};
 use super::workload::{Workload, read_list};
-use crate::cluster::{Cluster, trine_version};
+use crate::cluster::{Cluster, TestDatabase, trine_version};
 use crate::wait::now_ns;
 
 /// The number of faults between two checks of the history. The history is also checked at the end.
@@ -52,6 +53,9 @@ fn run_steps(
     record: &mut TortureRecord,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
+    if matches!(record.engine, TestedEngine::Mariadb | TestedEngine::Mysql) {
+        foreign_replica::create_account(cluster)?;
+    }
     let start = now_ns();
     let workload = Workload::start(cluster, record.engine)?;
     let mut hurried = false;
@@ -138,6 +142,11 @@ fn run_step(
         // starts it again.
         anyhow::ensure!(result.kinds.contains(&FaultKind::DiskFull), ended);
         result.did.push(ended);
+    }
+    if result.kinds.contains(&FaultKind::FalseStandby) && cluster.test_database() != TestDatabase::Postgres {
+        // The alarm may begin after the step, so the writes come first.
+        workload.wait_acknowledged(20).context("writes do not get through again")?;
+        foreign_replica::wait_alarm_over(cluster)?;
     }
     if step.until_healthy {
         result.epochs.1 = cluster.wait_healthy()?.epoch;
