@@ -5,7 +5,8 @@ use trine_protocol::Position;
 
 use crate::log::{Cover, PieceName, PieceSpan};
 use crate::retention::Hold;
-use crate::{LogHistory, LogReader, Manifest, Store, StoreError};
+use crate::verification::Verified;
+use crate::{BackupVerification, LogHistory, LogReader, Manifest, Store, StoreError};
 
 /// The content of a store at one time, without what has expired.
 #[derive(Debug)]
@@ -17,6 +18,7 @@ pub struct Catalog {
     pub(crate) cover: Cover,
     /// The base backups, oldest first.
     pub backups: Vec<Manifest>,
+    verified: Vec<Verified>,
     /// The errors of the manifests that can't be read.
     pub damaged: Vec<StoreError>,
 }
@@ -85,7 +87,22 @@ impl Catalog {
         let holds = Hold::of(&backups);
         pieces.retain(|piece| boundary.keeps_piece(piece, &holds));
         let cover = Cover::new(&history, &pieces);
-        Ok(Self { store: store.clone(), history, pieces, cover, backups, damaged: manifests.damaged })
+        let mut damaged = manifests.damaged;
+        let verified = store.read_verified(&mut damaged).await?;
+        Ok(Self { store: store.clone(), history, pieces, cover, backups, verified, damaged })
+    }
+
+    /// The latest verification of a backup. `None`: the backup was never verified.
+    #[must_use]
+    pub fn verification(&self, backup: &Manifest) -> Option<&BackupVerification> {
+        let records = self.verified.iter().filter(|record| record.backup == backup.id);
+        records.map(|record| &record.verification).max_by_key(|verification| verification.time_ms)
+    }
+
+    /// The newest backup that was verified, with its latest verification.
+    #[must_use]
+    pub fn last_verified(&self) -> Option<(&Manifest, &BackupVerification)> {
+        self.backups.iter().rev().find_map(|backup| Some((backup, self.verification(backup)?)))
     }
 
     /// Whether the backup is a part of the newest history, and the store has the log that the backup needs.

@@ -10,6 +10,7 @@
 //! | `log/FROM-TO-EPOCH-TIME` | a piece of the log, with its [`Mark`]s |
 //! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
+//! | `verified/BASE-TIME` | a [`BackupVerification`] |
 //! | `boundaries/CHAIN-OFFSET` | what lies before this boundary has expired |
 //!
 //! # Invariants
@@ -30,6 +31,7 @@ mod keyring;
 mod log;
 mod retention;
 mod store;
+mod verification;
 mod verify;
 
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
@@ -41,4 +43,5 @@ pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, MAX_PIECE_BYTES, Mark, Marks};
 pub use retention::Expiry;
 pub use store::Store;
+pub use verification::BackupVerification;
 pub use verify::StoreReport;

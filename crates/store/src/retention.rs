@@ -83,7 +83,8 @@ impl Boundary {
             })
         };
         let oldest_needed = backups.iter().rposition(|backup| is_old(backup))?;
-        let needed = backups.get(oldest_needed..)?;
+        let verified = backups.iter().rposition(|backup| catalog.verification(backup).is_some());
+        let needed = backups.get(oldest_needed.min(verified.unwrap_or(usize::MAX))..)?;
         let chain = needed.iter().map(|backup| &backup.chain).min()?.clone();
         Some(Self {
             chain,

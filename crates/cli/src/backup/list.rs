@@ -31,6 +31,10 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
     }
     print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
     print::line(describe_windows(&windows));
+    if let Some((backup, verification)) = catalog.last_verified() {
+        let time = local_time::with_zone(verification.time_ms);
+        print::line(format!("  last verified {time}, backup {}", backup.id));
+    }
     print::line(format!("\n{:<21} {:<19} {:<11} {:>9} {:>9}", "BACKUP", "ENDED", "KIND", "SIZE", "STORED"));
     for backup in &catalog.backups {
         print::line(format!(
@@ -95,6 +99,7 @@ fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
         "size_bytes": backup.size,
         "stored_bytes": backup.stored_bytes,
         "has_log": catalog.is_restorable(backup),
+        "verified": catalog.verification(backup),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trine_protocol::{Epoch, Position};
-use trine_store::{BaseWriter, Catalog, Manifest, NewBackup, RestoreTarget, StoreError};
+use trine_store::{BackupVerification, BaseWriter, Catalog, Manifest, NewBackup, RestoreTarget, StoreError};
 
 use crate::fixture::{Fixture, history, one_file};
 
@@ -117,4 +117,24 @@ async fn a_primary_whose_clock_is_behind_expires_no_more() {
     BaseWriter::begin(&f.store, new).await.unwrap().finish(1080, end, 0).await.unwrap();
     f.store.expire(RETENTION, 10 * DAY_MS).await.unwrap();
     assert_restorable(&f, 10).await;
+}
+
+#[tokio::test]
+async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
+    let (f, mut parent, mut ids) = (Fixture::new().await, None, Vec::new());
+    for day in 0..=15 {
+        pass_day(&f, day, &mut parent).await;
+        ids.push(parent.clone().unwrap().id);
+        let verification = BackupVerification { time_ms: day * DAY_MS, version: "1".into() };
+        if day == 2 || day == 12 {
+            f.store.record_verified(ids.last().unwrap(), verification.clone()).await.unwrap();
+            assert_eq!(Catalog::read(&f.store).await.unwrap().last_verified().unwrap().1, &verification);
+        }
+        f.store.expire(RETENTION, day * DAY_MS).await.unwrap();
+        if (2..12).contains(&day) {
+            assert_eq!(f.restore(RestoreTarget::Backup(ids[2].to_string())).await.unwrap().0, one_file(2));
+        }
+    }
+    let late = f.store.record_verified(&ids[2], BackupVerification { time_ms: 0, version: "1".into() }).await;
+    assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
 }
