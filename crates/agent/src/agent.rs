@@ -174,7 +174,7 @@ pub async fn start(
     let node = Arc::new(Node {
         reports: ReportStore::new(config.node.clone(), clock.clone()),
         clock: clock.clone(),
-        ticks: Ticks::start(),
+        ticks: Ticks::start(clock.wall()),
         engine,
         consensus: raft,
         peers,

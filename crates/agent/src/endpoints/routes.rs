@@ -37,7 +37,7 @@ pub(crate) async fn run_router(node: Arc<Node>) {
             _ = cluster_view.changed() => {}
             _ = promises.changed() => {}
             // A node that is cut off hears of no change: its copy only grows old.
-            () = tokio::time::sleep(RECHECK_INTERVAL) => {}
+            () = node.ticks.wait(RECHECK_INTERVAL) => {}
         }
     }
 }

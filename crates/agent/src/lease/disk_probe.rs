@@ -26,7 +26,7 @@ const MAX_ERRORS: u32 = 3;
 pub(crate) async fn run_disk_probe(node: Arc<Node>, disk: Arc<dyn Disk>) {
     let mut errors = 0;
     loop {
-        sleep(PROBE_INTERVAL).await;
+        node.ticks.wait(PROBE_INTERVAL).await;
         let (disk, blocking) = (disk.clone(), disk.blocking());
         let began = Instant::now();
         let mut write = pin!(blocking.run(move || disk.write("probe", b"alive\n")));

@@ -1,13 +1,14 @@
 //! Holds the lease of a primary: asks the voters to renew it, and moves the deadline of the guard and of the
 //! endpoints.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep_until};
 use trine_protocol::{Epoch, Goal, Grant, Lease, Moment, NodeName};
 
 use crate::node::Node;
@@ -54,8 +55,7 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
     let voters: Vec<NodeName> = state.voters().cloned().collect();
     let mut lease = Lease::new(epoch, state.majority(), length);
     let period = Duration::from_millis(state.settings.heartbeat_ms);
-    let mut beat = interval(period);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut beat = pin!(sleep_until(Instant::now()));
     let mut answers = FuturesUnordered::new();
     let mut pending: std::collections::BTreeMap<NodeName, usize> = std::collections::BTreeMap::new();
     let mut states = node.consensus.state();
@@ -65,7 +65,8 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
     let mut last = node.clock.now();
     loop {
         tokio::select! {
-            _ = beat.tick() => {
+            () = &mut beat => {
+                beat.as_mut().reset(node.ticks.next(period));
                 let now = node.clock.now();
                 let late = now.since(last).saturating_sub(period);
                 last = now;

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 use crate::node::Node;
 
 /// The pause between two beats.
@@ -18,7 +16,7 @@ const MAX_PULSE_AGE: Duration = Duration::from_secs(10);
 pub(crate) async fn run_pulse(node: Arc<Node>) {
     loop {
         node.pulse.send_replace(node.clock.now());
-        sleep(PULSE_INTERVAL).await;
+        node.ticks.wait(PULSE_INTERVAL).await;
     }
 }
 

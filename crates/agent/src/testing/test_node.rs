@@ -65,7 +65,7 @@ impl TestNode {
         let node = Arc::new(Node {
             reports: ReportStore::new(config.node.clone(), clock.clone()),
             clock: clock.clone(),
-            ticks: Ticks::start(),
+            ticks: Ticks::start(std::time::Duration::ZERO),
             engine: engine.clone(),
             consensus: consensus.clone(),
             peers: Arc::new(peers(&config, primary)),

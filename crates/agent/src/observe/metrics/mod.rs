@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use trine_api::Status;
 use trine_engine::Measurements;
 use trine_metrics::HostReader;
@@ -98,10 +98,7 @@ async fn update_all(node: Arc<Node>, host: Option<HostReader>, status: StatusFn)
 }
 
 async fn update(node: &Arc<Node>, collected: &Collected, status: StatusFn) {
-    let mut ticks = interval(UPDATE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
         let measured = collected.database.borrow().clone().unwrap_or_default();
         cluster::update(node, &status(node), &measured);
         endpoints::update(node);
@@ -110,6 +107,7 @@ async fn update(node: &Arc<Node>, collected: &Collected, status: StatusFn) {
         ages.set(["database"], collected.database_at.age(node));
         ages.set(["machine"], collected.machine_at.age(node));
         node.metrics_history.record(node.clock.wall_ms(), &node.metrics);
+        node.ticks.wait(UPDATE_INTERVAL).await;
     }
 }
 
@@ -134,6 +132,6 @@ async fn read_host(node: &Arc<Node>, collected: &Collected, host: Option<HostRea
         let (host, of) = (host.clone(), node.clone());
         Blocking::Threads.run(move || host.read(&of.metrics)).await;
         collected.machine_at.update(node);
-        sleep(UPDATE_INTERVAL).await;
+        node.ticks.wait(UPDATE_INTERVAL).await;
     }
 }
