@@ -39,6 +39,9 @@ pub(crate) fn agent(args: &args::AgentArgs) -> CliResult {
         ),
     }
     raise_file_limit();
+    if config.store.is_some() {
+        trine_platform::release_large_buffers();
+    }
     let heartbeat = start_runtime("heartbeat", ThreadPriority::Heartbeat)?;
     let control = start_runtime("control", ThreadPriority::Control)?;
     heartbeat.spawn(abort_if_hung("control", control.handle().clone()));

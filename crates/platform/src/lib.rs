@@ -1,6 +1,7 @@
 //! The interface to the machine: clock, network, disk and threads. The agent uses the machine through this
 //! crate, so that the same agent runs on a real machine and in the simulator.
 
+mod allocator;
 mod blocking;
 mod box_future;
 mod clock;
@@ -23,6 +24,7 @@ mod relay_threads;
 mod resolver;
 mod tcp_info;
 
+pub use allocator::release_large_buffers;
 pub use blocking::Blocking;
 pub use box_future::BoxFuture;
 pub use clock::{BootClock, Clock};

@@ -9,7 +9,7 @@ use super::index::FrameLocation;
 use crate::{Store, StoreError};
 
 /// A pack is uploaded when it has this many bytes. At most two packs are in memory.
-const PACK_BYTES: usize = 8 << 20;
+const PACK_BYTES: usize = 4 << 20;
 
 /// Stores the frames of one backup.
 #[derive(Debug)]
