@@ -18,6 +18,7 @@ pub mod kind;
 pub mod plan;
 pub mod record;
 pub mod report;
+pub mod restores;
 pub mod run;
 pub mod session;
 pub mod user_faults;

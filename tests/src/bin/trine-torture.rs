@@ -10,6 +10,8 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use trine_tests::Options;
 use trine_tests::scenario::scenario_with;
+use trine_tests::store::TestStore;
+use trine_tests::torture::restores::Restores;
 use trine_tests::torture::{RunLimits, TestedEngine, TorturePlan, TortureRecord, chart, report, run};
 
 /// Causes random faults on a cluster of three nodes in network namespaces: real agents, real databases, real
@@ -39,6 +41,9 @@ struct Arguments {
     /// End after this many seconds
     #[arg(long)]
     seconds: Option<u64>,
+    /// Give the cluster a store, and restore this many random times from it after the last fault
+    #[arg(long, value_name = "COUNT")]
+    restores: Option<usize>,
     /// Keep the cluster's directory (a failed run always keeps it)
     #[arg(long)]
     keep: bool,
@@ -64,15 +69,23 @@ fn main() -> ExitCode {
         eprintln!("trine-torture: can't make {}: {e}", out.display());
         return ExitCode::from(2);
     }
-    let limits = RunLimits { faults, time: arguments.seconds.map(Duration::from_secs) };
+    let limits = RunLimits { faults, time: arguments.seconds.map(Duration::from_secs), restores: None };
     // A failed scenario panics. The panic has already printed its message.
     let outcome = catch_unwind(AssertUnwindSafe(|| torture(&arguments, limits)));
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn torture(arguments: &Arguments, limits: RunLimits) {
+fn torture(arguments: &Arguments, limits: RunLimits<'_>) {
     let options = arguments.engine.options().unwrap_or_else(|e| panic!("{e:#}"));
     let options = Options { keep: arguments.keep, ..options };
+    let store = arguments.restores.map(|_| TestStore::create("torture").unwrap_or_else(|e| panic!("{e:#}")));
+    let restores = store.as_ref().zip(arguments.restores).map(|(store, count)| Restores { store, count });
+    let limits = RunLimits { restores, ..limits };
+    let options = match &store {
+        // The nodes' disks are too small for a second copy.
+        Some(store) => store.options(options).set("store.verify_every_h=0"),
+        None => options,
+    };
     scenario_with(
         "torture",
         &options,

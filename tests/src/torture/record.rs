@@ -93,6 +93,9 @@ pub struct TortureRecord {
     pub pauses_s: Vec<f64>,
     /// The number of errors that clients received, by kind.
     pub errors: BTreeMap<String, u64>,
+    /// The number of random times that were restored from the store.
+    #[serde(default)]
+    pub restores: usize,
     /// The problems that were found. Empty: all checks passed.
     pub wrong: Vec<String>,
     /// All steps.

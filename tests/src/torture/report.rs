@@ -78,6 +78,10 @@ pub fn markdown(record: &TortureRecord) -> String {
         record.unknown,
         record.availability * 100.0,
     );
+    if record.restores > 0 {
+        let _ =
+            writeln!(text, "{} random times were restored from the store, and compared.\n", record.restores);
+    }
     for wrong in record.wrong.iter().take(20) {
         let _ = writeln!(text, "- WRONG: {wrong}");
     }

@@ -14,8 +14,10 @@ use super::foreign_replica;
 use super::kind::FaultKind;
 use super::plan::{TorturePlan, TortureStep};
 use super::record::{StepResult, TortureRecord, seconds};
+use super::restores::{FinishedRun, Restores};
 use super::workload::{Workload, read_list};
 use crate::cluster::{Cluster, TestDatabase, trine_version};
+use crate::store::wait_restorable;
 use crate::wait::now_ns;
 
 /// The number of faults between two checks of the history. The history is also checked at the end.
@@ -23,11 +25,13 @@ const CHECK_EVERY: usize = 25;
 
 /// The limits of a run. The limit that is reached first ends the run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RunLimits {
+pub struct RunLimits<'a> {
     /// The number of faults.
     pub faults: Option<usize>,
     /// The duration.
     pub time: Option<Duration>,
+    /// The restores after the last fault. `None`: the cluster has no store.
+    pub restores: Option<Restores<'a>>,
 }
 
 /// Runs the plan of this seed on the cluster. The record contains every problem that was found. `say` gets a
@@ -36,7 +40,7 @@ pub fn run(
     cluster: &Cluster,
     engine: TestedEngine,
     seed: u64,
-    limits: RunLimits,
+    limits: RunLimits<'_>,
     mut say: impl FnMut(&str),
 ) -> TortureRecord {
     let mut record =
@@ -49,7 +53,7 @@ pub fn run(
 
 fn run_steps(
     cluster: &Cluster,
-    limits: RunLimits,
+    limits: RunLimits<'_>,
     record: &mut TortureRecord,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
@@ -58,6 +62,10 @@ fn run_steps(
     }
     let start = now_ns();
     let workload = Workload::start(cluster, record.engine)?;
+    if limits.restores.is_some() {
+        wait_restorable(cluster)?;
+    }
+    let restorable_from = now_ns();
     let mut hurried = false;
     let mut checked = 0;
     for (step, number) in TorturePlan::new(record.seed, record.engine).zip(1..) {
@@ -106,6 +114,12 @@ fn run_steps(
     record.measure(&history.acknowledged_at());
     let (_, list) = read_list(cluster, record.engine)?;
     record.wrong.extend(history.check(&list));
+    if let Some(restores) = limits.restores {
+        let (engine, seed, appends) = (record.engine, record.seed, &history.appends);
+        let run = FinishedRun { engine, seed, start: restorable_from, appends, list: &list };
+        record.wrong.extend(restores.check(cluster, &run, say)?);
+        record.restores = restores.count;
+    }
     Ok(())
 }
 

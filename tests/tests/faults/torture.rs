@@ -22,7 +22,7 @@ fn torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
         &format!("torture-{}", engine.name()),
         &engine.options().unwrap(),
         |s| {
-            let limits = RunLimits { faults: Some(faults), time: None };
+            let limits = RunLimits { faults: Some(faults), ..RunLimits::default() };
             let record = run(&s.cluster, engine, seed, limits, |line| println!("{line}"));
             println!("{}", report::markdown(&record));
             anyhow::ensure!(record.machine.ends_with(&trine_version()), "another build: {}", record.machine);
