@@ -57,3 +57,4 @@ pub use config::{
 };
 pub use errors::AgentError;
 pub use restart::RestartReason;
+pub use store::{VERIFIER_VERSION, VerifyFolder};

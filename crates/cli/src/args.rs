@@ -12,6 +12,7 @@ use clap::{Parser, Subcommand};
 
 pub(crate) use backup::{
     BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, StoreArgs, StoreCommand,
+    VerifyBackupArgs,
 };
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};

@@ -166,7 +166,13 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
 fn backups(store: &StoreStatus) -> String {
     let behind = format!("the store is {:.1} s behind", store.behind_seconds);
     match (store.restorable_to_ms, &store.backup_on) {
-        (Some(time_ms), _) => format!("backups: restorable to {}, {behind}", local_time::from_ms(time_ms)),
+        (Some(time_ms), _) => {
+            let verified = store.last_verified_ms.map_or_else(
+                || "not verified yet".to_owned(),
+                |time_ms| format!("last verified {}", local_time::from_ms(time_ms)),
+            );
+            format!("backups: restorable to {}, {behind}, {verified}", local_time::from_ms(time_ms))
+        }
         (None, Some(node)) => format!("backups: {node} makes a base backup, {behind}"),
         (None, None) => format!("backups: no base backup is known yet, {behind}"),
     }

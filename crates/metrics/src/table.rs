@@ -116,6 +116,8 @@ metrics! {
             "The log that the store lacks";
         store_last_backup_timestamp_seconds: Gauge[] (if "the newest log in the store has a base backup")
             "When the newest base backup without a name began, as a Unix time";
+        store_last_verified_timestamp_seconds: Gauge[] (if "a backup in the store was verified")
+            "When a backup was last restored and checked, as a Unix time";
     }
     "Consensus and the lease" {
         consensus_leader: Gauge[] "1 if the node leads consensus";

@@ -46,6 +46,15 @@ impl Store {
         if is_kept { Ok(()) } else { Err(StoreError::NoSuchBackup(backup.to_string())) }
     }
 
+    /// The latest verification of any backup. Lists no log.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn last_verification(&self) -> Result<Option<BackupVerification>, StoreError> {
+        let records = self.read_verified(&mut Vec::new()).await?;
+        Ok(records.into_iter().map(|record| record.verification).max_by_key(|last| last.time_ms))
+    }
+
     /// All records. Adds the errors of damaged ones to `damaged`.
     pub(crate) async fn read_verified(
         &self,

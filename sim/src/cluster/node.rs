@@ -102,6 +102,7 @@ impl Folders {
         let lease = Duration::from_secs(1);
         let me = members.get(i)?.clone();
         Some(Config {
+            file: "trine.toml".into(),
             cluster: CLUSTER.to_owned(),
             cluster_id: CLUSTER.to_owned(),
             node: me.name.clone(),

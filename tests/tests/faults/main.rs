@@ -33,6 +33,7 @@ mod semisync_adopt;
 mod semisync_agents;
 mod semisync_repairs;
 mod store;
+mod store_verification;
 mod switchover;
 mod sync_rules;
 mod torture;

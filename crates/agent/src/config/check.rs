@@ -108,6 +108,7 @@ impl Checker<'_> {
         };
         let ports = self.ports(&f.ports)?;
         Ok(Config {
+            file: self.path.to_owned(),
             listen: self.listen(f.listen.as_ref(), &me)?,
             me,
             ports,

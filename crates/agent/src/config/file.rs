@@ -180,6 +180,8 @@ pub(super) struct StoreTable {
     pub(super) backup_every_h: Option<Spanned<i64>>,
     pub(super) retention_days: Option<Spanned<i64>>,
     pub(super) backup_mb_s: Option<Spanned<i64>>,
+    pub(super) verify_every_h: Option<Spanned<i64>>,
+    pub(super) verify_dir: Option<Spanned<PathBuf>>,
     #[serde(default)]
     pub(super) allow_unconditional: bool,
 }

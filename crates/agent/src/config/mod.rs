@@ -61,6 +61,8 @@ pub struct Config {
     pub listen: IpAddr,
     /// The folder that contains all files of this node. An absolute path.
     pub dir: PathBuf,
+    /// The file that this configuration was read from.
+    pub file: PathBuf,
     /// The ports. They are the same on every node.
     pub ports: Ports,
     /// All members, including this node, in the order of the file. The list is the same on every node.

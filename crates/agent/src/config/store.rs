@@ -27,6 +27,10 @@ pub struct StoreConfig {
     pub retention: Duration,
     /// How fast a base backup may read files, in bytes per second. 200 MiB/s by default.
     pub backup_rate: u64,
+    /// The time between two test restores. A week by default. `None`: the agents make none.
+    pub verify_every: Option<Duration>,
+    /// The folder in which a test restore makes its own folder. `None`: the node's folder.
+    pub verify_dir: Option<PathBuf>,
     /// Whether a storage is accepted that can't refuse to overwrite an object. `false` by default.
     pub allow_unconditional: bool,
 }
@@ -56,10 +60,14 @@ impl Checker<'_> {
                 "is in the node's own folder: use storage that outlives the nodes".to_owned(),
             ));
         }
-        if let Some(file) = t.key_file.as_ref().filter(|file| !file.get_ref().is_absolute()) {
-            let allowed = "use an absolute path, beginning with /";
-            return Err(self.value_error(file, "store.key_file", file.get_ref(), allowed));
+        for (path, key) in [(&t.key_file, "store.key_file"), (&t.verify_dir, "store.verify_dir")] {
+            if let Some(path) = path.as_ref().filter(|path| !path.get_ref().is_absolute()) {
+                let allowed = "use an absolute path, beginning with /";
+                return Err(self.value_error(path, key, path.get_ref(), allowed));
+            }
         }
+        let verify_hours: u64 =
+            self.number(t.verify_every_h.as_ref(), "store.verify_every_h", 168, 0..=8760, " (hours)")?;
         let hours: u64 =
             self.number(t.backup_every_h.as_ref(), "store.backup_every_h", 24, 1..=168, " (hours)")?;
         let days: u64 =
@@ -76,6 +84,8 @@ impl Checker<'_> {
             backup_every: Duration::from_secs(hours * 3600),
             retention: Duration::from_secs(days * 86_400),
             backup_rate: rate << 20,
+            verify_every: (verify_hours > 0).then(|| Duration::from_secs(verify_hours * 3600)),
+            verify_dir: t.verify_dir.as_ref().map(|dir| dir.get_ref().clone()),
             allow_unconditional: t.allow_unconditional,
         })
     }

@@ -27,6 +27,8 @@ pub(crate) struct StoreState {
     pub(crate) shipped: watch::Sender<Option<ShipProgress>>,
     /// On the shipper: which base backup the log in the store continues.
     pub(crate) survey: watch::Sender<Option<BackupSurvey>>,
+    /// When a backup was last verified, as this node has read it, in milliseconds since the Unix epoch.
+    pub(crate) verified_ms: watch::Sender<Option<u64>>,
     /// Whether this node makes a base backup now.
     pub(crate) is_backing_up: watch::Sender<bool>,
     /// The latest base backup that a person has asked this node for.
@@ -45,6 +47,7 @@ pub(crate) enum StoreTask {
     Shipper,
     Database,
     Backup,
+    Verification,
     Expiry,
 }
 
@@ -84,6 +87,9 @@ pub(crate) struct ShipOrder {
     pub(crate) marks: Marks,
     /// When the newest base backup of this log began, in milliseconds since the Unix epoch.
     pub(crate) last_backup_ms: Option<u64>,
+    /// When a backup was last restored and checked, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub(crate) last_verified_ms: Option<u64>,
     /// The node that makes a base backup now.
     pub(crate) backup_on: Option<NodeName>,
 }
@@ -121,6 +127,8 @@ pub(crate) struct ShipAnswer {
     pub(crate) instance: Option<String>,
     pub(crate) progress: Option<ShipProgress>,
     pub(crate) survey: Option<BackupSurvey>,
+    #[serde(default)]
+    pub(crate) verified_ms: Option<u64>,
     pub(crate) is_backing_up: bool,
 }
 
@@ -195,6 +203,7 @@ impl Shipping {
             behind_bytes: order.stored.map(|stored| sample.offset.saturating_sub(stored)),
             restorable_to_ms: order.stored.zip(order.last_backup_ms).map(restorable_to),
             last_backup_ms: order.last_backup_ms,
+            last_verified_ms: order.last_verified_ms,
             backup_on: order.backup_on.clone(),
         }
     }
@@ -249,6 +258,7 @@ mod tests {
             end: 10,
             marks: Marks::default(),
             last_backup_ms: None,
+            last_verified_ms: None,
             backup_on: None,
         };
         let mut shipping = Shipping::new(order, Mark { time_ms: 5000, offset: 10 }, at(100));

@@ -88,6 +88,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         end: 0,
         marks: Marks::default(),
         last_backup_ms: None,
+        last_verified_ms: None,
         backup_on: None,
     };
     if let Some(earlier) = earlier
@@ -221,8 +222,9 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
     change_order(node, |next| {
         next.stored = stored;
         next.backup_on = answered().find(|(_, answer)| answer.is_backing_up).map(|(name, _)| name.clone());
-        let survey =
-            answered().find(|(name, _)| **name == order.shipper).and_then(|(_, a)| a.survey.as_ref());
+        let of_shipper = answered().find(|(name, _)| **name == order.shipper).map(|(_, answer)| answer);
+        next.last_verified_ms = of_shipper.map_or(next.last_verified_ms, |answer| answer.verified_ms);
+        let survey = of_shipper.and_then(|answer| answer.survey.as_ref());
         if let Some(survey) = survey.filter(|survey| survey.log == order.log) {
             next.last_backup_ms = survey.started_ms;
         }

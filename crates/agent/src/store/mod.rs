@@ -14,6 +14,8 @@ mod coordinator;
 mod schedule;
 mod shipper;
 mod takeover;
+mod verifier;
+mod verify_folder;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,8 @@ use crate::node::Node;
 pub(crate) use coordinator::next_sample;
 pub(crate) use schedule::request_backup;
 pub(crate) use shipper::accept_order;
+pub use verifier::VERIFIER_VERSION;
+pub use verify_folder::VerifyFolder;
 
 /// The pause before the tasks start again after a defect.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
@@ -55,6 +59,7 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
                 shipper::ship(&cx),
                 shipper::keep_log(&cx),
                 schedule::make_backups(&cx),
+                verifier::verify_backups(&cx),
             );
         };
         if let Err(error) = threads.run(Box::pin(tasks)).await {

@@ -58,6 +58,7 @@ pub(crate) async fn accept_order(
         let _ = timeout(ANSWER_WITHIN, shipped.wait_for(|p| p.as_ref().is_some_and(has_ended))).await;
     }
     Ok(ShipAnswer {
+        verified_ms: *state.verified_ms.borrow(),
         instance: state.instance(),
         progress: state.shipped.borrow().clone(),
         survey: state.survey.borrow().clone(),

@@ -21,6 +21,9 @@ pub struct StoreStatus {
     pub restorable_to_ms: Option<u64>,
     /// When the newest base backup without a name began, in milliseconds since the Unix epoch.
     pub last_backup_ms: Option<u64>,
+    /// When a backup was last restored and checked, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub last_verified_ms: Option<u64>,
     /// The node that makes a base backup now.
     pub backup_on: Option<NodeName>,
 }

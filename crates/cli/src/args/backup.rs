@@ -52,7 +52,7 @@ pub(crate) enum BackupCommand {
     /// Show the base backups, and the times that can be restored
     List(StoreArgs),
     /// Read and check everything in the store that a restore may need
-    Verify(StoreArgs),
+    Verify(VerifyBackupArgs),
     /// Delete a backup that has a name
     Delete(DeleteBackupArgs),
 }
@@ -79,6 +79,18 @@ pub(crate) struct StoreArgs {
     /// Print one JSON object
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyBackupArgs {
+    /// Restore the newest state into a scratch folder of the node, start it, and check it
+    #[arg(long, conflicts_with = "from")]
+    pub(crate) deep: bool,
+    /// The agent runs the command: end with the agent, and leave the processor to the database
+    #[arg(long, hide = true, requires = "deep")]
+    pub(crate) automatic: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 #[derive(Debug, Args)]

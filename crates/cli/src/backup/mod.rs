@@ -8,6 +8,7 @@ mod keys;
 mod list;
 mod open;
 mod restore;
+mod verify_deep;
 
 use crate::args::{BackupArgs, BackupCommand};
 use crate::failure::CliResult;
@@ -20,7 +21,8 @@ pub(crate) async fn backup(args: &BackupArgs) -> CliResult {
     match &args.command {
         None => create::create(args).await,
         Some(BackupCommand::List(args)) => list::list(args).await,
-        Some(BackupCommand::Verify(args)) => list::verify(args).await,
+        Some(BackupCommand::Verify(args)) if args.deep => verify_deep::verify_deep(args).await,
+        Some(BackupCommand::Verify(args)) => list::verify(&args.store).await,
         Some(BackupCommand::Delete(args)) => list::delete(args).await,
     }
 }

@@ -15,16 +15,21 @@ pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
     if let Some((url, key_file)) = args.from.as_ref().zip(args.key_file.as_ref()) {
         return open_url(url, key_file, args.cluster.as_deref()).await;
     }
-    let config = match (&args.config, &args.dir) {
-        (Some(path), _) => Some(Config::load(path)?),
-        (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
-        (None, None) => None,
-    };
+    let config = node_config(args)?;
     let (cluster_id, store) =
         config.and_then(|config| Some((config.cluster_id, config.store?))).ok_or_else(|| {
             Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
         })?;
     open_url(&store.url, &store.key_file, Some(args.cluster.as_ref().unwrap_or(&cluster_id))).await
+}
+
+/// The configuration of the node that the arguments name. For a local cluster, this is the first node.
+pub(super) fn node_config(args: &StoreArgs) -> CliResult<Option<Config>> {
+    Ok(match (&args.config, &args.dir) {
+        (Some(path), _) => Some(Config::load(path)?),
+        (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
+        (None, None) => None,
+    })
 }
 
 /// Opens the one series that the key opens. `cluster` is the name or the id of a cluster, or the name of a

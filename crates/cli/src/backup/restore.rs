@@ -62,7 +62,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     Ok(())
 }
 
-async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult<RestorePlan> {
+pub(super) async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult<RestorePlan> {
     let other_key = catalog.damaged.iter().find(|error| matches!(error, StoreError::WrongKey { .. }));
     catalog.plan(target).await.map_err(|error| match error {
         StoreError::OutsideWindows | StoreError::NothingRestorable if other_key.is_some() => {
@@ -164,7 +164,11 @@ async fn make_copy(
 }
 
 /// Writes the files of the base backup into a new folder. The inner error says that the backup is damaged.
-async fn fetch_files(store: &Store, plan: &RestorePlan, scratch: &Path) -> CliResult<Result<(), StoreError>> {
+pub(super) async fn fetch_files(
+    store: &Store,
+    plan: &RestorePlan,
+    scratch: &Path,
+) -> CliResult<Result<(), StoreError>> {
     if scratch.exists() {
         fs::remove_dir_all(scratch).map_err(|e| io_failure("remove", scratch, &e))?;
     }
@@ -177,7 +181,7 @@ async fn fetch_files(store: &Store, plan: &RestorePlan, scratch: &Path) -> CliRe
 }
 
 /// Refuses a restore that can't fit, before it takes hours. `needed` is in bytes.
-fn check_space(dir: &Path, needed: u64) -> CliResult {
+pub(super) fn check_space(dir: &Path, needed: u64) -> CliResult {
     let free = rustix::fs::statvfs(dir).map_or(u64::MAX, |fs| fs.f_bavail.saturating_mul(fs.f_frsize));
     if free >= needed {
         return Ok(());

@@ -24,6 +24,8 @@ pub(super) struct ControlData {
     pub(super) segment: u64,
     /// The size of a page of a WAL file in bytes.
     pub(super) wal_page: u64,
+    /// Whether the pages of the data have checksums.
+    pub(super) has_checksums: bool,
     /// The settings for which a standby must not have a lower value than the primary of its data.
     pub(super) min_settings: Vec<(String, u32)>,
 }
@@ -82,6 +84,7 @@ impl ControlData {
             consistent_at: lsn("Minimum recovery ending location")?,
             consistent_timeline: number("Min recovery ending loc's timeline")?,
             segment: number("Bytes per WAL segment")?,
+            has_checksums: number("Data page checksum version").is_some_and(|version| version != 0),
             wal_page: number("WAL block size")?,
             min_settings: MIN_SETTINGS
                 .iter()

@@ -73,17 +73,26 @@ impl PrivateRun<'_> {
 
     /// Creates the roles and the application's database, where they are missing.
     pub(super) async fn set_up(&self, superuser: &str, app: &str) -> Result<(), EngineError> {
+        self.while_running(&[], async |session| roles::set_up(&session, superuser, app).await).await
+    }
+
+    /// Starts the database, does `work`, and stops the database. Each of `overrides` is `name=value`.
+    pub(super) async fn while_running<T>(
+        &self,
+        overrides: &[&str],
+        work: impl AsyncFnOnce(PgSession) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
         self.write_settings()?;
-        let mut server = self.start()?;
+        let mut server = self.start(overrides)?;
         let log = self.folder.join("log");
         let done = async {
             let open = || PgSession::open(&self.folder, 5432, "", "postgres");
             let session = startup::private_session(&mut server, &log, POLL_INTERVAL, open).await?;
-            roles::set_up(&session, superuser, app).await
+            work(session).await
         };
         let done = done.await;
         let ended = startup::stop_private_run(&mut server, Signal::INT, &log).await;
-        done.and(ended)
+        done.and_then(|result| ended.map(|()| result))
     }
 
     fn write_settings(&self) -> Result<(), EngineError> {
@@ -116,6 +125,8 @@ impl PrivateRun<'_> {
             ("ssl", "off"),
             ("wal_level", "replica"),
             ("shared_preload_libraries", ""),
+            // A subscription would take changes from its publisher that the copy in use then lacks.
+            ("max_logical_replication_workers", "0"),
             ("restart_after_crash", "off"),
             // A rewind may need the whole log that this copy has.
             ("wal_keep_size", "1TB"),
@@ -133,9 +144,10 @@ impl PrivateRun<'_> {
         command
     }
 
-    fn start(&self) -> Result<Child, EngineError> {
+    fn start(&self, overrides: &[&str]) -> Result<Child, EngineError> {
         let log = self.account.create_log(&self.folder.join("log"))?;
         let mut command = self.command(&[]);
+        command.args(overrides.iter().flat_map(|setting| ["-c", setting]));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         command.spawn().map_err(EngineError::io("run", self.binaries.program("postgres")))
     }

@@ -81,6 +81,8 @@ fn update_store(node: &Node, status: &Status) {
         .replace(store.and_then(|store| store.behind_bytes).map(|bytes| ([], bytes as f64)));
     let last_backup = store.and_then(|store| store.last_backup_ms);
     metrics.store_last_backup_timestamp_seconds.replace(last_backup.map(|ms| ([], ms as f64 / 1000.0)));
+    let verified = store.and_then(|store| store.last_verified_ms);
+    metrics.store_last_verified_timestamp_seconds.replace(verified.map(|ms| ([], ms as f64 / 1000.0)));
 }
 
 /// On a primary: how far each standby is behind.

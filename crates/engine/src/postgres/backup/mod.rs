@@ -3,6 +3,7 @@
 //! The log is read from the WAL files, so it needs neither a WAL sender nor `archive_command`. A user's own
 //! archive works beside the store.
 
+mod check;
 mod files;
 mod recover;
 mod snapshot;
@@ -171,5 +172,9 @@ impl BackupSource for PostgresBackups {
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
         self.postgres.recover(folder, log, progress).await
+    }
+
+    async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError> {
+        self.postgres.check_restored(folder).await
     }
 }

@@ -1,0 +1,104 @@
+//! The folder into which a backup is restored for its verification.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use crate::config::Config;
+
+/// The name of the folder. It is short, because the path of the database's socket in it is limited.
+const NAME: &str = "verify";
+
+/// The file that shows that the folder is trine's own. A verification holds a lock on it.
+const LOCK_FILE: &str = "verify.lock";
+
+/// An empty folder that only one verification uses. Dropping the value removes the folder.
+#[derive(Debug)]
+pub struct VerifyFolder {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl VerifyFolder {
+    /// The path of the folder: in `store.verify_dir`, or else in the node's folder.
+    #[must_use]
+    pub fn path_of(config: &Config) -> PathBuf {
+        let parent = config.store.as_ref().and_then(|store| store.verify_dir.as_ref());
+        // Several nodes may share a machine, and so the parent.
+        parent.map_or_else(|| config.dir.join(NAME), |parent| parent.join(format!("{NAME}-{}", config.node)))
+    }
+
+    /// Creates the folder, or empties what an interrupted verification has left.
+    ///
+    /// # Errors
+    /// Another verification runs, the folder has other content, or it can't be written.
+    pub fn create(path: &Path) -> io::Result<Self> {
+        if let Err(error) = fs::DirBuilder::new().mode(0o700).create(path) {
+            if error.kind() != io::ErrorKind::AlreadyExists {
+                return Err(error);
+            }
+            if !path.join(LOCK_FILE).exists() && fs::read_dir(path)?.next().is_some() {
+                return Err(io::Error::other("it has files that are not trine's: move them away"));
+            }
+        }
+        let lock = File::create(path.join(LOCK_FILE))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => io::Error::other("another verification uses it: wait for its end"),
+            TryLockError::Error(error) => error,
+        })?;
+        remove_content(path)?;
+        Ok(Self { path: path.to_owned(), _lock: lock })
+    }
+
+    /// Frees the space that a verification has used until its machine crashed.
+    pub(super) fn remove_abandoned(path: &Path) {
+        if path.join(LOCK_FILE).exists() {
+            drop(Self::create(path));
+        }
+    }
+}
+
+/// Removes everything but the lock file.
+fn remove_content(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else if entry.file_name() != LOCK_FILE {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+impl Drop for VerifyFolder {
+    fn drop(&mut self) {
+        // The lock file goes last. So the next verification removes what stays after an error.
+        let _ = remove_content(&self.path).and_then(|()| fs::remove_dir_all(&self.path));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_an_ended_verification_has_left_is_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join(NAME);
+        let running = VerifyFolder::create(&path).unwrap();
+        fs::write(path.join("data"), "").unwrap();
+        assert!(VerifyFolder::create(&path).is_err());
+        VerifyFolder::remove_abandoned(&path);
+        assert!(path.join("data").exists());
+        drop(running);
+
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("data"), "").unwrap();
+        assert!(VerifyFolder::create(&path).unwrap_err().to_string().contains("not trine's"));
+        fs::write(path.join(LOCK_FILE), "").unwrap();
+        VerifyFolder::remove_abandoned(&path);
+        assert!(!path.exists());
+    }
+}

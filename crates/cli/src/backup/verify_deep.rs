@@ -1,0 +1,97 @@
+//! `trine backup verify --deep`: restores the newest state into a scratch folder, and checks it there.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use trine_agent::{Config, SECRETS_FILE, Secrets, VERIFIER_VERSION, VerifyFolder};
+use trine_engine::EngineError;
+use trine_platform::{BootClock, Clock};
+use trine_store::{BackupVerification, Catalog, RestorePlan, RestoreTarget, Store};
+
+use super::open::{node_config, open};
+use super::restore::{check_space, fetch_files, plan};
+use crate::args::VerifyBackupArgs;
+use crate::create::io_failure;
+use crate::failure::{CliResult, Failure};
+use crate::progress::bytes_bar;
+use crate::{daemon, print};
+
+/// The space that stays free for the node's own database, in bytes.
+const RESERVED_BYTES: u64 = 1 << 30;
+
+/// The nice value of an automatic verification: the node's own database comes first.
+const NICE: i32 = 10;
+
+/// The hint if the backup itself is bad. An incremental backup would use the same blocks again.
+const NEW_BACKUP_HINT: &str = "`trine backup --full` makes a new backup; if that one fails too, check the \
+    database itself";
+
+/// `trine backup verify --deep`.
+pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
+    let wait_for = |kind| signal(kind).map_err(|e| Failure::with_cause("can't wait for signals", &e));
+    let (mut interrupt, mut terminate) =
+        (wait_for(SignalKind::interrupt())?, wait_for(SignalKind::terminate())?);
+    if args.automatic {
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+        let _ = setpriority_process(None, NICE);
+    }
+    let config =
+        node_config(&args.store)?.ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
+    let store = open(&args.store).await?;
+    let plan = plan(&Catalog::read(&store).await?, &RestoreTarget::Latest).await?;
+    let backup = plan.backup.id.clone();
+    let path = VerifyFolder::path_of(&config);
+    let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
+    let passed = tokio::select! {
+        passed = restore_and_check(&config, &store, plan, &path) => passed?,
+        _ = interrupt.recv() => return Err(Failure::failed("interrupted")),
+        _ = terminate.recv() => return Err(Failure::failed("interrupted")),
+    };
+    drop(folder);
+    let verification =
+        BackupVerification { time_ms: BootClock.wall_ms(), version: VERIFIER_VERSION.to_owned() };
+    let recorded = store.record_verified(&backup, verification).await;
+    recorded.map_err(|e| Failure::with_cause("the backup is intact, but this can't be recorded", &e))?;
+    if args.store.json {
+        print::json(&json!({"verified": backup, "checks": passed}));
+    } else {
+        print::line(format!("restored the base backup {backup} and the log after it"));
+        print::line(match passed.as_slice() {
+            [] => "the database was not started: trine knows no check for it".to_owned(),
+            tools => format!("passed: {}", tools.join(", ")),
+        });
+    }
+    Ok(())
+}
+
+/// Returns the names of the checks that the restored copy has passed.
+async fn restore_and_check(
+    config: &Config,
+    store: &Store,
+    plan: RestorePlan,
+    folder: &Path,
+) -> CliResult<Vec<&'static str>> {
+    // The log needs space twice: as files, and as the changes that it makes.
+    let log_bytes = plan.log.to - plan.log.from;
+    check_space(folder, plan.backup.size + 2 * log_bytes + RESERVED_BYTES)
+        .map_err(|failure| failure.hint("set store.verify_dir to a folder on another disk"))?;
+    let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
+    // An engine of its own shares no file and no socket with the node's database.
+    let scratch = Config { dir: folder.to_owned(), ..config.clone() };
+    let engine = trine_agent::engine(&scratch, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    let source = engine.enable_backups();
+    let source =
+        source.ok_or_else(|| Failure::wrong_use(format!("this version can't restore {}", engine.kind())))?;
+    let (data, name) = (folder.join("restored"), format!("the base backup {}", plan.backup.id));
+    let fetched = fetch_files(store, &plan, &data).await?;
+    fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
+    let failed = |error: EngineError| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT);
+    let bar = bytes_bar("log", Some(log_bytes));
+    source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
+    drop(bar);
+    print::note("checking the restored copy");
+    source.check_restored(&data).await.map_err(failed)
+}

@@ -1,0 +1,55 @@
+//! A cluster restores and checks its newest backup by itself.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use trine_tests::store::{TestStore, store_status, wait_restorable};
+use trine_tests::{Options, scenario, wait_for};
+
+const SOON: Duration = Duration::from_secs(90);
+
+#[test]
+fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
+    let store = TestStore::create("verify")?;
+    let options = store.options(Options::local()).set("store.verify_every_h=1");
+    scenario("store-verify", &options, |s| {
+        let cluster = &s.cluster;
+        let verified = || Ok(store_status(cluster)?.get("last_verified_ms").and_then(|ms| ms.as_u64()));
+        let first = wait_for("the first verification", SOON, verified)?;
+        for node in cluster.nodes() {
+            ensure!(!node.data().with_file_name("verify").exists(), "{} keeps its test copy", node.name);
+        }
+
+        // What a user sets for all sessions must not stop the checks.
+        let primary = cluster.sql(&cluster.primary()?, "app")?;
+        primary.rows("create table t as select g from generate_series(1, 1000) g; create index on t (g)")?;
+        primary.rows("alter database app set default_transaction_read_only = on")?;
+        let file = primary.value("select pg_relation_filepath('t')")?;
+        primary.rows("vacuum freeze t")?;
+        primary.rows("checkpoint")?;
+        wait_restorable(cluster)?;
+        let config = cluster.config("n1");
+        let deep = ["backup", "verify", "--deep", "--json", "--config", &config.to_string_lossy()];
+        let passed = cluster.command().args(deep).output()?;
+        let said = String::from_utf8_lossy(&passed.stdout);
+        ensure!(said.contains("pg_amcheck"), "{said}{}", String::from_utf8_lossy(&passed.stderr));
+
+        // The disk of a node damages a page. The next backup of this node has the damage, intact.
+        let name = cluster.primary()?;
+        let table = File::options().write(true).open(cluster.node(&name).data().join(file))?;
+        table.write_all_at(b"damaged", 8000)?;
+        cluster.trine_ok(&["backup", "--full", "--node", &name])?;
+        store.json(cluster, &["backup", "verify"])?;
+        let failed = cluster.command().args(deep).output()?;
+        let said = String::from_utf8_lossy(&failed.stderr);
+        ensure!(failed.status.code() == Some(1) && said.contains("checksum"), "{said}");
+        let list = store.json(cluster, &["backup", "list"])?;
+        let newest = list["backups"].as_array().and_then(|all| all.last()).context("no backup")?;
+        ensure!(newest["verified"].is_null(), "{list}");
+        ensure!(verified()? >= Some(first));
+        primary.rows("drop table t; alter database app reset all").map(drop)
+    });
+    Ok(())
+}
