@@ -21,6 +21,11 @@ if ! bash scripts/s3-for-tests.sh; then
     say "NO S3 SERVER HERE: the test with S3 prints NOT TRIED"
 fi
 
+for server in localbucket s3rver azurite; do
+    bash scripts/s3-for-tests.sh "$server" ||
+        say "NO ${server^^} HERE: the store's tests with it print NOT TRIED"
+done
+
 if [ "${NEXTEST_PROFILE:-}" = soak ]; then
     # The upgrade test starts with this version.
     bash scripts/previous-version.sh --build

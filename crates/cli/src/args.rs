@@ -7,11 +7,12 @@ mod local;
 mod observe;
 mod operate;
 mod setup;
+mod store;
 
 use clap::{Parser, Subcommand};
 
 pub(crate) use backup::{
-    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, StoreArgs, StoreCommand,
+    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, ShowBackupArgs, StoreArgs,
     VerifyBackupArgs,
 };
 pub(crate) use cluster::ClusterArgs;
@@ -25,6 +26,7 @@ pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
 };
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
+pub(crate) use store::{AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, RemoveHoldArgs, StoreCommand};
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
 use database::{IMPORT_HELP, SQL_HELP};
@@ -99,7 +101,7 @@ pub(crate) enum CliCommand {
     /// Create a new cluster from the store, as the old one was at any time
     #[command(long_about = RESTORE_HELP)]
     Restore(RestoreArgs),
-    /// Create or rotate the key with which the backups are encrypted
+    /// Look after the store of the backups: its key, holds, expiry and copies
     #[command(subcommand)]
     Store(StoreCommand),
     /// Restore a dump, so that every node gets the data

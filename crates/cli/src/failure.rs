@@ -82,6 +82,10 @@ impl From<StoreError> for Failure {
             StoreError::Unusable { .. } | StoreError::NoSuchBackup(_) | StoreError::NotNamed(_) => {
                 Self::wrong_use(message)
             }
+            StoreError::NoSuchHold(_) | StoreError::HoldExists(_) | StoreError::InvalidHoldName(_) => {
+                Self::wrong_use(message)
+            }
+            StoreError::Held { .. } => Self::not_safe(message),
             _ => Self::failed(message),
         }
     }

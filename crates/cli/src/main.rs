@@ -33,7 +33,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, StoreCommand, VolumeCommand};
+use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, VolumeCommand};
 use failure::{CliResult, Failure};
 
 fn main() -> ExitCode {
@@ -101,8 +101,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         }
         CliCommand::Backup(args) => backup::backup(&args).await,
         CliCommand::Restore(args) => backup::restore(&args).await,
-        CliCommand::Store(StoreCommand::CreateKey(args)) => backup::create_key(&args),
-        CliCommand::Store(StoreCommand::RotateKey(args)) => backup::rotate_key(&args),
+        CliCommand::Store(command) => backup::store(&command).await,
         CliCommand::Import(args) => import::import(&args).await,
         CliCommand::Sql(args) => sql::sql(&args).await,
         CliCommand::Pause(args) => requests::pause(&args).await,

@@ -3,10 +3,9 @@
 use serde::Serialize;
 use trine_protocol::Position;
 
+use crate::inventory::Inventory;
 use crate::log::{Cover, PieceName, PieceSpan};
-use crate::retention::Hold;
-use crate::verification::Verified;
-use crate::{BackupVerification, LogHistory, LogReader, Manifest, Store, StoreError};
+use crate::{BackupVerification, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
 
 /// The content of a store at one time, without what has expired.
 #[derive(Debug)]
@@ -18,8 +17,8 @@ pub struct Catalog {
     pub(crate) cover: Cover,
     /// The base backups, oldest first.
     pub backups: Vec<Manifest>,
-    verified: Vec<Verified>,
-    /// The errors of the manifests that can't be read.
+    pub(crate) inventory: Inventory,
+    /// The errors of the manifests, holds, verifications and boundaries that can't be read.
     pub damaged: Vec<StoreError>,
 }
 
@@ -71,11 +70,17 @@ impl Catalog {
     /// # Errors
     /// [`StoreError::NothingRestorable`]: the store has no log. Or the storage fails.
     pub async fn read(store: &Store) -> Result<Self, StoreError> {
-        let boundary = store.boundary().await?;
-        let manifests = store.read_manifests().await?;
-        let mut backups = manifests.readable;
-        backups.retain(|backup| boundary.keeps_backup(backup));
-        let mut pieces = store.list_pieces(0).await?;
+        let (inventory, damaged) = Inventory::read(store).await?;
+        let catalog = Self::new(store, inventory, store.list_pieces(0).await?).await?;
+        Ok(Self { damaged: damaged.others.into_iter().chain(damaged.boundaries).collect(), ..catalog })
+    }
+
+    /// Completes a catalog whose `pieces` were listed after the `inventory`.
+    pub(crate) async fn new(
+        store: &Store,
+        inventory: Inventory,
+        mut pieces: Vec<PieceName>,
+    ) -> Result<Self, StoreError> {
         // A history is written before its pieces, and listed after them. So the history of a listed piece is
         // missing only if somebody has removed it. An older history would then lead to a stale log.
         let epoch = store.newest_epoch().await?;
@@ -84,19 +89,21 @@ impl Catalog {
             return Err(StoreError::NoHistory(used));
         }
         let history = store.read_history(epoch.ok_or(StoreError::NothingRestorable)?).await?;
-        let holds = Hold::of(&backups);
-        pieces.retain(|piece| boundary.keeps_piece(piece, &holds));
-        let cover = Cover::new(&history, &pieces);
-        let mut damaged = manifests.damaged;
-        let verified = store.read_verified(&mut damaged).await?;
-        Ok(Self { store: store.clone(), history, pieces, cover, backups, verified, damaged })
+        inventory.retain_pieces(&mut pieces);
+        let (cover, backups) = (Cover::new(&history, &pieces), inventory.backups());
+        Ok(Self { store: store.clone(), history, pieces, cover, backups, inventory, damaged: Vec::new() })
+    }
+
+    /// The holds, sorted by name. A hold that has ended is here until a janitor deletes it.
+    pub fn holds(&self) -> impl Iterator<Item = &Hold> {
+        self.inventory.holds.iter().map(|hold| &hold.value)
     }
 
     /// The latest verification of a backup. `None`: the backup was never verified.
     #[must_use]
     pub fn verification(&self, backup: &Manifest) -> Option<&BackupVerification> {
-        let records = self.verified.iter().filter(|record| record.backup == backup.id);
-        records.map(|record| &record.verification).max_by_key(|verification| verification.time_ms)
+        let records = self.inventory.verified.iter().filter(|record| record.value.pin.backup == backup.id);
+        records.map(|record| &record.value.verification).max_by_key(|verification| verification.time_ms)
     }
 
     /// The newest backup that was verified, with its latest verification.

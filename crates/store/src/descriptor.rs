@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::keyring::random_hex;
 use crate::{Bucket, BucketError, Keyring, StoreError};
 
+/// The name of the descriptor, below the folder of its series.
+pub(crate) const DESCRIPTOR: &str = "store.json";
+
 /// The newest format that this version can read, and the format that it writes.
 const FORMAT: u32 = 1;
 
@@ -101,5 +104,5 @@ impl Descriptor {
 }
 
 fn object_name(series: &str) -> String {
-    format!("{series}/store.json")
+    format!("{series}/{DESCRIPTOR}")
 }

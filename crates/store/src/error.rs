@@ -86,6 +86,35 @@ pub enum StoreError {
     /// A backup with this name exists.
     #[error("there already is a backup with the name {0}: use another name")]
     NameInUse(String),
+    /// A hold keeps the backup.
+    #[error("the hold {hold} keeps the backup {backup}: remove the hold first")]
+    Held {
+        /// The name of the backup.
+        backup: String,
+        /// The name of the hold.
+        hold: String,
+    },
+    /// No hold has this name.
+    #[error("there is no hold {0}: `trine store hold list` shows the holds")]
+    NoSuchHold(String),
+    /// A hold with this name exists.
+    #[error("there already is a hold with the name {0}: use another name")]
+    HoldExists(String),
+    /// The text can't be the name of a hold.
+    #[error("{0:?} can't name a hold: use at most 63 of a-z, A-Z, 0-9, '-', '_' and '.'")]
+    InvalidHoldName(String),
+    /// The target of a copy has other content under a name.
+    #[error("the target already has {0} with other content: delete this object, or use another target")]
+    OtherCopy(String),
+    /// The target of a copy has refused a request, or has not answered.
+    #[error("can't write {name} into the copy")]
+    Copy {
+        /// The name of the object.
+        name: String,
+        /// The answer of the storage.
+        #[source]
+        source: BucketError,
+    },
     /// The target is outside of all recovery windows.
     #[error("the target is outside of what the store can restore")]
     OutsideWindows,
@@ -118,6 +147,10 @@ impl StoreError {
 
     pub(crate) fn damaged(name: &str, why: &'static str) -> Self {
         Self::Damaged { name: name.to_owned(), why }
+    }
+
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self, Self::Bucket { source: BucketError::NotFound, .. })
     }
 
     /// Whether an object is missing or unreadable, so that another attempt does not help.

@@ -11,7 +11,8 @@
 //! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
-//! | `boundaries/CHAIN-OFFSET` | what lies before this boundary has expired |
+//! | `holds/NAME.ID` | a [`Hold`] |
+//! | `boundaries/ID` | what lies before this boundary has expired |
 //!
 //! # Invariants
 //! - No object is ever changed. An epoch has one primary, so its number and two offsets determine the bytes
@@ -20,28 +21,30 @@
 //!   primary ships is never restored.
 //! - Each object is authenticated together with its name. A damaged, swapped or renamed object is an error,
 //!   never wrong data.
-//! - Nothing is deleted before a boundary has taken it out of the [`Catalog`].
+//! - Nothing is deleted before a boundary has taken it out of the [`Catalog`], or a longer piece has its log.
 
 mod base;
 mod bucket;
 mod catalog;
+mod copy;
 mod descriptor;
 mod error;
+mod inventory;
 mod keyring;
 mod log;
 mod retention;
 mod store;
-mod verification;
 mod verify;
 
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
 pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
 pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget};
+pub use copy::StoreCopy;
 pub use descriptor::{Descriptor, NewSeries};
 pub use error::StoreError;
+pub use inventory::{BackupVerification, Hold};
 pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, MAX_PIECE_BYTES, Mark, Marks};
-pub use retention::Expiry;
+pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
 pub use store::Store;
-pub use verification::BackupVerification;
 pub use verify::StoreReport;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_platform::Blocking;
@@ -14,6 +15,9 @@ use crate::{Bucket, BucketError, BucketFeatures, Descriptor, Keyring, NewSeries,
 /// and each answer may need some MiB of memory.
 pub(crate) const PARALLEL_REQUESTS: usize = 8;
 
+/// The folder for the objects with which a storage is tested.
+pub(crate) const PROBES: &str = "probes";
+
 /// The log and the base backups of one cluster. Clones share the connections.
 ///
 /// All methods may be dropped at any time, and called again after an error.
@@ -22,6 +26,7 @@ pub struct Store {
     bucket: Arc<dyn Bucket>,
     keys: Arc<Keyring>,
     descriptor: Arc<Descriptor>,
+    pub(crate) blocking: Blocking,
 }
 
 impl Store {
@@ -33,7 +38,12 @@ impl Store {
         let descriptor = Descriptor::read(&*bucket, series).await?;
         let descriptor = descriptor.ok_or_else(|| StoreError::NoSeries(series.to_owned()))?;
         descriptor.check(&keys)?;
-        Ok(Self { bucket, keys: Arc::new(keys), descriptor: Arc::new(descriptor) })
+        Ok(Self {
+            bucket,
+            keys: Arc::new(keys),
+            descriptor: Arc::new(descriptor),
+            blocking: Blocking::Threads,
+        })
     }
 
     /// Opens a series for writing, and begins it if it does not exist. Tests the storage first.
@@ -50,7 +60,7 @@ impl Store {
         let series = new.series.clone();
         let existing = Descriptor::read(&*bucket, &series).await?;
         existing.iter().try_for_each(|descriptor| descriptor.check(&keys))?;
-        let features = BucketFeatures::probe(&*bucket, &format!("{series}/probes")).await?;
+        let features = BucketFeatures::probe(&*bucket, &format!("{series}/{PROBES}")).await?;
         if !features.is_conditional && !allow_unconditional {
             return Err(StoreError::Unconditional);
         }
@@ -58,6 +68,20 @@ impl Store {
             Descriptor::create(&*bucket, new, &keys).await?;
         }
         Ok((Self::open(bucket, &series, keys).await?, features))
+    }
+
+    /// Sets where compression, encryption and the writing of files run. A simulation uses no threads.
+    #[must_use]
+    pub fn with_blocking(self, blocking: Blocking) -> Self {
+        Self { blocking, ..self }
+    }
+
+    /// Tests the storage with a small object.
+    ///
+    /// # Errors
+    /// Those of [`BucketFeatures::probe`].
+    pub async fn probe(&self) -> Result<BucketFeatures, StoreError> {
+        BucketFeatures::probe(&*self.bucket, &self.full_name(PROBES)).await
     }
 
     /// Describes the series.
@@ -80,7 +104,7 @@ impl Store {
         if self.bucket.may_vanish() { self.check_present().await } else { Ok(()) }
     }
 
-    fn full_name(&self, name: &str) -> String {
+    pub(crate) fn full_name(&self, name: &str) -> String {
         format!("{}/{name}", self.descriptor.series)
     }
 
@@ -124,7 +148,7 @@ impl Store {
         is_same: fn(&[u8], &[u8]) -> bool,
     ) -> Result<(), StoreError> {
         let (this, own_name, own_content) = (self.clone(), name.to_owned(), content.clone());
-        let object = Blocking::Threads.run(move || this.encrypt(&own_name, &own_content)).await?;
+        let object = self.blocking.run(move || this.encrypt(&own_name, &own_content)).await?;
         let Some(existing) = self.create_raw(name, object.into()).await? else { return Ok(()) };
         let existing = self.decrypt_in_background(name, existing).await?;
         if is_same(&existing, &content) { Ok(()) } else { Err(StoreError::Conflict(self.full_name(name))) }
@@ -137,7 +161,7 @@ impl Store {
 
     async fn decrypt_in_background(&self, name: &str, object: Bytes) -> Result<Bytes, StoreError> {
         let (this, name) = (self.clone(), name.to_owned());
-        Blocking::Threads.run(move || this.decrypt(&name, &object)).await.map(Bytes::from)
+        self.blocking.run(move || this.decrypt(&name, &object)).await.map(Bytes::from)
     }
 
     pub(crate) async fn create_json(&self, name: &str, value: &impl Serialize) -> Result<(), StoreError> {
@@ -157,7 +181,15 @@ impl Store {
     /// Lists the objects in `folder` whose names are greater than `after`. The names are relative to
     /// `folder`, sorted and unique.
     pub(crate) async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, StoreError> {
-        let folder = self.full_name(folder);
+        self.list_below(self.full_name(folder), after).await
+    }
+
+    /// Lists the whole series.
+    pub(crate) async fn list_all(&self) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.list_below(self.descriptor.series.clone(), "").await
+    }
+
+    async fn list_below(&self, folder: String, after: &str) -> Result<Vec<ObjectInfo>, StoreError> {
         let after = if after.is_empty() { String::new() } else { format!("{folder}/{after}") };
         let listed = self.bucket.list(&folder, &after).await.map_err(StoreError::bucket("list", &folder))?;
         let relative = |object: ObjectInfo| {
@@ -173,5 +205,16 @@ impl Store {
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
         let name = self.full_name(name);
         self.bucket.delete(&name).await.map_err(StoreError::bucket("delete", &name))
+    }
+
+    pub(crate) async fn delete_all(&self, names: Vec<String>) -> Result<(), StoreError> {
+        let delete = |name: String| async move { self.delete(&name).await };
+        stream::iter(names).map(delete).buffer_unordered(PARALLEL_REQUESTS).try_collect().await
+    }
+
+    /// Deletes all objects in a folder.
+    pub(crate) async fn delete_folder(&self, folder: &str) -> Result<(), StoreError> {
+        let objects = self.list(folder, "").await?;
+        self.delete_all(objects.iter().map(|object| format!("{folder}/{}", object.name)).collect()).await
     }
 }

@@ -1,11 +1,14 @@
 //! Reads everything that a restore may need.
 
+use std::collections::BTreeSet;
+
 use futures::{StreamExt, stream};
 use trine_platform::error_chain;
 
-use crate::Catalog;
-use crate::log::PieceSpan;
+use crate::inventory::Pin;
+use crate::log::{EPOCHS, LOG, PieceSpan};
 use crate::store::PARALLEL_REQUESTS;
+use crate::{Catalog, Manifest, StoreError};
 
 /// The result of [`Catalog::verify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -31,6 +34,10 @@ impl Catalog {
     pub async fn verify(&self, progress: &(dyn Fn(u64) + Sync)) -> StoreReport {
         let problems = self.damaged.iter().map(|error| error_chain(error)).collect();
         let mut report = StoreReport { problems, ..StoreReport::default() };
+        report.problems.extend(self.gaps().into_iter().chain(self.lost_manifests()));
+        if let Err(error) = self.read_histories().await {
+            report.problems.push(error_chain(&error));
+        }
         for backup in &self.backups {
             match self.store.read_backup(backup, None, progress).await {
                 Ok(()) => report.intact_backups += 1,
@@ -51,5 +58,55 @@ impl Catalog {
             }
         }
         report
+    }
+
+    /// Reads the last piece of the log, which has the newest key that the cluster uses.
+    ///
+    /// # Errors
+    /// [`StoreError::WrongKey`], the piece is damaged, or the storage fails.
+    pub async fn check_newest_key(&self) -> Result<(), StoreError> {
+        let Some(last) = self.cover.spans().last() else { return Ok(()) };
+        self.store.read_piece(last.piece).await.map(drop)
+    }
+
+    /// Describes the log that is missing although it has not expired.
+    fn gaps(&self) -> Vec<String> {
+        let lacks = |from: u64, to: u64| {
+            let name = self.store.full_name(LOG);
+            format!("the log has a gap: {name}/{from:016x}-{to:016x} is missing")
+        };
+        let backups = self.backups.iter().filter(|backup| self.contains(backup.end));
+        let is_recent = |backup: &&Manifest| !self.inventory.has_expired(&Pin::up_to(backup, u64::MAX));
+        let mut gaps = Vec::new();
+        if let Some(mut end) = backups.clone().filter(is_recent).map(|backup| backup.start).min() {
+            for span in self.cover.spans() {
+                gaps.extend((span.from > end).then(|| lacks(end, span.from)));
+                end = end.max(span.to);
+            }
+        }
+        let pins = self.inventory.pins();
+        for backup in backups.filter(|backup| !self.is_restorable(backup)) {
+            if !self.inventory.has_expired(&Pin::of(backup)) || pins.contains(&Pin::of(backup)) {
+                gaps.push(format!("backup {}: the store lacks the log that it needs", backup.id));
+            }
+        }
+        gaps
+    }
+
+    /// Describes the manifests that are missing, although a hold or a verification names them and no janitor
+    /// may have deleted them.
+    fn lost_manifests(&self) -> BTreeSet<String> {
+        let held = self.holds().flat_map(|hold| &hold.pins);
+        let pins = held.chain(self.inventory.verified.iter().map(|record| &record.value.pin));
+        pins.filter(|pin| self.inventory.manifest(&pin.backup).is_none() && !self.inventory.has_expired(pin))
+            .map(|pin| format!("{} is missing or damaged", self.store.full_name(&pin.backup.manifest_name())))
+            .collect()
+    }
+
+    async fn read_histories(&self) -> Result<(), StoreError> {
+        for object in self.store.list(EPOCHS, "").await? {
+            self.store.read(&format!("{EPOCHS}/{}", object.name)).await?;
+        }
+        Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trine_store::{Keyring, StoreUrl};
+use trine_store::{Keyring, RetentionPolicy, StoreUrl};
 
 use super::check::Checker;
 use super::file::StoreTable;
@@ -23,8 +23,8 @@ pub struct StoreConfig {
     pub interval: Duration,
     /// The time between two automatic base backups. One day by default.
     pub backup_every: Duration,
-    /// How far back each time can be restored. Seven days by default.
-    pub retention: Duration,
+    /// How long backups stay. By default, each time of the last seven days can be restored, and no other.
+    pub retention: RetentionPolicy,
     /// How fast a base backup may read files, in bytes per second. 200 MiB/s by default.
     pub backup_rate: u64,
     /// The time between two test restores. A week by default. `None`: the agents make none.
@@ -82,7 +82,18 @@ impl Checker<'_> {
                 .map_or_else(|| dir.join(STORE_KEY_FILE), |file| file.get_ref().clone()),
             interval: self.millis(t.interval_ms.as_ref(), "store.interval_ms", 1000, 200..=60_000)?,
             backup_every: Duration::from_secs(hours * 3600),
-            retention: Duration::from_secs(days * 86_400),
+            retention: RetentionPolicy {
+                window: Duration::from_secs(days * 86_400),
+                daily: self.number(t.keep_daily.as_ref(), "store.keep_daily", 0, 0..=366, " (days)")?,
+                weekly: self.number(t.keep_weekly.as_ref(), "store.keep_weekly", 0, 0..=260, " (weeks)")?,
+                monthly: self.number(
+                    t.keep_monthly.as_ref(),
+                    "store.keep_monthly",
+                    0,
+                    0..=240,
+                    " (months)",
+                )?,
+            },
             backup_rate: rate << 20,
             verify_every: (verify_hours > 0).then(|| Duration::from_secs(verify_hours * 3600)),
             verify_dir: t.verify_dir.as_ref().map(|dir| dir.get_ref().clone()),

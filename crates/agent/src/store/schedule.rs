@@ -178,7 +178,7 @@ impl Schedule {
 async fn expire(cx: &Context) {
     let state = &cx.node.store;
     let Some(open) = state.open.borrow().clone().filter(|open| open.can_delete) else { return };
-    let error = open.store.expire(cx.config.retention, cx.node.clock.wall_ms()).await.err();
+    let error = open.store.expire(&cx.config.retention, cx.node.clock.wall_ms()).await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));
     state.set_problem(StoreTask::Expiry, problem);
 }

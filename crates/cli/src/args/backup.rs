@@ -51,6 +51,8 @@ pub(crate) struct BackupArgs {
 pub(crate) enum BackupCommand {
     /// Show the base backups, and the times that can be restored
     List(StoreArgs),
+    /// Show one base backup
+    Show(ShowBackupArgs),
     /// Read and check everything in the store that a restore may need
     Verify(VerifyBackupArgs),
     /// Delete a backup that has a name
@@ -67,7 +69,7 @@ pub(crate) struct StoreArgs {
     /// A node's configuration
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The store: file:///PATH or s3://BUCKET/PREFIX
+    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
     #[arg(long, value_name = "URL", requires = "key_file")]
     pub(crate) from: Option<StoreUrl>,
     /// The cluster's store.key
@@ -94,6 +96,15 @@ pub(crate) struct VerifyBackupArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(override_usage = "trine backup show <NAME> [OPTIONS]")]
+pub(crate) struct ShowBackupArgs {
+    /// The name or the id of the backup
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Args)]
 #[command(override_usage = "trine backup delete <NAME> --yes [OPTIONS]")]
 pub(crate) struct DeleteBackupArgs {
     /// The name of the backup
@@ -109,7 +120,7 @@ pub(crate) struct DeleteBackupArgs {
 #[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]")]
 #[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "config", "dry_run"])))]
 pub(crate) struct RestoreArgs {
-    /// The store: file:///PATH or s3://BUCKET/PREFIX
+    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
     #[arg(long, value_name = "URL")]
     pub(crate) from: StoreUrl,
     /// The old cluster's store.key
@@ -138,21 +149,13 @@ pub(crate) struct RestoreArgs {
     pub(crate) json: bool,
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum StoreCommand {
-    /// Create a key file, for a cluster that gets a store later
-    CreateKey(KeyFileArgs),
-    /// Add a new key to a key file; the agents encrypt with it once their file has it
-    RotateKey(KeyFileArgs),
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct KeyFileArgs {
     /// The key file
     pub(crate) file: PathBuf,
 }
 
-fn parse_target(text: &str) -> Result<RestoreTarget, String> {
+pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     if text == "latest" {
         return Ok(RestoreTarget::Latest);
     }

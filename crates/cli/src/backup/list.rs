@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use trine_engine::OffsetUnit;
+use trine_platform::{BootClock, Clock};
 use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint, RestoreTarget};
 
 use super::open::open;
@@ -47,6 +48,10 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
             if catalog.is_restorable(backup) { "" } else { " no log" },
         ));
     }
+    for hold in catalog.holds() {
+        let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
+        print::line(format!("the hold {} keeps {kept}", hold.name));
+    }
     damaged.iter().for_each(|problem| print::line(format!("! {problem}")));
     Ok(())
 }
@@ -79,7 +84,7 @@ pub(super) fn point_json(point: RestorePoint) -> serde_json::Value {
     json!({"time_ms": point.time_ms, "position": position, "epoch": point.position.epoch})
 }
 
-fn kind(backup: &Manifest) -> &'static str {
+pub(super) fn kind(backup: &Manifest) -> &'static str {
     match backup {
         Manifest { name: Some(_), .. } => "named",
         _ if backup.is_full() => "full",
@@ -87,7 +92,7 @@ fn kind(backup: &Manifest) -> &'static str {
     }
 }
 
-fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
+pub(super) fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
     json!({
         "id": backup.id,
         "name": backup.name,
@@ -132,7 +137,7 @@ pub(super) async fn delete(args: &DeleteBackupArgs) -> CliResult {
         let message = format!("a deleted backup of {} is lost for ever", store.descriptor().cluster);
         return Err(Failure::not_safe(message).hint("nothing was changed; confirm with --yes"));
     }
-    let deleted = store.delete_backup(&args.name).await?;
+    let deleted = store.delete_backup(&args.name, BootClock.wall_ms()).await?;
     if args.store.json {
         print::json(&json!({"deleted": deleted.id}));
     } else {

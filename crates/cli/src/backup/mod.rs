@@ -3,17 +3,21 @@
 //! Only a new backup needs the cluster. All other commands read the store themselves, so that they work when
 //! all nodes are lost.
 
+mod check;
+mod copy;
 mod create;
+mod gc;
+mod hold;
 mod keys;
 mod list;
 mod open;
 mod restore;
+mod show;
 mod verify_deep;
 
-use crate::args::{BackupArgs, BackupCommand};
+use crate::args::{BackupArgs, BackupCommand, HoldCommand, StoreCommand};
 use crate::failure::CliResult;
 
-pub(crate) use keys::{create_key, rotate_key};
 pub(crate) use restore::restore;
 
 /// `trine backup` and its subcommands.
@@ -21,8 +25,23 @@ pub(crate) async fn backup(args: &BackupArgs) -> CliResult {
     match &args.command {
         None => create::create(args).await,
         Some(BackupCommand::List(args)) => list::list(args).await,
+        Some(BackupCommand::Show(args)) => show::show(args).await,
         Some(BackupCommand::Verify(args)) if args.deep => verify_deep::verify_deep(args).await,
         Some(BackupCommand::Verify(args)) => list::verify(&args.store).await,
         Some(BackupCommand::Delete(args)) => list::delete(args).await,
+    }
+}
+
+/// The subcommands of `trine store`.
+pub(crate) async fn store(command: &StoreCommand) -> CliResult {
+    match command {
+        StoreCommand::Check(args) => check::check(args).await,
+        StoreCommand::Copy(args) => copy::copy(args).await,
+        StoreCommand::Gc(args) => gc::gc(args).await,
+        StoreCommand::Hold(HoldCommand::Add(args)) => hold::add(args).await,
+        StoreCommand::Hold(HoldCommand::List(args)) => hold::list(args).await,
+        StoreCommand::Hold(HoldCommand::Remove(args)) => hold::remove(args).await,
+        StoreCommand::CreateKey(args) => keys::create_key(args),
+        StoreCommand::RotateKey(args) => keys::rotate_key(args),
     }
 }

@@ -1,8 +1,8 @@
 //! Finds and opens the store that a command is about.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use trine_agent::{Config, load_store_keys};
+use trine_agent::{Config, StoreConfig, load_store_keys};
 use trine_store::{Descriptor, Store, StoreError, StoreUrl};
 
 use crate::args::StoreArgs;
@@ -10,22 +10,45 @@ use crate::failure::{CliResult, Failure};
 use crate::local::LocalCluster;
 use crate::local_time;
 
+/// The store that the arguments name.
+pub(super) struct StoreAddress {
+    pub(super) url: StoreUrl,
+    pub(super) key_file: PathBuf,
+    pub(super) cluster: Option<String>,
+    pub(super) allow_unconditional: bool,
+}
+
+impl StoreAddress {
+    pub(super) fn of(args: &StoreArgs) -> CliResult<Self> {
+        let cluster = args.cluster.clone();
+        if let Some((url, key_file)) = args.from.clone().zip(args.key_file.clone()) {
+            return Ok(Self { url, key_file, cluster, allow_unconditional: false });
+        }
+        let (cluster_id, store) = configured_store(args.config.as_deref(), args.dir.as_deref())?;
+        let StoreConfig { url, key_file, allow_unconditional, .. } = store;
+        Ok(Self { url, key_file, cluster: cluster.or(Some(cluster_id)), allow_unconditional })
+    }
+}
+
 /// Opens the store that the arguments name.
 pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
-    if let Some((url, key_file)) = args.from.as_ref().zip(args.key_file.as_ref()) {
-        return open_url(url, key_file, args.cluster.as_deref()).await;
-    }
-    let config = node_config(args)?;
-    let (cluster_id, store) =
-        config.and_then(|config| Some((config.cluster_id, config.store?))).ok_or_else(|| {
-            Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
-        })?;
-    open_url(&store.url, &store.key_file, Some(args.cluster.as_ref().unwrap_or(&cluster_id))).await
+    let address = StoreAddress::of(args)?;
+    open_url(&address.url, &address.key_file, address.cluster.as_deref()).await
+}
+
+/// The id of the cluster and its `[store]`, from a node's configuration or from a local cluster's folder.
+pub(super) fn configured_store(
+    config: Option<&Path>,
+    dir: Option<&Path>,
+) -> CliResult<(String, StoreConfig)> {
+    node_config(config, dir)?.and_then(|config| Some((config.cluster_id, config.store?))).ok_or_else(|| {
+        Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
+    })
 }
 
 /// The configuration of the node that the arguments name. For a local cluster, this is the first node.
-pub(super) fn node_config(args: &StoreArgs) -> CliResult<Option<Config>> {
-    Ok(match (&args.config, &args.dir) {
+pub(super) fn node_config(config: Option<&Path>, dir: Option<&Path>) -> CliResult<Option<Config>> {
+    Ok(match (config, dir) {
         (Some(path), _) => Some(Config::load(path)?),
         (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
         (None, None) => None,

@@ -12,6 +12,7 @@ use trine_platform::BootClock;
 use trine_protocol::Position;
 use trine_store::{Catalog, RestorePlan, RestoreTarget, Store, StoreError};
 
+use super::hold::RestoreHold;
 use super::list::{describe_point, describe_windows, point_json};
 use super::open::open_url;
 use crate::args::RestoreArgs;
@@ -120,10 +121,12 @@ async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: Re
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let scratch = config.dir.join(SCRATCH);
+    let hold = RestoreHold::take(store, &plan).await;
     let restored = tokio::select! {
         restored = make_copy(&*engine, store, catalog, plan, &scratch) => restored,
         _ = tokio::signal::ctrl_c() => Err(Failure::failed("interrupted").hint("run the command again")),
     };
+    hold.release(store).await;
     if restored.is_err() {
         let _ = fs::remove_dir_all(&scratch);
     }

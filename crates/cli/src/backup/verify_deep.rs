@@ -39,7 +39,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
         let _ = setpriority_process(None, NICE);
     }
     let config =
-        node_config(&args.store)?.ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
+        node_config(args.store.config.as_deref(), args.store.dir.as_deref())?.ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
     let store = open(&args.store).await?;
     let plan = plan(&Catalog::read(&store).await?, &RestoreTarget::Latest).await?;
     let backup = plan.backup.id.clone();

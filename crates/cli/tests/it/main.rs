@@ -9,5 +9,6 @@
 mod init;
 mod requests;
 mod sql;
+mod store;
 mod texts;
 mod wrong_use;

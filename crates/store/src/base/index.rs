@@ -71,15 +71,20 @@ impl FrameLocation {
 impl IndexPart {
     pub(super) async fn read(store: &Store, manifest: &Manifest, part: u32) -> Result<Self, StoreError> {
         let name = manifest.index_name(part);
-        let decoded = postcard::from_bytes::<Self>(&store.read(&name).await?).ok();
-        decoded.filter(Self::is_valid).ok_or_else(|| store.undecodable(&name))
+        Self::decode(&store.read(&name).await?).ok_or_else(|| store.undecodable(&name))
     }
 
-    /// Whether each block has a frame, and each path stays within the folder of a restore.
+    pub(super) fn decode(content: &[u8]) -> Option<Self> {
+        postcard::from_bytes(content).ok().filter(Self::is_valid)
+    }
+
+    /// Whether each block has a frame and a place in its file, and each path stays within the folder of a
+    /// restore.
     fn is_valid(&self) -> bool {
         self.extents.iter().all(|extent| {
             extent.path.split('/').all(|part| !matches!(part, "" | "." | ".."))
-                && extent.blocks.iter().all(|block| block.frame < self.frames.len())
+                && i64::try_from(extent.offset).is_ok()
+                && extent.blocks.iter().all(|b| b.frame < self.frames.len() && b.length <= BLOCK_BYTES)
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::keyring::random_hex;
 pub struct BackupId(String);
 
 impl BackupId {
-    pub(super) fn new(time_ms: u64) -> Result<Self, StoreError> {
+    pub(crate) fn new(time_ms: u64) -> Result<Self, StoreError> {
         Ok(Self(format!("{time_ms:013}-{}", random_hex(3)?)))
     }
 

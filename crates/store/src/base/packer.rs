@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
-use trine_platform::Blocking;
 
 use super::BackupId;
 use super::index::FrameLocation;
@@ -35,7 +34,7 @@ impl Packer {
         let offset = self.pack.len() as u64;
         let location = FrameLocation { backup: self.backup.clone(), pack: self.number, offset, length: 0 };
         let (store, name) = (self.store.clone(), location.frame_name(&self.chain));
-        let encrypted = Blocking::Threads.run(move || store.encrypt(&name, &frame)).await?;
+        let encrypted = self.store.blocking.run(move || store.encrypt(&name, &frame)).await?;
         self.pack.extend_from_slice(&encrypted);
         self.stored_bytes += encrypted.len() as u64;
         if self.pack.len() >= PACK_BYTES {

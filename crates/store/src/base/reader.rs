@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use trine_platform::Blocking;
 
 use super::Manifest;
 use super::index::{Block, FrameLocation, IndexPart, hash_block};
@@ -42,7 +41,7 @@ impl Store {
             let part = IndexPart::read(self, manifest, number).await?;
             let (frames, runs) = (part.frames.clone(), runs_by_frame(&part));
             if let Some(folder) = folder.map(Path::to_owned) {
-                Blocking::Threads.run(move || create_entries(&part, &folder)).await?;
+                self.blocking.run(move || create_entries(&part, &folder)).await?;
             }
             let read = |(frame, runs)| self.read_frame(manifest, frame, runs, folder.map(Path::to_owned));
             let mut done =
@@ -83,7 +82,7 @@ impl Store {
             }
             Ok(size)
         };
-        Blocking::Threads.run(write).await
+        self.blocking.run(write).await
     }
 }
 
@@ -106,6 +105,15 @@ fn runs_by_frame(part: &IndexPart) -> Vec<Vec<BlockRun>> {
         }
     }
     by_frame
+}
+
+/// For the fuzzer: panics if a part of an index is accepted, and would lose a block or leave its folder.
+pub(crate) fn check_index(content: &[u8]) {
+    let Some(part) = IndexPart::decode(content) else { return };
+    let blocks: usize = part.extents.iter().map(|extent| extent.blocks.len()).sum();
+    assert_eq!(runs_by_frame(&part).iter().flatten().map(|run| run.blocks.len()).sum::<usize>(), blocks);
+    let mut parts = part.extents.iter().flat_map(|extent| Path::new(&extent.path).components());
+    assert!(parts.all(|part| matches!(part, std::path::Component::Normal(_))));
 }
 
 /// Creates the folders and the empty files that begin in this part.

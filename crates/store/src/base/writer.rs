@@ -163,7 +163,7 @@ impl BaseWriter {
         self.store.create_json(&name, &manifest).await?;
         // The boundary is read after the manifest is written. If the boundary comes later, then so does the
         // listing on which deletions rest, and this listing has the manifest.
-        if self.store.boundary().await?.has_passed(&manifest.chain) {
+        if self.store.boundaries().await?.is_too_late(&manifest) {
             self.store.delete(&name).await?;
             return Err(StoreError::Expired);
         }

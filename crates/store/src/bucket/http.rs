@@ -32,7 +32,7 @@ impl HttpConnector for HyperConnector {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| object_store::Error::Generic { store: "S3", source: Box::new(error) })?
+            .map_err(|error| object_store::Error::Generic { store: "HTTP", source: Box::new(error) })?
             .with_root_certificates(roots)
             .with_no_client_auth();
         let mut tcp = connect::HttpConnector::new();

@@ -1,4 +1,4 @@
-//! A bucket in S3 or in a directory.
+//! A bucket in an object store or in a directory.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,6 +7,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -23,14 +25,17 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a server's error message, in bytes. Some servers send whole pages.
 const MAX_MESSAGE_BYTES: usize = 400;
 
-/// A place in S3, or in a server with the same protocol.
+/// A place in an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct S3Location {
+pub(super) struct BucketLocation {
+    /// Azure calls this a container.
     pub(super) bucket: String,
     pub(super) prefix: Path,
-    /// `None`: the variable `AWS_REGION`, or `us-east-1`.
+    /// Only for S3. `None`: the variable `AWS_REGION`, or `us-east-1`.
     pub(super) region: Option<String>,
-    /// The URL of the server. `None`: Amazon's.
+    /// Only for Azure. `None`: the variable `AZURE_STORAGE_ACCOUNT_NAME`.
+    pub(super) account: Option<String>,
+    /// The URL of the server. `None`: the provider's own.
     pub(super) endpoint: Option<String>,
 }
 
@@ -47,9 +52,7 @@ impl ObjectBucket {
         Ok(Self { objects, is_directory: true })
     }
 
-    pub(super) fn s3(location: &S3Location) -> Result<Self, Error> {
-        let retry =
-            RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() };
+    pub(super) fn s3(location: &BucketLocation) -> Result<Self, Error> {
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(&location.bucket)
             .with_http_connector(HyperConnector)
@@ -57,16 +60,60 @@ impl ObjectBucket {
             .with_checksum_algorithm(Checksum::SHA256)
             // Only a single deletion says that it was denied.
             .with_disable_bulk_delete(true)
-            .with_retry(retry);
+            .with_retry(retry());
         if let Some(region) = &location.region {
             builder = builder.with_region(region);
         }
         if let Some(endpoint) = &location.endpoint {
             builder = builder.with_endpoint(endpoint).with_allow_http(true);
         }
-        let objects = Box::new(PrefixStore::new(builder.build()?, location.prefix.clone()));
-        Ok(Self { objects, is_directory: false })
+        Ok(Self::below_prefix(builder.build()?, location))
     }
+
+    pub(super) fn azure(location: &BucketLocation) -> Result<Self, Error> {
+        let mut builder = MicrosoftAzureBuilder::from_env()
+            .with_container_name(&location.bucket)
+            .with_http_connector(HyperConnector)
+            .with_retry(retry());
+        if let Some(account) = &location.account {
+            builder = builder.with_account(account);
+        }
+        if let Some(endpoint) = &location.endpoint {
+            builder = builder.with_endpoint(endpoint.clone()).with_allow_http(true);
+        }
+        Ok(Self::below_prefix(builder.build()?, location))
+    }
+
+    pub(super) fn gcs(location: &BucketLocation) -> Result<Self, Error> {
+        let mut builder = GoogleCloudStorageBuilder::from_env()
+            .with_bucket_name(&location.bucket)
+            .with_http_connector(HyperConnector)
+            .with_retry(retry());
+        if let Some(endpoint) = &location.endpoint {
+            builder = builder.with_base_url(endpoint.trim_end_matches('/'));
+        }
+        Ok(Self::below_prefix(builder.build()?, location))
+    }
+
+    fn below_prefix(objects: impl ObjectStore, location: &BucketLocation) -> Self {
+        Self { objects: Box::new(PrefixStore::new(objects, location.prefix.clone())), is_directory: false }
+    }
+
+    async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Error> {
+        let error = match self.objects.get_range(path, range.clone()).await {
+            Err(error @ Error::Generic { .. }) => error,
+            read => return read,
+        };
+        // A range after the end of an object is refused. Such an object is cut, and the storage works.
+        match self.objects.head(path).await {
+            Ok(object) if object.size <= range.start => Ok(Bytes::new()),
+            _ => Err(error),
+        }
+    }
+}
+
+fn retry() -> RetryConfig {
+    RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() }
 }
 
 #[async_trait]
@@ -79,7 +126,7 @@ impl Bucket for ObjectBucket {
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
         let path = Path::from(name);
         match range {
-            Some(range) => self.objects.get_range(&path, range).await.map_err(bucket_error),
+            Some(range) => self.read_range(&path, range).await.map_err(bucket_error),
             None => self.objects.get(&path).await.map_err(bucket_error)?.bytes().await.map_err(bucket_error),
         }
     }
@@ -119,7 +166,7 @@ fn bucket_error(error: Error) -> BucketError {
     let text = error_chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
     match error {
         Error::AlreadyExists { .. } => BucketError::Exists,
-        Error::NotFound { .. } if text.contains("NoSuchBucket") => {
+        Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => {
             BucketError::Failed("the bucket does not exist: create it".to_owned())
         }
         Error::NotFound { .. } => BucketError::NotFound,

@@ -17,7 +17,10 @@ pub struct BucketFeatures {
 
 impl BucketFeatures {
     /// Tries each kind of request with a small object in `folder`.
-    pub(crate) async fn probe(bucket: &dyn Bucket, folder: &str) -> Result<Self, StoreError> {
+    ///
+    /// # Errors
+    /// [`StoreError::Forgetful`], or the storage fails.
+    pub async fn probe(bucket: &dyn Bucket, folder: &str) -> Result<Self, StoreError> {
         let name = format!("{folder}/{}", random_hex(8)?);
         let content = Bytes::from_static(b"trine tests this store");
         match bucket.create(&name, content.clone()).await {

@@ -8,14 +8,17 @@ use std::sync::Arc;
 use url::Url;
 
 use super::Bucket;
-use super::object_bucket::{ObjectBucket, S3Location};
+use super::object_bucket::{BucketLocation, ObjectBucket};
 use crate::StoreError;
 
-/// The address of a store: `file:///PATH`, or `s3://BUCKET/PREFIX?region=REGION&endpoint=URL`. An absolute
-/// path means the same as `file://` with this path.
+/// The address of a store:
+/// - `file:///PATH`, or an absolute path,
+/// - `s3://BUCKET/PREFIX?region=REGION&endpoint=URL`,
+/// - `az://CONTAINER/PREFIX?account=NAME&endpoint=URL`,
+/// - `gs://BUCKET/PREFIX?endpoint=URL`.
 ///
-/// The credentials for S3 are not a part of the address. They come from the variables `AWS_ACCESS_KEY_ID` and
-/// `AWS_SECRET_ACCESS_KEY`, or from the role of the machine.
+/// The credentials are not a part of the address. They come from the provider's usual variables (`AWS_…`,
+/// `AZURE_…`, `GOOGLE_…`), or from the role of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreUrl {
     text: String,
@@ -25,7 +28,9 @@ pub struct StoreUrl {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Location {
     Directory(PathBuf),
-    S3(S3Location),
+    S3(BucketLocation),
+    Azure(BucketLocation),
+    Gcs(BucketLocation),
 }
 
 /// A text is not the address of a store. The message says what is allowed.
@@ -33,7 +38,27 @@ enum Location {
 #[error("{0}")]
 pub struct InvalidStoreUrl(&'static str);
 
-const FORMS: InvalidStoreUrl = InvalidStoreUrl("use file:///PATH or s3://BUCKET/PREFIX");
+const FORMS: InvalidStoreUrl =
+    InvalidStoreUrl("use file:///PATH, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX");
+
+/// The messages that differ between the kinds of object stores.
+struct Provider {
+    credentials: &'static str,
+    options: &'static str,
+}
+
+const S3: Provider = Provider {
+    credentials: "set the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    options: "the options after ? are region and endpoint",
+};
+const AZURE: Provider = Provider {
+    credentials: "use az://CONTAINER/PREFIX?account=NAME, and set the key in AZURE_STORAGE_ACCOUNT_KEY",
+    options: "the options after ? are account and endpoint",
+};
+const GCS: Provider = Provider {
+    credentials: "name the file with the credentials in GOOGLE_APPLICATION_CREDENTIALS",
+    options: "the only option after ? is endpoint",
+};
 
 impl FromStr for StoreUrl {
     type Err = InvalidStoreUrl;
@@ -46,32 +71,33 @@ impl FromStr for StoreUrl {
         let location = match url.scheme() {
             _ if url.fragment().is_some() => return Err(FORMS),
             "file" if url.query().is_none() => Location::Directory(url.to_file_path().map_err(|()| FORMS)?),
-            "s3" => Location::S3(s3_location(&url)?),
+            "s3" => Location::S3(bucket_location(&url, &S3)?),
+            "az" => Location::Azure(bucket_location(&url, &AZURE)?),
+            "gs" => Location::Gcs(bucket_location(&url, &GCS)?),
             _ => return Err(FORMS),
         };
         Ok(Self { text: text.to_owned(), location })
     }
 }
 
-fn s3_location(url: &Url) -> Result<S3Location, InvalidStoreUrl> {
+fn bucket_location(url: &Url, provider: &Provider) -> Result<BucketLocation, InvalidStoreUrl> {
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(InvalidStoreUrl("set the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+        return Err(InvalidStoreUrl(provider.credentials));
     }
     if url.port().is_some() {
-        return Err(InvalidStoreUrl(
-            "name the server at the end: s3://BUCKET/PREFIX?endpoint=https://HOST:PORT",
-        ));
+        return Err(InvalidStoreUrl("name the server at the end: BUCKET/PREFIX?endpoint=https://HOST:PORT"));
     }
     let bucket = url.host_str().filter(|name| !name.is_empty()).ok_or(FORMS)?.to_owned();
     let prefix = object_store::path::Path::from_url_path(url.path()).map_err(|_| FORMS)?;
-    let mut location = S3Location { bucket, prefix, region: None, endpoint: None };
+    let mut location = BucketLocation { bucket, prefix, region: None, account: None, endpoint: None };
     for (key, value) in url.query_pairs() {
         let is_server = Url::parse(&value).is_ok_and(|server| matches!(server.scheme(), "http" | "https"));
         match &*key {
-            "region" => location.region = Some(value.into_owned()),
+            "region" if url.scheme() == "s3" => location.region = Some(value.into_owned()),
+            "account" if url.scheme() == "az" => location.account = Some(value.into_owned()),
             "endpoint" if is_server => location.endpoint = Some(value.into_owned()),
             "endpoint" => return Err(InvalidStoreUrl("use endpoint=https://HOST or endpoint=http://HOST")),
-            _ => return Err(InvalidStoreUrl("the options after ? are region and endpoint")),
+            _ => return Err(InvalidStoreUrl(provider.options)),
         }
     }
     Ok(location)
@@ -83,14 +109,14 @@ impl StoreUrl {
     pub fn directory(&self) -> Option<&Path> {
         match &self.location {
             Location::Directory(path) => Some(path),
-            Location::S3(_) => None,
+            Location::S3(_) | Location::Azure(_) | Location::Gcs(_) => None,
         }
     }
 
     /// Creates a client for the storage. Sends no request, but looks at a directory, so it may block.
     ///
     /// # Errors
-    /// [`StoreError::Unusable`]: the directory does not exist, or the settings for S3 are wrong. A missing
+    /// [`StoreError::Unusable`]: the directory does not exist, or the settings are wrong. A missing
     /// directory is not created, because it may be a file system that is not mounted.
     pub fn bucket(&self) -> Result<Arc<dyn Bucket>, StoreError> {
         let unusable = |why: String| StoreError::Unusable { url: self.text.clone(), why };
@@ -100,6 +126,8 @@ impl StoreUrl {
             }
             Location::Directory(path) => ObjectBucket::directory(path),
             Location::S3(location) => ObjectBucket::s3(location),
+            Location::Azure(location) => ObjectBucket::azure(location),
+            Location::Gcs(location) => ObjectBucket::gcs(location),
         };
         Ok(Arc::new(bucket.map_err(|error| unusable(error.to_string()))?))
     }
@@ -123,9 +151,21 @@ mod tests {
         let s3 = parse("s3://b/x/y/?region=r&endpoint=http://127.0.0.1:9000").unwrap();
         let Location::S3(s3) = s3.location else { panic!() };
         assert_eq!((s3.bucket.as_str(), s3.prefix.as_ref(), s3.region.as_deref()), ("b", "x/y", Some("r")));
-        for wrong in
-            ["", "mnt", "file://mnt/a", "gs://b", "s3://", "s3://k:s@b", "s3://h:9000/b", "s3://b?endpoint=h"]
-        {
+        for wrong in [
+            "",
+            "mnt",
+            "file://mnt/a",
+            "ftp://b",
+            "s3://",
+            "s3://k:s@b",
+            "s3://h:9000/b",
+            "s3://b?endpoint=h",
+        ] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+        assert!(matches!(parse("az://c/x?account=a").unwrap().location, Location::Azure(_)));
+        assert!(matches!(parse("gs://b").unwrap().location, Location::Gcs(_)));
+        for wrong in ["az://c?region=r", "az://c@a.blob.core.windows.net", "gs://b?account=a"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

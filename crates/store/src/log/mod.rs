@@ -2,6 +2,7 @@
 
 mod cover;
 mod history;
+mod join;
 mod marks;
 mod piece;
 mod reader;
@@ -12,12 +13,13 @@ use crate::{Store, StoreError};
 
 pub(crate) use cover::{Cover, PieceSpan};
 pub use history::LogHistory;
+pub(crate) use join::{Join, contained_pieces};
 pub use marks::{Mark, Marks};
 pub use piece::MAX_PIECE_BYTES;
 pub(crate) use piece::{Piece, PieceName};
 pub use reader::LogReader;
 
-const EPOCHS: &str = "epochs";
+pub(crate) const EPOCHS: &str = "epochs";
 pub(crate) const LOG: &str = "log";
 
 impl Store {

@@ -57,7 +57,7 @@ impl Piece {
         Some([&postcard::to_stdvec(marks).ok()?, log].concat().into())
     }
 
-    pub(super) fn decode(content: &Bytes) -> Option<Self> {
+    pub(crate) fn decode(content: &Bytes) -> Option<Self> {
         let (marks, log) = postcard::take_from_bytes(content).ok()?;
         Some(Self { marks, log: content.slice_ref(log) })
     }

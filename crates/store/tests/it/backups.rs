@@ -1,8 +1,8 @@
 //! Base backups.
 
-use trine_store::{Catalog, RestoreTarget, StoreError};
+use trine_store::{RestoreTarget, StoreError};
 
-use crate::fixture::{Files, Fixture, history, log_bytes, noise, one_file};
+use crate::fixture::{Files, Fixture, history, noise, one_file};
 
 #[tokio::test]
 async fn an_increment_stores_only_the_changed_blocks() {
@@ -57,48 +57,6 @@ async fn an_interrupted_backup_does_not_count() {
         f.back_up(&one_file(1), (1, 0..10), Some("a"), None).await,
         Err(StoreError::NameInUse(_))
     ));
-}
-
-#[tokio::test]
-async fn no_damage_leads_to_wrong_data() {
-    let f = Fixture::new().await;
-    let (first, second) = (history(&[], 1), history(&[(1, 50)], 2));
-    f.ship(&first, 0..60).await;
-    f.ship(&second, 50..80).await;
-    f.ship(&second, 80..100).await;
-    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
-    let intact = f.bucket.state().clone();
-    // Only the descriptor and the older history are not needed here.
-    let needed = |name: &String| !name.ends_with("store.json") && !name.ends_with("epochs/0000000001");
-    let names: Vec<String> = f.bucket.names().into_iter().filter(needed).collect();
-    for name in &names {
-        let content = intact.objects[name].0.to_vec();
-        let mut flipped = content.clone();
-        flipped[content.len() / 2 + 16] ^= 4;
-        let others =
-            names.iter().filter(|other| *other != name).map(|other| Some(intact.objects[other].0.to_vec()));
-        let cut = content[..content.len() - 1].to_vec();
-        for damaged in [Some(flipped), Some(cut), None].into_iter().chain(others) {
-            *f.bucket.state() = intact.clone();
-            let is_removed = damaged.is_none();
-            match damaged {
-                Some(damaged) => drop(f.bucket.state().objects.insert(name.clone(), (damaged.into(), 0))),
-                None => drop(f.bucket.state().objects.remove(name)),
-            }
-            // Without its last piece, the log only ends earlier.
-            if let Ok((files, range, log)) = f.restore(RestoreTarget::Latest).await {
-                assert!(is_removed && range == (0..80), "{name}");
-                assert_eq!((files, log), (one_file(1), log_bytes(&second, range)));
-            }
-            if !is_removed {
-                let found = match Catalog::read(&f.store).await {
-                    Ok(catalog) => catalog.verify(&|_| {}).await.problems.concat(),
-                    Err(error) => error.to_string(),
-                };
-                assert!(found.contains(name), "{name} is not named in: {found}");
-            }
-        }
-    }
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 pub(crate) struct Fixture {
     pub(crate) bucket: Arc<MemoryBucket>,
     pub(crate) store: Store,
+    pub(crate) keys: Keyring,
 }
 
 pub(crate) fn series() -> NewSeries {
@@ -45,10 +46,9 @@ pub(crate) fn one_file(seed: u64) -> Files {
 
 impl Fixture {
     pub(crate) async fn new() -> Self {
-        let bucket = Arc::new(MemoryBucket::default());
-        let opened =
-            Store::open_or_create(bucket.clone(), series(), Keyring::generate().unwrap(), false).await;
-        Self { bucket, store: opened.unwrap().0 }
+        let (bucket, keys) = (Arc::new(MemoryBucket::default()), Keyring::generate().unwrap());
+        let opened = Store::open_or_create(bucket.clone(), series(), keys.clone(), false).await;
+        Self { bucket, store: opened.unwrap().0, keys }
     }
 
     /// Ships one piece. There is a mark at each tenth offset, whose time is a thousand times the offset.

@@ -3,8 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod backups;
+mod copies;
 mod fixture;
+mod holds;
+mod joining;
 mod log;
 mod memory_bucket;
 mod opening;
 mod retention;
+mod servers;

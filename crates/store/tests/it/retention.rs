@@ -3,20 +3,28 @@
 use std::time::Duration;
 
 use trine_protocol::{Epoch, Position};
-use trine_store::{BackupVerification, BaseWriter, Catalog, Manifest, NewBackup, RestoreTarget, StoreError};
+use trine_store::{
+    BackupVerification, BaseWriter, Catalog, Manifest, Mark, Marks, NewBackup, RestoreTarget,
+    RetentionPolicy, StoreError,
+};
 
-use crate::fixture::{Fixture, history, one_file};
+use crate::fixture::{Fixture, history, log_bytes, one_file};
 
-const DAY_MS: u64 = 86_400_000;
-const RETENTION: Duration = Duration::from_millis(3 * DAY_MS);
+pub(crate) const DAY_MS: u64 = 86_400_000;
+pub(crate) const RETENTION: RetentionPolicy =
+    RetentionPolicy { window: Duration::from_millis(3 * DAY_MS), daily: 0, weekly: 0, monthly: 0 };
 
 /// One day of a cluster: 100 bytes of log, and a backup. Each third backup is a full one. Day 1 has a named
 /// backup, too.
-async fn pass_day(f: &Fixture, day: u64, parent: &mut Option<Manifest>) {
+pub(crate) async fn pass_day(f: &Fixture, day: u64, parent: &mut Option<Manifest>) {
     f.bucket.state().now_ms = day * DAY_MS;
     let (start, line) = (day * 100, history(&[], 1));
-    f.ship(&line, start..start + 50).await;
-    f.ship(&line, start + 50..start + 100).await;
+    f.store.write_history(&line).await.unwrap();
+    for range in [start..start + 50, start + 50..start + 100] {
+        let mut marks = Marks::default();
+        marks.add(Mark { time_ms: day * DAY_MS, offset: range.end });
+        f.store.write_log(Epoch(1), range.start, &log_bytes(&line, range), &marks).await.unwrap();
+    }
     let previous = parent.take().filter(|_| !day.is_multiple_of(3));
     *parent = Some(f.back_up(&one_file(day), (1, start..start + 10), None, previous.as_ref()).await.unwrap());
     if day == 1 {
@@ -35,11 +43,11 @@ async fn assert_restorable(f: &Fixture, today: u64) {
 }
 
 /// Ten days with expiry, and the beginning of the next day.
-async fn old_store() -> Fixture {
+pub(crate) async fn old_store() -> Fixture {
     let (f, mut parent) = (Fixture::new().await, None);
     for day in 0..10 {
         pass_day(&f, day, &mut parent).await;
-        f.store.expire(RETENTION, day * DAY_MS).await.unwrap();
+        f.store.expire(&RETENTION, day * DAY_MS).await.unwrap();
         assert_restorable(&f, day).await;
     }
     pass_day(&f, 10, &mut parent).await;
@@ -51,15 +59,15 @@ async fn the_store_stops_growing_and_keeps_the_retention_and_the_named_backups()
     let (f, mut parent, mut sizes) = (Fixture::new().await, None, Vec::new());
     for day in 0..=15 {
         pass_day(&f, day, &mut parent).await;
-        f.store.expire(RETENTION, day * DAY_MS).await.unwrap();
+        f.store.expire(&RETENTION, day * DAY_MS).await.unwrap();
         assert_restorable(&f, day).await;
         sizes.push(f.bucket.names().len());
     }
     assert_eq!(sizes[12], sizes[15], "{sizes:?}");
     assert_eq!(f.end_of(RestoreTarget::Offset(1110)).await, None);
-    f.store.delete_backup("kept").await.unwrap();
+    f.store.delete_backup("kept", 0).await.unwrap();
     let automatic = parent.unwrap().id.to_string();
-    assert!(matches!(f.store.delete_backup(&automatic).await, Err(StoreError::NotNamed(_))));
+    assert!(matches!(f.store.delete_backup(&automatic, 0).await, Err(StoreError::NotNamed(_))));
 }
 
 #[tokio::test]
@@ -69,7 +77,7 @@ async fn a_deletion_can_be_interrupted_at_each_step() {
     for writes in 0.. {
         *f.bucket.state() = before.clone();
         f.bucket.state().writes_left = Some(writes);
-        let expired = f.store.expire(RETENTION, 10 * DAY_MS).await;
+        let expired = f.store.expire(&RETENTION, 10 * DAY_MS).await;
         assert_restorable(&f, 10).await;
         if let Ok(expired) = expired {
             assert!(expired.deleted > 5, "{expired:?}");
@@ -82,7 +90,7 @@ async fn a_deletion_can_be_interrupted_at_each_step() {
 async fn a_clock_that_is_years_ahead_deletes_no_more() {
     let f = old_store().await;
     for _ in 0..3 {
-        f.store.expire(RETENTION, 1000 * DAY_MS).await.unwrap();
+        f.store.expire(&RETENTION, 1000 * DAY_MS).await.unwrap();
     }
     assert_restorable(&f, 10).await;
 }
@@ -94,7 +102,7 @@ async fn a_listing_that_misses_an_object_deletes_nothing_that_is_needed() {
     for name in f.bucket.names() {
         *f.bucket.state() = before.clone();
         f.bucket.state().unlisted = Some(name);
-        let _ = f.store.expire(RETENTION, 10 * DAY_MS).await;
+        let _ = f.store.expire(&RETENTION, 10 * DAY_MS).await;
         f.bucket.state().unlisted = None;
         assert_restorable(&f, 10).await;
     }
@@ -115,7 +123,7 @@ async fn a_primary_whose_clock_is_behind_expires_no_more() {
     let new = NewBackup { name: None, node: "n1".into(), started_ms: 10 * DAY_MS, parent: None };
     let end = Position { epoch: Epoch(1), offset: 1090 };
     BaseWriter::begin(&f.store, new).await.unwrap().finish(1080, end, 0).await.unwrap();
-    f.store.expire(RETENTION, 10 * DAY_MS).await.unwrap();
+    f.store.expire(&RETENTION, 10 * DAY_MS).await.unwrap();
     assert_restorable(&f, 10).await;
 }
 
@@ -130,7 +138,7 @@ async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
             f.store.record_verified(ids.last().unwrap(), verification.clone()).await.unwrap();
             assert_eq!(Catalog::read(&f.store).await.unwrap().last_verified().unwrap().1, &verification);
         }
-        f.store.expire(RETENTION, day * DAY_MS).await.unwrap();
+        f.store.expire(&RETENTION, day * DAY_MS).await.unwrap();
         if (2..12).contains(&day) {
             assert_eq!(f.restore(RestoreTarget::Backup(ids[2].to_string())).await.unwrap().0, one_file(2));
         }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Pin;
 use crate::{BackupId, Manifest, Store, StoreError};
 
 pub(crate) const VERIFIED: &str = "verified";
@@ -18,13 +19,13 @@ pub struct BackupVerification {
 /// The content of an object in [`VERIFIED`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verified {
-    pub(crate) backup: BackupId,
+    pub(crate) pin: Pin,
     pub(crate) verification: BackupVerification,
 }
 
 impl Verified {
-    pub(crate) fn name(&self) -> String {
-        format!("{VERIFIED}/{}-{:013}", self.backup, self.verification.time_ms)
+    fn name(&self) -> String {
+        format!("{VERIFIED}/{}-{:013}", self.pin.backup, self.verification.time_ms)
     }
 }
 
@@ -39,11 +40,12 @@ impl Store {
         backup: &BackupId,
         verification: BackupVerification,
     ) -> Result<(), StoreError> {
-        let record = Verified { backup: backup.clone(), verification };
+        let manifest: Manifest = self.read_json(&backup.manifest_name()).await.map_err(|error| {
+            if error.is_missing() { StoreError::NoSuchBackup(backup.to_string()) } else { error }
+        })?;
+        let record = Verified { pin: Pin::of(&manifest), verification };
         self.create_json(&record.name(), &record).await?;
-        // A boundary that comes later than this check deletes nothing before it has listed the record.
-        let is_kept = self.backups().await?.iter().any(|kept: &Manifest| kept.id == *backup);
-        if is_kept { Ok(()) } else { Err(StoreError::NoSuchBackup(backup.to_string())) }
+        self.check_kept(&[record.pin]).await
     }
 
     /// The latest verification of any backup. Lists no log.
@@ -51,23 +53,7 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn last_verification(&self) -> Result<Option<BackupVerification>, StoreError> {
-        let records = self.read_verified(&mut Vec::new()).await?;
-        Ok(records.into_iter().map(|record| record.verification).max_by_key(|last| last.time_ms))
-    }
-
-    /// All records. Adds the errors of damaged ones to `damaged`.
-    pub(crate) async fn read_verified(
-        &self,
-        damaged: &mut Vec<StoreError>,
-    ) -> Result<Vec<Verified>, StoreError> {
-        let mut records = Vec::new();
-        for object in self.list(VERIFIED, "").await? {
-            match self.read_json(&format!("{VERIFIED}/{}", object.name)).await {
-                Ok(record) => records.push(record),
-                Err(error) if error.is_damage() => damaged.push(error),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(records)
+        let records = self.read_records::<Verified>(VERIFIED, |_| true, &mut Vec::new()).await?;
+        Ok(records.into_iter().map(|record| record.value.verification).max_by_key(|last| last.time_ms))
     }
 }

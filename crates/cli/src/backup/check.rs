@@ -1,0 +1,59 @@
+//! `trine store check`: tests a store, without reading its backups.
+
+use serde_json::json;
+use trine_store::{BucketFeatures, Catalog, Descriptor, Store, StoreError};
+
+use super::open::{StoreAddress, open_url};
+use crate::args::StoreArgs;
+use crate::failure::{CliResult, Failure, error_chain};
+use crate::print;
+
+pub(super) async fn check(args: &StoreArgs) -> CliResult {
+    let StoreAddress { url, key_file, cluster, allow_unconditional } = StoreAddress::of(args)?;
+    let bucket = url.bucket()?;
+    let (series, features, mut problems) = if Descriptor::list(&*bucket).await?.is_empty() {
+        trine_agent::load_store_keys(&key_file)?;
+        (None, BucketFeatures::probe(&*bucket, "probes").await?, Vec::new())
+    } else {
+        let store = open_url(&url, &key_file, cluster.as_deref()).await?;
+        (Some(store.descriptor().series.clone()), store.probe().await?, unreadable(&store).await?)
+    };
+    let key = match &series {
+        None => "not tried: the store has no backups yet".to_owned(),
+        Some(series) if problems.is_empty() => format!("opens {series}/"),
+        Some(_) => "does not open all objects".to_owned(),
+    };
+    if !features.is_conditional && !allow_unconditional {
+        problems.push(StoreError::Unconditional.to_string());
+    }
+    if args.json {
+        print::json(&json!({
+            "series": series,
+            "conditional": features.is_conditional,
+            "can_delete": features.can_delete,
+            "problems": problems,
+        }));
+    } else {
+        let overwrite = if features.is_conditional { "refused, as it should be" } else { "accepted" };
+        let delete =
+            if features.can_delete { "works" } else { "denied: nothing expires with these credentials" };
+        print::line(format!(
+            "write, read, list  work\noverwrite          {overwrite}\ndelete             {delete}\n\
+             key                {key}"
+        ));
+        problems
+            .iter()
+            .for_each(|problem| print::line(print::wrap(&format!("! {problem}"), 80, 2).join("\n")));
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Failure::failed("the store has problems")) }
+}
+
+/// Describes the records that can't be read, and the newest piece of the log if it can't.
+async fn unreadable(store: &Store) -> CliResult<Vec<String>> {
+    let catalog = match Catalog::read(store).await {
+        Err(StoreError::NothingRestorable) => return Ok(Vec::new()),
+        read => read?,
+    };
+    let newest = catalog.check_newest_key().await.err();
+    Ok(catalog.damaged.iter().chain(&newest).map(|error| error_chain(error)).collect())
+}

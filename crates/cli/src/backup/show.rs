@@ -1,0 +1,50 @@
+//! `trine backup show`.
+
+use serde_json::json;
+use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
+
+use super::hold::hold_json;
+use super::list::{backup_json, describe_point, kind};
+use super::open::open;
+use crate::args::ShowBackupArgs;
+use crate::failure::{CliResult, Failure};
+use crate::{local_time, print};
+
+pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
+    let catalog = Catalog::read(&open(&args.store).await?).await?;
+    let backup = catalog.backups.iter().rfind(|backup| backup.is_called(&args.name)).ok_or_else(|| {
+        Failure::from(StoreError::NoSuchBackup(args.name.clone()))
+            .hint("`trine backup list` shows the backups")
+    })?;
+    let holds: Vec<_> = catalog.holds().filter(|hold| hold.keeps(&backup.id)).collect();
+    if args.store.json {
+        let mut value = backup_json(&catalog, backup);
+        if let Some(fields) = value.as_object_mut() {
+            fields.insert("chain".to_owned(), json!(backup.chain));
+            fields.insert("holds".to_owned(), holds.into_iter().map(hold_json).collect());
+        }
+        print::json(&value);
+        return Ok(());
+    }
+    let row = |label: &str, value: &str| print::line(format!("{label:<9} {value}"));
+    row("backup", &backup.id.to_string());
+    backup.name.iter().for_each(|name| row("name", name));
+    row("kind", kind(backup));
+    if !backup.is_full() {
+        row("chain", &backup.chain.to_string());
+    }
+    row("node", &backup.node);
+    row("began", &local_time::with_zone(backup.started_ms));
+    row("ended", &describe_point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }));
+    row("size", &format!("{}, {} stored", print::bytes(backup.size), print::bytes(backup.stored_bytes)));
+    let verified = catalog.verification(backup);
+    let verified = verified.map(|v| format!("{}, by {}", local_time::with_zone(v.time_ms), v.version));
+    row("verified", verified.as_deref().unwrap_or("never"));
+    holds.iter().for_each(|hold| row("hold", &hold.name));
+    match catalog.plan(&RestoreTarget::Backup(args.name.clone())).await {
+        Ok(_) => row("restore", &format!("trine restore --to name:{} …", args.name)),
+        Err(StoreError::OutsideWindows) => row("restore", "not possible: the store lacks the backup's log"),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
