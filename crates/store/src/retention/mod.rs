@@ -6,6 +6,8 @@
 mod compaction;
 mod holds;
 mod janitor;
+#[cfg(test)]
+mod model;
 mod plan;
 mod policy;
 

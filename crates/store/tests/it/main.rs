@@ -4,6 +4,7 @@
 
 mod backups;
 mod copies;
+mod damage;
 mod fixture;
 mod holds;
 mod joining;
@@ -12,3 +13,4 @@ mod memory_bucket;
 mod opening;
 mod retention;
 mod servers;
+mod simulation;

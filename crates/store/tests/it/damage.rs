@@ -1,0 +1,147 @@
+//! Each kind of damage to each kind of object is found and named, and never leads to wrong data.
+
+use bytes::Bytes;
+use trine_platform::error_chain;
+use trine_store::{
+    BackupVerification, Catalog, HoldScope, NewHold, RestoreTarget, RetentionPolicy, Store, StoreError,
+};
+
+use crate::fixture::{Files, Fixture, history, log_bytes, noise};
+use crate::memory_bucket::BucketState;
+
+const DAY_MS: u64 = 86_400_000;
+const POLICY: RetentionPolicy =
+    RetentionPolicy { window: std::time::Duration::from_millis(DAY_MS), daily: 0, weekly: 0, monthly: 0 };
+
+fn files(seed: u64) -> Files {
+    [("changes".to_owned(), noise(seed, 40)), ("stays".to_owned(), noise(0, 40))].into()
+}
+
+/// A store with each kind of object. Each object is needed.
+async fn full_store() -> Fixture {
+    let f = Fixture::new().await;
+    let (first, second) = (history(&[], 1), history(&[(1, 50)], 2));
+    f.ship(&first, 0..60).await;
+    f.ship(&second, 50..80).await;
+    f.ship(&second, 80..100).await;
+    let full = f.back_up(&files(1), (1, 0..10), None, None).await.unwrap();
+    f.bucket.state().now_ms = 2 * DAY_MS;
+    let increment = f.back_up(&files(2), (2, 60..70), None, Some(&full)).await.unwrap();
+    f.store
+        .record_verified(&increment.id, BackupVerification { time_ms: 1, version: "1".into() })
+        .await
+        .unwrap();
+    let scope = HoldScope::Restore(Box::new(full), 30);
+    f.store.add_hold(NewHold { name: "audit".into(), created_ms: 0, expires_ms: None, scope }).await.unwrap();
+    assert!(f.store.expire(&POLICY, 2 * DAY_MS).await.unwrap().has_moved);
+    let mut kinds: Vec<_> =
+        f.bucket.names().iter().map(|n| n.split('/').nth(1).unwrap().to_owned()).collect();
+    kinds.dedup();
+    assert_eq!(kinds, ["bases", "boundaries", "data", "epochs", "holds", "log", "store.json", "verified"]);
+    f
+}
+
+/// Restores each backup, and the newest state. Any of them may fail, but none may be wrong. Returns what
+/// `trine backup verify` says.
+async fn findings(f: &Fixture) -> String {
+    let line = history(&[(1, 50)], 2);
+    for target in [RestoreTarget::Offset(55), RestoreTarget::Latest] {
+        if let Ok((found, range, log)) = f.restore(target).await {
+            assert_eq!(found, files(if range.start == 0 { 1 } else { 2 }));
+            assert_eq!(log, log_bytes(&line, range));
+        }
+    }
+    let verify = async {
+        let store = Store::open(f.bucket.clone(), "c1", f.keys.clone()).await?;
+        Ok::<_, StoreError>(Catalog::read(&store).await?.verify(&|_| {}).await.problems.join("\n"))
+    };
+    verify.await.unwrap_or_else(|error| error_chain(&error))
+}
+
+async fn findings_after(f: &Fixture, intact: &BucketState, damage: impl FnOnce(&mut BucketState)) -> String {
+    *f.bucket.state() = intact.clone();
+    damage(&mut f.bucket.state());
+    findings(f).await
+}
+
+fn replace(state: &mut BucketState, name: &str, content: impl Into<Bytes>) {
+    state.objects.get_mut(name).unwrap().0 = content.into();
+}
+
+#[tokio::test]
+async fn a_flipped_bit_a_cut_and_a_swap_are_named() {
+    let f = full_store().await;
+    assert_eq!(findings(&f).await, "");
+    let intact = f.bucket.state().clone();
+    for (name, (content, _)) in &intact.objects {
+        // The keyring's own test changes every byte. These are in each part of an object.
+        for at in [0, 5, 20, 33, content.len() / 2, content.len() - 1] {
+            let mut flipped = content.to_vec();
+            flipped[at] ^= 1 << (at % 8);
+            let found = findings_after(&f, &intact, |state| replace(state, name, flipped)).await;
+            // The descriptor is not authenticated, so a flip in one of its values may go unnoticed.
+            assert!(found.contains(name) || name.ends_with("store.json"), "{name}, byte {at}: {found}");
+            let found = findings_after(&f, &intact, |state| replace(state, name, content.slice(..at))).await;
+            assert!(found.contains(name), "{name}, cut at {at}: {found}");
+        }
+        for (other, (other_content, _)) in intact.objects.iter().filter(|(other, _)| *other > name) {
+            let swap = |state: &mut BucketState| {
+                replace(state, name, other_content.clone());
+                replace(state, other, content.clone());
+            };
+            let found = findings_after(&f, &intact, swap).await;
+            assert!(found.contains(name) || found.contains(other), "{name} and {other}: {found}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_object_is_named() {
+    let f = full_store().await;
+    let intact = f.bucket.state().clone();
+    for name in intact.objects.keys() {
+        // Another digit at the end leaves the name valid.
+        let new = format!("{}{}", &name[..name.len() - 1], if name.ends_with('7') { '8' } else { '7' });
+        let rename = |state: &mut BucketState| {
+            let object = state.objects.remove(name).unwrap();
+            state.objects.insert(new.clone(), object);
+        };
+        let found = findings_after(&f, &intact, rename).await;
+        let is_named = found.contains(name) || found.contains(&new) || found.contains("folder c1");
+        assert!(is_named, "{name}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_removed_object_is_named_if_another_object_needs_it() {
+    let f = full_store().await;
+    let intact = f.bucket.state().clone();
+    for name in intact.objects.keys() {
+        let found = findings_after(&f, &intact, |state| drop(state.objects.remove(name))).await;
+        let expected = match name.split('/').skip(1).take(2).collect::<Vec<_>>()[..] {
+            ["store.json"] => "lacks this cluster's folder c1",
+            ["epochs", "0000000002"] => "no history of epoch 2",
+            ["log", piece] if piece.starts_with("0000000000000000") => "0000000000000000-0000000000000032",
+            ["log", piece] if piece.starts_with("0000000000000032") => "0000000000000032-0000000000000050",
+            ["data" | "bases", _] => name,
+            // Nothing names the newest piece, an old history, a hold, a verification or a boundary.
+            _ => "",
+        };
+        assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{name}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn nothing_expires_beside_a_record_that_is_damaged() {
+    let f = full_store().await;
+    let intact = f.bucket.state().clone();
+    let is_record =
+        |name: &&String| ["/bases/", "/holds/", "/verified/"].iter().any(|kind| name.contains(kind));
+    for name in intact.objects.keys().filter(is_record) {
+        *f.bucket.state() = intact.clone();
+        replace(&mut f.bucket.state(), name, "damaged");
+        f.bucket.state().writes_left = Some(0);
+        let refused = f.store.expire(&POLICY, 9 * DAY_MS).await.unwrap_err();
+        assert!(refused.to_string().contains(name), "{refused}");
+    }
+}
