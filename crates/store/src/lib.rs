@@ -29,6 +29,8 @@ mod catalog;
 mod copy;
 mod descriptor;
 mod error;
+#[doc(hidden)]
+pub mod fuzzing;
 mod inventory;
 mod keyring;
 mod log;

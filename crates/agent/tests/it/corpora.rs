@@ -33,6 +33,7 @@ targets! {
     trine_dns: dns;
     trine_endpoint: mysql_session, mysql_startup, postgres_session, postgres_startup, proxy_header;
     trine_engine: mariadb_binlog, mysql_gtid_sets, replication;
+    trine_store: store_objects;
     trine_transport: peer_certificate, peer_preface;
     trine_volume: volume_checkpoint, volume_entries, volume_frames;
 }
