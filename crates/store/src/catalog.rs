@@ -106,10 +106,11 @@ impl Catalog {
         records.map(|record| &record.value.verification).max_by_key(|verification| verification.time_ms)
     }
 
-    /// The newest backup that was verified, with its latest verification.
+    /// The newest backup that was verified and can be restored, with its latest verification.
     #[must_use]
     pub fn last_verified(&self) -> Option<(&Manifest, &BackupVerification)> {
-        self.backups.iter().rev().find_map(|backup| Some((backup, self.verification(backup)?)))
+        let mut restorable = self.backups.iter().rev().filter(|backup| self.is_restorable(backup));
+        restorable.find_map(|backup| Some((backup, self.verification(backup)?)))
     }
 
     /// Whether the backup is a part of the newest history, and the store has the log that the backup needs.

@@ -84,9 +84,8 @@ impl Catalog {
                 end = end.max(span.to);
             }
         }
-        let pins = self.inventory.pins();
         for backup in backups.filter(|backup| !self.is_restorable(backup)) {
-            if !self.inventory.has_expired(&Pin::of(backup)) || pins.contains(&Pin::of(backup)) {
+            if !self.inventory.has_expired(&Pin::of(backup)) || backup.name.is_some() {
                 gaps.push(format!("backup {}: the store lacks the log that it needs", backup.id));
             }
         }

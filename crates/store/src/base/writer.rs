@@ -160,6 +160,10 @@ impl BaseWriter {
         let chain_bytes = self.manifest.chain_bytes + stored_bytes;
         let manifest = Manifest { finished_ms, start, end, stored_bytes, chain_bytes, ..self.manifest };
         let name = manifest.id.manifest_name();
+        // Credentials that may not delete can't take the manifest back.
+        if self.store.boundaries().await?.is_too_late(&manifest) {
+            return Err(StoreError::Expired);
+        }
         self.store.create_json(&name, &manifest).await?;
         // The boundary is read after the manifest is written. If the boundary comes later, then so does the
         // listing on which deletions rest, and this listing has the manifest.

@@ -177,8 +177,8 @@ impl Store {
         Ok(Inventory { boundaries, ..Inventory::default() })
     }
 
-    /// Fails if a janitor may delete something of `pins`, or has done so. The caller has created the object
-    /// that keeps the pins.
+    /// Fails if a janitor may delete something of `pins`, or has done so. A success is a promise only
+    /// if the object that keeps the pins was created before.
     pub(crate) async fn check_kept(&self, pins: &[Pin]) -> Result<(), StoreError> {
         let boundaries = self.boundaries().await?;
         for pin in pins {

@@ -44,8 +44,11 @@ impl Store {
             if error.is_missing() { StoreError::NoSuchBackup(backup.to_string()) } else { error }
         })?;
         let record = Verified { pin: Pin::of(&manifest), verification };
+        // A record is never taken back, because a janitor may have let an older verified backup go for it.
+        let pins = [record.pin.clone()];
+        self.check_kept(&pins).await?;
         self.create_json(&record.name(), &record).await?;
-        self.check_kept(&[record.pin]).await
+        self.check_kept(&pins).await
     }
 
     /// The latest verification of any backup. Lists no log.

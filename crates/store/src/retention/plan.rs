@@ -99,7 +99,7 @@ impl ExpiryPlan {
             groups,
             compaction: Compaction::new(&janitor, &catalog, &log, next.as_ref().map(|next| &next.boundary)),
             next: next.map(|next| next.boundary).filter(|next| janitor.is_new(next)),
-            now_ms: janitor.now_ms,
+            now_ms,
         })
     }
 

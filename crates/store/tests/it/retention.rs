@@ -146,3 +146,14 @@ async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
     let late = f.store.record_verified(&ids[2], BackupVerification { time_ms: 0, version: "1".into() }).await;
     assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
 }
+
+#[tokio::test]
+async fn a_backup_whose_log_has_expired_does_not_become_the_last_verified_one() {
+    let f = old_store().await;
+    f.store.expire(&RETENTION, 10 * DAY_MS).await.unwrap();
+    let catalog = Catalog::read(&f.store).await.unwrap();
+    let old = catalog.backups.iter().find(|backup| !catalog.is_restorable(backup)).unwrap();
+    let late = f.store.record_verified(&old.id, BackupVerification { time_ms: 0, version: "1".into() }).await;
+    assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
+    assert_eq!(Catalog::read(&f.store).await.unwrap().verification(old), None);
+}

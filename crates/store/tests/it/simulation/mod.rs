@@ -75,7 +75,7 @@ fn the_store_keeps_its_promises() {
 
 #[test]
 fn a_seed_always_has_the_same_run() {
-    for seed in 0..20 {
+    for seed in 0..50 {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
 }

@@ -76,12 +76,16 @@ async fn back_up(
     let (start, started_ms) = (world.log_end().saturating_sub(2), party.clock_ms());
     let newest = party.store.backups().await?.into_iter().rfind(|backup| backup.name.is_none());
     let parent = newest.filter(|_| world.storage.one_in(2));
+    let has_name = name.is_some();
     let new = NewBackup { name, node: "n1".into(), started_ms, parent };
     let mut writer = BaseWriter::begin(&party.store, new).await?;
     for (path, value) in [("constant", 0), ("variable", started_ms)] {
         writer
             .add(FileChunk { path: path.into(), offset: 0, bytes: Some(value.to_le_bytes().into()) })
             .await?;
+    }
+    if has_name && world.storage.one_in(2) {
+        world.storage.pause(6 * DAY_MS).await;
     }
     // As in the agent, the store has the log before it gets the manifest.
     let end = Position { epoch: line.epoch, offset: world.log_end().max(start + 1) };
@@ -140,6 +144,9 @@ async fn restore_with_hold(world: &World, party: &Party) -> Result<(), StoreErro
     let Some(window) = catalog.windows().pop() else { return Ok(()) };
     let plan =
         catalog.plan(&RestoreTarget::Offset(window.from.position.offset + world.storage.below(30))).await?;
+    if world.storage.one_in(4) {
+        world.storage.pause(5 * DAY_MS).await;
+    }
     let (created_ms, name) = (party.clock_ms(), format!("restore-{began_ms}"));
     let expires_ms = created_ms + 4 * DAY_MS;
     let scope = if world.storage.one_in(8) { HoldScope::Everything } else { HoldScope::of(&plan) };

@@ -141,7 +141,12 @@ impl World {
             }
             assert!(is_kept, "the last verified backup is lost");
         }
-        assert_eq!(catalog.verify(&|_| {}).await.problems, [""; 0]);
+        // A named backup that was days late stays listed if its writer fails to take the manifest back.
+        let refused =
+            catalog.backups.iter().filter(|backup| backup.name.is_some() && !backups.contains(backup));
+        let mut problems = catalog.verify(&|_| {}).await.problems;
+        problems.retain(|problem| !refused.clone().any(|backup| problem.contains(&backup.id.to_string())));
+        assert_eq!(problems, [""; 0]);
     }
 }
 
