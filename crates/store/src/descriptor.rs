@@ -25,6 +25,12 @@ pub struct Descriptor {
     pub cluster: String,
     /// The kind of database.
     pub engine: String,
+    /// For a volume: the preset of its database when the series began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preset: Option<String>,
+    /// For a volume: whether a table `[database]` changed or replaced the preset when the series began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_customized: bool,
     /// When the series began, in milliseconds since the Unix epoch.
     pub created_ms: u64,
     /// The id of the first key.
@@ -42,6 +48,10 @@ pub struct NewSeries {
     pub cluster: String,
     /// The kind of database.
     pub engine: String,
+    /// For a volume: the preset of its database.
+    pub preset: Option<String>,
+    /// For a volume: whether a table `[database]` changes or replaces the preset.
+    pub is_customized: bool,
     /// The present time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
 }
@@ -80,9 +90,19 @@ impl Descriptor {
         keys: &Keyring,
     ) -> Result<(), StoreError> {
         let name = object_name(&new.series);
-        let NewSeries { series, cluster, engine, created_ms } = new;
+        let NewSeries { series, cluster, engine, preset, is_customized, created_ms } = new;
         let (key_id, instance) = (keys.current_id(), random_hex(8)?);
-        let descriptor = Self { format: FORMAT, series, cluster, engine, created_ms, key_id, instance };
+        let descriptor = Self {
+            format: FORMAT,
+            series,
+            cluster,
+            engine,
+            preset,
+            is_customized,
+            created_ms,
+            key_id,
+            instance,
+        };
         let text = serde_json::to_vec_pretty(&descriptor).map_err(|_| StoreError::Encode(name.clone()))?;
         match bucket.create(&name, text.into()).await {
             Ok(()) | Err(BucketError::Exists) => Ok(()),

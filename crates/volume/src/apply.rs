@@ -15,7 +15,7 @@ use crate::entry::{Entries, HEADER, Header, LogMark, decode};
 use crate::op::changed_file;
 use crate::shared::Shared;
 use crate::state::{LogProgress, State};
-use crate::storage::{CopyFile, Folder};
+use crate::storage::{CopyFile, Folder, Storage};
 use crate::{Ino, Op, Tree, VolumeError};
 
 /// Log that nobody waits for is made durable after this time at the latest.
@@ -68,6 +68,21 @@ pub(crate) fn redo(
         }
     }
     Ok(())
+}
+
+/// Applies an operation to the files' content. `tree` has the operation already. Returns false if the
+/// operation changes no content.
+pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> io::Result<bool> {
+    match op {
+        Op::Write { ino, offset, data, .. } => storage.write(CopyFile::Object(*ino), *offset, data)?,
+        Op::Resize { ino, size, .. } => storage.shorten(CopyFile::Object(*ino), *size)?,
+        Op::Clear { ino, offset, len, .. } => storage.clear(CopyFile::Object(*ino), *offset, *len)?,
+        Op::Repair { ino, offset, data } if tree.size(*ino).is_some() => {
+            storage.write(CopyFile::Object(*ino), *offset, data)?;
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
 }
 
 impl Shared {
@@ -172,7 +187,9 @@ impl Shared {
             (&mut files.tree, &mut files.dirty, &mut files.lineage, &mut files.at);
         redo(self, *at, upto, |op, mark| {
             let gone = tree.apply(op).map_err(|errno| self.differs(mark, errno))?;
-            self.apply_content(op, tree, dirty)?;
+            if change_object(&*self.storage, op, tree).map_err(self.failed("write a file's content in"))? {
+                dirty.extend(changed_file(op));
+            }
             for ino in gone {
                 dirty.remove(&ino);
                 self.storage
@@ -216,22 +233,6 @@ impl Shared {
 
     fn failed(&self, action: &'static str) -> impl Fn(io::Error) -> VolumeError + '_ {
         move |source| VolumeError::Io { action, place: self.storage.place(), source }
-    }
-
-    /// Applies an operation to the files' content.
-    fn apply_content(&self, op: &Op<'_>, tree: &Tree, dirty: &mut BTreeSet<Ino>) -> Result<(), VolumeError> {
-        let done = match op {
-            Op::Write { ino, offset, data, .. } => self.storage.write(CopyFile::Object(*ino), *offset, data),
-            Op::Resize { ino, size, .. } => self.storage.shorten(CopyFile::Object(*ino), *size),
-            Op::Clear { ino, offset, len, .. } => self.storage.clear(CopyFile::Object(*ino), *offset, *len),
-            Op::Repair { ino, offset, data } if tree.size(*ino).is_some() => {
-                self.storage.write(CopyFile::Object(*ino), *offset, data)
-            }
-            _ => return Ok(()),
-        };
-        done.map_err(self.failed("write a file's content in"))?;
-        dirty.extend(changed_file(op));
-        Ok(())
     }
 
     /// Hands over a new checkpoint to be written, if one is due and the previous one is finished.

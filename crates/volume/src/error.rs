@@ -101,6 +101,14 @@ pub enum VolumeError {
         /// Where the applied part of the log ends, in bytes of log.
         applied: u64,
     },
+    /// A log does not lead from the files of a snapshot to a consistent copy.
+    #[error("the replay has ended at LSN {lsn}: {why}")]
+    Replay {
+        /// Bytes of log that were replayed.
+        lsn: u64,
+        /// The reason.
+        why: &'static str,
+    },
     /// The connection to another node failed.
     #[error("the connection to {node} broke: {source}")]
     Connection {

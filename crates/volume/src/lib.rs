@@ -8,6 +8,7 @@
 mod applied_state;
 mod apply;
 mod backend;
+mod backup;
 mod checkpoint;
 mod comparisons;
 mod entry;
@@ -36,6 +37,7 @@ mod verify;
 mod volume;
 
 pub use backend::{DiskSpace, MountBackend, VolumeSize};
+pub use backup::{LogReplay, SnapshotChunk, VolumeSnapshot};
 pub use comparisons::{CopyDigest, RegionComparison, RegionVerdict};
 pub use entry::LogMark;
 pub use error::VolumeError;

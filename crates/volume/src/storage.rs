@@ -24,6 +24,18 @@ pub enum CopyFile {
     Control(&'static str),
 }
 
+impl CopyFile {
+    /// The path of the file in the folder of a [`DirectoryStorage`].
+    #[must_use]
+    pub fn relative_path(self) -> String {
+        match self {
+            Self::Segment(number) => format!("journal/{number:012x}"),
+            Self::Object(ino) => format!("objects/{:012x}", ino.0),
+            Self::Control(name) => name.to_owned(),
+        }
+    }
+}
+
 /// A folder of a copy. The names in a folder are synced together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Folder {
@@ -153,11 +165,7 @@ impl DirectoryStorage {
     }
 
     fn file_path(&self, part: CopyFile) -> PathBuf {
-        match part {
-            CopyFile::Segment(number) => self.folder.join(format!("journal/{number:012x}")),
-            CopyFile::Object(ino) => self.folder.join(format!("objects/{:012x}", ino.0)),
-            CopyFile::Control(name) => self.folder.join(name),
-        }
+        self.folder.join(part.relative_path())
     }
 
     fn folder_path(&self, folder: Folder) -> PathBuf {

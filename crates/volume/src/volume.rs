@@ -80,6 +80,14 @@ impl Volume {
         Ok(Checkpoint::read(storage)?.map(|c| c.identity))
     }
 
+    /// Like [`Volume::read_identity`], and also returns the epoch of the copy's checkpoint.
+    ///
+    /// # Errors
+    /// The volume can't be read.
+    pub fn read_identity_and_epoch(storage: &dyn Storage) -> Result<Option<(u64, Epoch)>, VolumeError> {
+        Ok(Checkpoint::read(storage)?.map(|c| (c.identity, c.lineage.epoch())))
+    }
+
     /// Opens a copy. The copy neither takes nor writes log yet. When this returns, the whole log is durable
     /// on the disk.
     ///

@@ -34,6 +34,7 @@ mod semisync_agents;
 mod semisync_repairs;
 mod store;
 mod store_verification;
+mod store_volume;
 mod switchover;
 mod sync_rules;
 mod torture;

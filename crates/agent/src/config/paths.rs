@@ -67,6 +67,12 @@ impl Config {
         self.dir.join("data")
     }
 
+    /// The folder with this node's copy of the data. With a volume, the data directory is only a mount point.
+    #[must_use]
+    pub fn copy_dir(&self) -> PathBuf {
+        if self.volume.is_some() { self.dir.join("volume") } else { self.data_dir() }
+    }
+
     /// The folder for sockets and process ids.
     #[must_use]
     pub fn run_dir(&self) -> PathBuf {

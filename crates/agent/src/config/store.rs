@@ -50,9 +50,9 @@ impl Checker<'_> {
             self.value_error_at(t.url.span().start, "store.url".into(), "…".into(), allowed)
         };
         let url: StoreUrl = t.url.get_ref().parse().map_err(|why| refuse(format!("{why}")))?;
-        if engine != "postgres" {
+        if !matches!(engine, "postgres" | "volume") {
             return Err(refuse(format!(
-                "the store supports only PostgreSQL so far: remove [store] for {engine}"
+                "the store supports only PostgreSQL and volumes so far: remove [store] for {engine}"
             )));
         }
         if url.directory().is_some_and(|path| path.starts_with(dir)) {

@@ -11,6 +11,15 @@ use super::check::Checker;
 use super::file::{EngineTable, VolumeTable};
 use super::{ConfigError, VolumeSection};
 
+impl VolumeSection {
+    /// Whether the table `[database]` changes or replaces the preset.
+    #[must_use]
+    pub fn is_customized(&self) -> bool {
+        let unchanged = self.preset.as_deref().and_then(preset).and_then(PartialDescription::complete);
+        unchanged.as_ref() != Some(&self.database)
+    }
+}
+
 impl Checker<'_> {
     /// Refuses all keys of `[engine]` except `kind`, for a volume.
     pub(super) fn refuse_engine_keys(&self, t: &EngineTable) -> Result<(), ConfigError> {

@@ -9,7 +9,7 @@ use trine_protocol::Moment;
 use trine_store::{Keyring, NewSeries, Store, StoreError};
 
 use super::{Context, series_name};
-use crate::config::load_store_keys;
+use crate::config::{VolumeSection, load_store_keys};
 use crate::node::{OpenStore, StoreTask};
 
 /// The file in the node's folder with the URL and the series that this node has opened last.
@@ -86,10 +86,13 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, St
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
         Store::open(bucket.clone(), series, keys.clone()).await?;
     }
+    let volume = cx.node.config.volume.as_ref();
     let new = NewSeries {
         series: series.to_owned(),
         cluster: cx.node.config.cluster.clone(),
         engine: cx.node.engine.kind().to_owned(),
+        preset: volume.and_then(|volume| volume.preset.clone()),
+        is_customized: volume.is_some_and(VolumeSection::is_customized),
         created_ms: cx.node.clock.wall_ms(),
     };
     let (store, features) = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;

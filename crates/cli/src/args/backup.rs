@@ -21,7 +21,8 @@ pub(super) const RESTORE_HELP: &str = "\
 Create a new cluster from the store, as the old one was at any time.
 
 A restore only reads the store, and does not need the old cluster. The new cluster has new passwords for app \
-and for the agents; `trine endpoints` shows them. All other accounts are as they were.
+and for the agents; `trine endpoints` shows them. All other accounts are as they were, and so \
+is a password in the data of a volume.
 
 On this machine:
   trine restore --from URL --key-file store.key --to '10 minutes ago' --dir DIR
@@ -138,6 +139,9 @@ pub(crate) struct RestoreArgs {
     /// One setting of the local cluster's trine.toml; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "dir")]
     pub(crate) set: Vec<String>,
+    /// A file with the password of app for the local cluster, if a volume's data contains the old password
+    #[arg(long, value_name = "FILE", requires = "dir")]
+    pub(crate) password_file: Option<PathBuf>,
     /// The configuration of the first node of a new cluster, which gets the data
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

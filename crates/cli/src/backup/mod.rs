@@ -14,6 +14,7 @@ mod open;
 mod restore;
 mod show;
 mod verify_deep;
+mod volume;
 
 use crate::args::{BackupArgs, BackupCommand, HoldCommand, StoreCommand};
 use crate::failure::CliResult;

@@ -15,6 +15,7 @@ use trine_store::{Catalog, RestorePlan, RestoreTarget, Store, StoreError};
 use super::hold::RestoreHold;
 use super::list::{describe_point, describe_windows, point_json};
 use super::open::open_url;
+use super::volume;
 use crate::args::RestoreArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure, error_chain};
@@ -48,11 +49,19 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
         _ if args.dry_run => {}
         (Some(dir), _) => {
             let engine = store.descriptor().engine.clone();
-            let fill = async |config: &Config| restore_into(config, &store, catalog, plan).await;
-            return local::up_with_data(dir, engine, &args.set, args.json, fill).await;
+            let set = volume::local_settings(store.descriptor(), args)?;
+            let fill = async |config: &Config| {
+                match &args.password_file {
+                    Some(file) => volume::set_password(config, file)?,
+                    None => volume::note_password(store.descriptor()),
+                }
+                restore_into(config, &store, catalog, plan).await
+            };
+            return local::up_with_data(dir, engine, &set, args.json, fill).await;
         }
         (None, Some(path)) => {
             restore_into(&Config::load(path)?, &store, catalog, plan).await?;
+            volume::note_password(store.descriptor());
             print::note("restored; start the agents now: the other nodes clone this copy");
         }
         (None, None) => {}
@@ -97,6 +106,9 @@ pub(super) async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult
 
 fn describe_plan(store: &Store, target: &RestoreTarget, plan: &RestorePlan) -> String {
     let mut lines = vec![format!("restore of {}", store.descriptor().cluster)];
+    lines.extend(
+        store.descriptor().preset.iter().map(|name| format!("  preset       {}", name.escape_debug())),
+    );
     if let RestoreTarget::Time(time_ms) = target {
         lines.push(format!("  asked for    {}", local_time::with_zone(*time_ms)));
     }
@@ -108,8 +120,8 @@ fn describe_plan(store: &Store, target: &RestoreTarget, plan: &RestorePlan) -> S
 
 /// Makes the restored data the first copy of the seed node of a new cluster.
 async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: RestorePlan) -> CliResult {
-    if config.data_dir().exists() {
-        let message = format!("{} exists, and a restore overwrites nothing", config.data_dir().display());
+    if config.copy_dir().exists() {
+        let message = format!("{} exists, and a restore overwrites nothing", config.copy_dir().display());
         return Err(Failure::not_safe(message).hint("use the first node of a new cluster"));
     }
     daemon::check_new_seed(config)?;
@@ -117,6 +129,7 @@ async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: Re
     if found != wanted {
         return Err(Failure::wrong_use(format!("the backups are of {found}, but this node runs {wanted}")));
     }
+    volume::check_database(store.descriptor(), config)?;
     check_space(&config.dir, plan.backup.size + (plan.log.to - plan.log.from))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;

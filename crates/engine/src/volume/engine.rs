@@ -10,6 +10,7 @@ use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 use trine_volume::{detach_stale_mounts, replication};
 
+use super::backup::VolumeBackups;
 use super::config::VolumeConfig;
 use super::paths::Paths;
 use super::standby::own_history;
@@ -20,7 +21,7 @@ use crate::common::measurement_runner::MeasurementRunner;
 use crate::common::threads::Threads;
 use crate::guard::blocking;
 use crate::{
-    AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
     FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
     ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
@@ -89,6 +90,10 @@ impl Engine for VolumeEngine {
         let _ = self.inner.neighbours.set(neighbours);
     }
 
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        Some(Arc::new(VolumeBackups(Arc::clone(&self.inner))))
+    }
+
     async fn serve(&self, from: &NodeName, ask: PeerRequest, stream: BoxStream) {
         let Ok(volume) = self.inner.volume() else { return };
         let from = from.clone();
@@ -123,9 +128,8 @@ impl Engine for VolumeEngine {
     }
 
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let why = "adopting a directory is not supported for volumes yet: copy the files into the volume \
-                   after the cluster has started";
-        Err(EngineError::AdoptRefused { path: from.to_owned(), why: why.to_owned() })
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from) }).await
     }
 
     async fn start(&self) -> Result<(), EngineError> {

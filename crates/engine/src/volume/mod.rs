@@ -22,9 +22,11 @@
 //! | `writer_probe.rs` | the client that checks whether a writer endpoint serves |
 //! | `verify.rs` | the primary compares the copies with each other |
 //! | `kept_data.rs` | saves what only this node's copy has, before a rewind or a rebuild |
+//! | `backup.rs`, `restore.rs` | the log and the snapshots for the store; the first copy from the store |
 //! | `paths.rs` | the folders of the volume |
 //! | `process.rs` | the database's processes: starts them under a guard, checks and stops them |
 
+mod backup;
 mod checks;
 mod config;
 mod container;
@@ -43,6 +45,7 @@ mod primary;
 mod process;
 mod program;
 mod resolve;
+mod restore;
 mod run;
 mod spec;
 mod standby;
@@ -59,7 +62,7 @@ pub use container::end_containers;
 pub use container_spec::ContainerSpec;
 pub use engine::VolumeEngine;
 pub use placeholders::Placeholders;
-pub use preset::{PRESETS, preset};
+pub use preset::{PRESETS, PRESETS_WITH_STORED_PASSWORD, preset};
 pub use process::Instance;
 pub use spec::{
     Check, CheckMethod, DatabaseSpec, HealthCheck, ListenAddress, Program, ReadyCheck, StopMethod,

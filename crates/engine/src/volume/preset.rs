@@ -17,6 +17,9 @@ pub const PRESETS: [&str; 5] = {
     [a, b, c, d, e]
 };
 
+/// The presets whose `init` writes the clients' password into the data. The others set it at each start.
+pub const PRESETS_WITH_STORED_PASSWORD: [&str; 2] = ["postgres", "firebird"];
+
 /// Returns the description in a preset. `None`: there is no preset of this name.
 #[must_use]
 pub fn preset(name: &str) -> Option<PartialDescription> {

@@ -22,7 +22,14 @@ pub(crate) struct Fixture {
 }
 
 pub(crate) fn series() -> NewSeries {
-    NewSeries { series: "c1".into(), cluster: "demo".into(), engine: "postgres".into(), created_ms: 0 }
+    NewSeries {
+        series: "c1".into(),
+        cluster: "demo".into(),
+        engine: "postgres".into(),
+        preset: None,
+        is_customized: false,
+        created_ms: 0,
+    }
 }
 
 pub(crate) fn history(earlier: &[(u64, u64)], epoch: u64) -> LogHistory {

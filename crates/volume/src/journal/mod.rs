@@ -198,6 +198,11 @@ impl Journal {
         tail.marks.first_key_value().map_or(tail.end.lsn, |(lsn, _)| *lsn)
     }
 
+    /// Returns the last known checksum at or before `lsn`. `None`: this part of the log is no longer kept.
+    pub(crate) fn last_mark_up_to(&self, lsn: u64) -> Option<LogMark> {
+        self.tail().marks.range(..=lsn).next_back().map(|(&lsn, &check)| LogMark { lsn, check })
+    }
+
     /// Returns some LSNs with their checksums, for the next call of [`Journal::open`].
     pub(crate) fn marks(&self) -> BTreeMap<u64, u64> {
         self.tail().marks.clone()

@@ -2,6 +2,7 @@
 //! changes that the disk had not confirmed yet.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
+mod backup;
 mod check;
 mod copying;
 mod model;

@@ -1,0 +1,136 @@
+//! What a restore of a volume needs beside the data: the right database, and its password.
+//!
+//! A database that finds none of its files starts empty, without an error. So a restore does not guess the
+//! database.
+
+use std::fs;
+use std::path::Path;
+
+use trine_agent::{Config, EngineKind, SECRETS_FILE, Secrets};
+use trine_engine::volume::{PRESETS, PRESETS_WITH_STORED_PASSWORD};
+use trine_store::Descriptor;
+
+use crate::args::RestoreArgs;
+use crate::create::io_failure;
+use crate::failure::{CliResult, Failure};
+use crate::print;
+
+const DESCRIBE_HINT: &str = "give each key of the old [database] with --set database.KEY=VALUE; or run \
+    `trine init --engine volume --config FILE` with this table in FILE, and restore with --config";
+
+/// The settings of the local cluster that `trine restore --dir` creates.
+pub(super) fn local_settings(old: &Descriptor, args: &RestoreArgs) -> CliResult<Vec<String>> {
+    let settings = with_preset(old, &args.set)?;
+    if let Some(preset) = old.preset.as_deref().filter(|preset| PRESETS_WITH_STORED_PASSWORD.contains(preset))
+        && args.password_file.is_none()
+    {
+        return Err(Failure::wrong_use(format!("the preset {preset} keeps the password of app in its data"))
+            .hint("write the old password into a file, and add --password-file FILE"));
+    }
+    Ok(settings)
+}
+
+fn with_preset(old: &Descriptor, set: &[String]) -> CliResult<Vec<String>> {
+    if old.engine != EngineKind::Volume.as_str() {
+        return Ok(set.to_vec());
+    }
+    let sets =
+        |key: &str| set.iter().any(|setting| setting.split(['.', '=']).next().map(str::trim) == Some(key));
+    match old.preset.as_deref() {
+        // Nothing authenticates the descriptor, so no other text of it may become a setting.
+        Some(preset) if !PRESETS.contains(&preset) => {
+            Err(Failure::wrong_use(format!("the backups are of the unknown preset {preset:?}"))
+                .hint("use the version of trine that has made the backups"))
+        }
+        Some(preset) if old.is_customized && !sets("database") && !sets("preset") => {
+            let message = format!("the old cluster has changed the preset {preset} with a table [database]");
+            Err(Failure::wrong_use(message)
+                .hint(format!("{DESCRIBE_HINT}. If the preset alone finds the data: --set preset={preset}")))
+        }
+        Some(preset) => Ok([&[format!("preset={preset}")], set].concat()),
+        None if sets("database") => Ok(set.to_vec()),
+        None => Err(no_preset()),
+    }
+}
+
+fn no_preset() -> Failure {
+    Failure::wrong_use(
+        "the backups are of a database without a preset, and the store does not have its command",
+    )
+    .hint(DESCRIBE_HINT)
+}
+
+/// Refuses a node that would start another database on the data.
+pub(super) fn check_database(old: &Descriptor, config: &Config) -> CliResult {
+    let Some(volume) = &config.volume else { return Ok(()) };
+    match (&old.preset, &volume.preset) {
+        (Some(found), Some(wanted)) if found != wanted => {
+            let message = format!("the backups are of the preset {found:?}, but this node runs {wanted:?}");
+            return Err(Failure::wrong_use(message).hint("use the preset of the backups"));
+        }
+        (None, _) if !volume.is_customized() => return Err(no_preset()),
+        _ => {}
+    }
+    if old.is_customized || volume.is_customized() {
+        print::note("! [database] must name the same files in {data} as in the old cluster");
+    }
+    Ok(())
+}
+
+/// Says what to do if the data may contain the old password.
+pub(super) fn note_password(old: &Descriptor) {
+    if old.is_customized
+        || old.preset.as_deref().is_some_and(|name| PRESETS_WITH_STORED_PASSWORD.contains(&name))
+    {
+        print::note(
+            "! a password in the data is still the old one: write it into app_password in the secrets.toml \
+             of every node",
+        );
+    }
+}
+
+/// Gives all nodes of a new local cluster the password in `file`. `seed` is one of these nodes.
+pub(super) fn set_password(seed: &Config, file: &Path) -> CliResult {
+    let text = fs::read_to_string(file).map_err(|e| io_failure("read", file, &e))?;
+    let app_password = text.trim_end_matches(['\r', '\n']).to_owned();
+    let secrets = Secrets { app_password, ..Secrets::load(&seed.dir.join(SECRETS_FILE))? };
+    for member in &seed.members {
+        let path = seed.dir.with_file_name(member.name.as_str()).join(SECRETS_FILE);
+        let written = fs::remove_file(&path).and_then(|()| secrets.create(&path));
+        written.map_err(|e| io_failure("write", &path, &e))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(preset: Option<&str>, is_customized: bool, set: &[&str]) -> Result<String, String> {
+        let old = serde_json::json!({
+            "format": 1, "series": "s", "cluster": "c", "engine": "volume", "created_ms": 0, "key_id": "k",
+            "instance": "i", "preset": preset, "is_customized": is_customized,
+        });
+        let set: Vec<String> = set.iter().map(|setting| (*setting).to_owned()).collect();
+        let found = with_preset(&serde_json::from_value(old).unwrap(), &set);
+        found.map(|all| all.join(" ")).map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn only_an_unchanged_preset_is_chosen_without_a_person() {
+        assert_eq!(settings(Some("redis"), false, &["a=1"]).unwrap(), "preset=redis a=1");
+        assert!(settings(Some("redis"), true, &["a=1"]).unwrap_err().contains("[database]"));
+        assert_eq!(
+            settings(Some("redis"), true, &["database.user=u"]).unwrap(),
+            "preset=redis database.user=u"
+        );
+        assert!(settings(None, true, &["preset=redis"]).unwrap_err().contains("without a preset"));
+        assert_eq!(settings(None, true, &["database.command=x"]).unwrap(), "database.command=x");
+    }
+
+    #[test]
+    fn a_forged_descriptor_sets_no_command() {
+        let forged = "'redis'\ndatabase.command='evil'";
+        assert!(settings(Some(forged), false, &[]).unwrap_err().contains("unknown preset"));
+    }
+}
