@@ -136,6 +136,16 @@ pub fn store_status(cluster: &Cluster) -> Result<Value> {
     Ok(cluster.status()?.more.get("store").cloned().unwrap_or_default())
 }
 
+/// Runs `trine backup verify --deep` on the first node. Returns its output as JSON.
+///
+/// # Errors
+/// The command fails.
+pub fn verify_deep(cluster: &Cluster) -> Result<Value> {
+    let mut command = cluster.command();
+    command.args(["backup", "verify", "--deep", "--json", "--config"]).arg(cluster.config("n1"));
+    Ok(serde_json::from_str(&namespace::run(&mut command)?)?)
+}
+
 /// Waits until the status says that everything before this call can be restored. Returns a time that has
 /// exactly this state, if nobody writes meanwhile, as an argument for `--to`.
 ///

@@ -133,3 +133,10 @@ pub(crate) fn bytes_bar(message: &str, total: Option<u64>) -> ProgressBar {
         .with_message(message.to_owned())
         .with_finish(ProgressFinish::AndClear)
 }
+
+/// Like [`bytes_bar`], for a log of `total` transactions.
+pub(crate) fn transactions_bar(total: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("  {msg} {bar:24} {pos:>10} of {len} transactions, {eta} left");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+    bytes_bar("log", Some(total)).with_style(style.progress_chars("━╸─"))
+}

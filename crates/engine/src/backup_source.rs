@@ -1,13 +1,19 @@
 //! What an engine must be able to do for backups.
 
 use std::fmt;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use trine_protocol::Position;
-use trine_store::{FileChunk, LogHistory, LogReader};
+use trine_store::{FileChunk, LogHistory, LogReader, MAX_PIECE_BYTES, TransactionBatch};
 
 use crate::EngineError;
+use crate::guard::blocking;
 
 /// The log and the files of a database, as the store needs them.
 ///
@@ -28,7 +34,8 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
     async fn checkpoint(&self) -> Result<u64, EngineError>;
 
-    /// On any node: reads the log of `history` from the offset `from` on, at most up to `to`.
+    /// On any node: reads the log of `history` from the offset `from` on, at most up to `to`. A log of
+    /// transactions always gives the transaction after `from`, whatever its number is.
     ///
     /// # Errors
     /// [`EngineError::NotRunning`], or the log can't be read.
@@ -58,7 +65,7 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
 
     /// Replays `log` onto the files of a snapshot in `folder`, which belongs to the agent's user. Afterwards
     /// [`Engine::adopt`](crate::Engine::adopt) accepts the folder. `progress` is called with the number of
-    /// bytes of log that were fetched since its last call.
+    /// bytes or transactions that were fetched since its last call.
     ///
     /// # Errors
     /// [`EngineError::RestoreFailed`], or the log can't be read or written. The folder is useless then.
@@ -85,11 +92,56 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
 pub enum LogRead {
     /// At least one byte.
     Bytes(Vec<u8>),
+    /// What [`Store::write_transactions`](trine_store::Store::write_transactions) accepts.
+    Transactions(TransactionBatch),
+    /// One transaction that is larger than a piece.
+    LargeTransaction(LargeTransaction),
     /// This node has not received this part of the log yet.
     NotYet,
     /// This node does not have this part of the log any more.
     Gone,
 }
+
+/// A transaction that is read from its file part by part. The database may remove the file meanwhile.
+#[derive(Debug)]
+pub struct LargeTransaction {
+    /// The offset after the transaction.
+    pub number: u64,
+    /// The header of a [`TransactionBatch`].
+    pub header: Vec<u8>,
+    pub(crate) file: Arc<File>,
+    /// The bytes of the file that are still to be read.
+    pub(crate) rest: Range<u64>,
+}
+
+impl LargeTransaction {
+    /// Returns the next bytes, at most [`MAX_PIECE_BYTES`]. `None`: all bytes were returned.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub async fn next_part(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let (file, at) = (self.file.clone(), self.rest.start);
+        let length = usize::try_from(self.rest.end - at).map_or(MAX_PIECE_BYTES, |n| n.min(MAX_PIECE_BYTES));
+        if length == 0 {
+            return Ok(None);
+        }
+        let read = move || {
+            let mut bytes = vec![0; length];
+            file.read_exact_at(&mut bytes, at).map(|()| bytes)
+        };
+        let bytes = blocking(read).await?;
+        self.rest.start += length as u64;
+        Ok(Some(bytes))
+    }
+}
+
+impl PartialEq for LargeTransaction {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.file, &other.file) && self.rest == other.rest
+    }
+}
+
+impl Eq for LargeTransaction {}
 
 /// The files of a running database, which changes them meanwhile.
 #[async_trait]

@@ -46,7 +46,7 @@ use trine_platform::BoxStream;
 pub use trine_protocol::{CopyState, SyncSetting};
 use trine_protocol::{Epoch, Moment, NodeName};
 
-pub use backup_source::{BackupSource, LogRead, Snapshot};
+pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
 pub use error::EngineError;
 pub use finding::{Finding, Severity};

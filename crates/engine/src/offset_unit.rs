@@ -1,8 +1,9 @@
 //! The unit in which a database's log is measured.
 
-use trine_protocol::Position;
+use trine_protocol::{Epoch, Position};
+use trine_store::Descriptor;
 
-use crate::transaction_number::{count_of, epoch_of};
+use crate::transaction_number::{MAX_EPOCH, count_of, epoch_of, first_of};
 
 /// What the offset of a [`Position`] counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +27,35 @@ impl OffsetUnit {
         }
     }
 
+    /// Parses what [`format`](Self::format) writes, and returns the offset. `None`: the text has another
+    /// form.
+    #[must_use]
+    pub fn parse(self, text: &str) -> Option<u64> {
+        match self {
+            Self::Bytes => {
+                let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+                text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?))
+            }
+            Self::Transactions => {
+                let (epoch, count) = text.split_once(':')?;
+                let (epoch, count) = (epoch.parse().ok()?, count.parse().ok()?);
+                (epoch <= MAX_EPOCH && count_of(count) == count).then(|| first_of(Epoch(epoch)) + count)
+            }
+        }
+    }
+
+    /// Whether a log can end at this position. The number of a transaction must be one of its epoch.
+    #[must_use]
+    pub fn is_valid(self, place: Position) -> bool {
+        self == Self::Bytes || epoch_of(place.offset) == place.epoch
+    }
+
+    /// The unit of the log in a store.
+    #[must_use]
+    pub fn of_store(descriptor: &Descriptor) -> Self {
+        if descriptor.counts_transactions() { Self::Transactions } else { Self::Bytes }
+    }
+
     /// The number of bytes or transactions between two positions. 0 when `to` is not after `from`. `None`
     /// when the positions can't be compared, because the transactions are of different epochs.
     #[must_use]
@@ -37,8 +67,6 @@ impl OffsetUnit {
 
 #[cfg(test)]
 mod tests {
-    use trine_protocol::Epoch;
-
     use super::*;
 
     #[test]
@@ -46,6 +74,11 @@ mod tests {
         let place = Position { epoch: Epoch(3), offset: (3 << 40) + 57 };
         assert_eq!(OffsetUnit::Transactions.format(place), "3:57");
         assert_eq!(OffsetUnit::Bytes.format(place), "300/00000039");
+        assert_eq!(OffsetUnit::Transactions.parse("3:57"), Some(place.offset));
+        assert_eq!(OffsetUnit::Bytes.parse("300/39"), Some(place.offset));
+        for text in ["300/39", "3:", "3:1099511627776", "16777216:0", "14:30:05"] {
+            assert_eq!(OffsetUnit::Transactions.parse(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -57,6 +57,12 @@ pub struct NewSeries {
 }
 
 impl Descriptor {
+    /// Whether the offsets of the log are numbers of transactions. Otherwise they count bytes.
+    #[must_use]
+    pub fn counts_transactions(&self) -> bool {
+        ["mariadb", "mysql"].contains(&self.engine.as_str())
+    }
+
     /// Reads the descriptors of all series in a storage, oldest first. Other folders are ignored.
     ///
     /// # Errors

@@ -1,13 +1,14 @@
 //! The store: base backups and the log of a cluster, in an object store or a directory outside the nodes.
 //!
-//! This crate knows no database and no consensus. A log is a sequence of bytes with a [`LogHistory`], and a
-//! base backup is a tree of files. Below the store's URL, each cluster has these objects:
+//! This crate knows no database and no consensus. A log is a sequence of bytes or of transactions, with a
+//! [`LogHistory`]. A base backup is a tree of files. Below the store's URL, each cluster has these objects:
 //!
 //! | object | content |
 //! |---|---|
 //! | `store.json` | the [`Descriptor`]; the only object that is not encrypted |
 //! | `epochs/EPOCH` | the history of the log of this epoch |
 //! | `log/FROM-TO-EPOCH-TIME` | a piece of the log, with its [`Mark`]s |
+//! | `parts/PIECE/UPLOAD-N` | a part of a transaction that is larger than a piece |
 //! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
@@ -47,6 +48,7 @@ pub use error::StoreError;
 pub use inventory::{BackupVerification, Hold};
 pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, MAX_PIECE_BYTES, Mark, Marks};
+pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
 pub use store::Store;
 pub use verify::StoreReport;

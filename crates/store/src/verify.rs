@@ -22,10 +22,12 @@ pub struct StoreReport {
 }
 
 impl Catalog {
-    /// The number of bytes that [`verify`](Self::verify) reads, after decompression.
+    /// The number of bytes that [`verify`](Self::verify) reads, after decompression. A log of transactions is
+    /// left out, because its size is unknown.
     #[must_use]
     pub fn verify_bytes(&self) -> u64 {
         let log = self.cover.spans().iter().map(|span| span.to - span.from);
+        let log = log.filter(|_| !self.store.descriptor().counts_transactions());
         self.backups.iter().map(|backup| backup.size).chain(log).sum()
     }
 
@@ -44,9 +46,7 @@ impl Catalog {
                 Err(error) => report.problems.push(format!("backup {}: {}", backup.id, error_chain(&error))),
             }
         }
-        let read = |span: PieceSpan| async move {
-            self.store.read_piece(span.piece).await.map(|_| span.to - span.from)
-        };
+        let read = |span: PieceSpan| self.store.check_span(span);
         let mut pieces = stream::iter(self.cover.spans().to_vec()).map(read).buffered(PARALLEL_REQUESTS);
         while let Some(result) = pieces.next().await {
             match result {

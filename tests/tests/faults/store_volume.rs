@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::namespace::on_path;
 use trine_tests::redis::{RedisReply, RedisSession};
-use trine_tests::store::{TestStore, store_status, wait_restorable};
+use trine_tests::store::{TestStore, store_status, verify_deep, wait_restorable};
 use trine_tests::volume::{copies, redis_scenario};
 use trine_tests::{Cluster, Options};
 
@@ -79,6 +79,7 @@ fn each_target_has_exactly_its_values_across_a_failover_and_a_lost_shipper() -> 
         expected.push(("name:idle".to_owned(), ledger(cluster)?));
         s.clients()?.stop()?;
         wait_restorable(cluster)?;
+        verify_deep(cluster)?;
 
         check_no_gap(&store, cluster)?;
         let list = store.json(cluster, &["backup", "list"])?;

@@ -113,7 +113,7 @@ impl Checker<'_> {
             me,
             ports,
             dns: self.dns(&f.dns, &f.cluster, &members, &ports)?,
-            store: f.store.as_ref().map(|t| self.store(t, f.engine.kind.get_ref(), dir)).transpose()?,
+            store: f.store.as_ref().map(|t| self.store(t, dir)).transpose()?,
             sync: self.sync(&f.sync, &members, &f.engine.kind)?,
             timing: self.timing(&f.timing)?,
             volume: self.volume(&f.engine.kind, f.preset.as_ref(), f.database.as_ref(), f.volume.as_ref())?,

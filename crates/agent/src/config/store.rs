@@ -44,17 +44,12 @@ pub fn load_store_keys(path: &Path) -> Result<Keyring, ConfigError> {
 }
 
 impl Checker<'_> {
-    pub(super) fn store(&self, t: &StoreTable, engine: &str, dir: &Path) -> Result<StoreConfig, ConfigError> {
+    pub(super) fn store(&self, t: &StoreTable, dir: &Path) -> Result<StoreConfig, ConfigError> {
         // The text may contain a password, so the error does not repeat it.
         let refuse = |allowed: String| {
             self.value_error_at(t.url.span().start, "store.url".into(), "…".into(), allowed)
         };
         let url: StoreUrl = t.url.get_ref().parse().map_err(|why| refuse(format!("{why}")))?;
-        if !matches!(engine, "postgres" | "volume") {
-            return Err(refuse(format!(
-                "the store supports only PostgreSQL and volumes so far: remove [store] for {engine}"
-            )));
-        }
         if url.directory().is_some_and(|path| path.starts_with(dir)) {
             return Err(refuse(
                 "is in the node's own folder: use storage that outlives the nodes".to_owned(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
-use trine_engine::BackupSource;
+use trine_engine::{BackupSource, OffsetUnit};
 use trine_protocol::{Epoch, Moment, NodeName};
 use trine_store::{LogHistory, Mark, Marks, Store};
 
@@ -101,6 +101,9 @@ pub(crate) struct ShipProgress {
     pub(crate) round: u64,
     /// The offset up to which the store has the log.
     pub(crate) stored: Option<u64>,
+    /// How many parts of large transactions the node has stored for this order.
+    #[serde(default)]
+    pub(crate) parts: u64,
     /// `None`: the node still works on the order.
     pub(crate) outcome: Option<ShipOutcome>,
 }
@@ -189,7 +192,7 @@ impl Shipping {
         if silence > MAX_SAMPLE_AGE { known.max(silence) } else { known }
     }
 
-    pub(crate) fn status(&self, url: String, now: Moment) -> StoreStatus {
+    pub(crate) fn status(&self, url: String, unit: OffsetUnit, now: Moment) -> StoreStatus {
         let (order, sample) = (&self.order, self.sample.0);
         let restorable_to = |(stored, backup_ms): (u64, u64)| {
             let mark = if stored >= sample.offset { Some(sample) } else { order.marks.last_up_to(stored) };
@@ -200,7 +203,10 @@ impl Shipping {
             series: order.log.series.clone(),
             shipper: order.shipper.clone(),
             behind_seconds: self.behind(now).as_secs_f64(),
-            behind_bytes: order.stored.map(|stored| sample.offset.saturating_sub(stored)),
+            behind_bytes: order
+                .stored
+                .filter(|_| unit == OffsetUnit::Bytes)
+                .map(|stored| sample.offset.saturating_sub(stored)),
             restorable_to_ms: order.stored.zip(order.last_backup_ms).map(restorable_to),
             last_backup_ms: order.last_backup_ms,
             last_verified_ms: order.last_verified_ms,

@@ -316,7 +316,11 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
 
 fn store_status(node: &Node) -> Option<StoreStatus> {
     let url = node.config.store.as_ref()?.url.to_string();
-    node.store.shipping.borrow().as_ref().map(|shipping| shipping.status(url, node.clock.now()))
+    node.store
+        .shipping
+        .borrow()
+        .as_ref()
+        .map(|shipping| shipping.status(url, node.engine.offset_unit(), node.clock.now()))
 }
 
 fn node_state(

@@ -234,13 +234,15 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
         Some(Err(why)) => Some(ShipOutcome::Unavailable(why.clone())),
         None => None,
     };
+    let of_shipper = answered().find(|(name, _)| **name == order.shipper).and_then(|(_, a)| progress(a));
+    let has_new_parts = takeover.has_new_parts(of_shipper.as_ref());
     let is_done = stored >= Some(order.end);
     match outcome {
         Some(ShipOutcome::Empty) if stored.is_none() => begin_anew(cx, takeover).await,
         Some(failure) if !matches!(failure, ShipOutcome::Done | ShipOutcome::Empty) => {
             takeover.failed(failure, now)
         }
-        _ if is_done || stored > order.stored => takeover.succeeded(now),
+        _ if is_done || has_new_parts || stored > order.stored => takeover.succeeded(now),
         _ => takeover.waited(now),
     }
     if takeover.is_log_lost() {

@@ -1,13 +1,14 @@
 //! On any node: carries out the primary's orders.
 
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine::LogRead;
+use trine_engine::{LargeTransaction, LogRead};
 use trine_platform::error_chain;
 use trine_protocol::NodeName;
-use trine_store::{MAX_PIECE_BYTES, Store, StoreError};
+use trine_store::{MAX_PIECE_BYTES, Store, StoreError, TransactionWriter};
 
 use super::Context;
 use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, StoreTask};
@@ -84,7 +85,8 @@ pub(super) async fn ship(cx: &Context) {
         let own =
             state.shipped.borrow().as_ref().filter(|own| own.log == order.log).and_then(|own| own.stored);
         let stored = own.max(order.stored);
-        let mut progress = ShipProgress { log: order.log.clone(), round: order.round, stored, outcome: None };
+        let mut progress =
+            ShipProgress { log: order.log.clone(), round: order.round, stored, parts: 0, outcome: None };
         let outcome = match state.store_of(&order.log) {
             Ok(open) => carry_out(cx, &open.store, &order, &mut progress, &mut announced).await,
             Err(why) => Ok(ShipOutcome::Failed(why)),
@@ -126,16 +128,48 @@ async fn carry_out(
         return Ok(if progress.stored.is_some() { ShipOutcome::Done } else { ShipOutcome::Empty });
     };
     while from < order.end {
-        let bytes = match read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).await {
-            Ok(bytes) => bytes,
+        let epoch = order.log.epoch;
+        from = match read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).await {
+            Ok(LogRead::Bytes(bytes)) => {
+                store.write_log(epoch, from, &bytes, &order.marks).await?;
+                from + bytes.len() as u64
+            }
+            Ok(LogRead::Transactions(batch)) => {
+                store.write_transactions(epoch, from, batch, &order.marks).await?
+            }
+            Ok(LogRead::LargeTransaction(large)) => {
+                let number = large.number;
+                let writer = TransactionWriter::new(store, epoch, (from, number), &order.marks)?;
+                if let Err(error) = ship_parts(cx, large, writer, progress).await? {
+                    return Ok(ShipOutcome::Unavailable(format!("can't read the log: {error}")));
+                }
+                number
+            }
+            Ok(LogRead::Gone | LogRead::NotYet) => return Ok(ShipOutcome::Gone),
             Err(outcome) => return Ok(outcome),
         };
-        store.write_log(order.log.epoch, from, &bytes, &order.marks).await?;
-        from += bytes.len() as u64;
         progress.stored = Some(from);
         cx.node.store.shipped.send_replace(Some(progress.clone()));
     }
     Ok(ShipOutcome::Done)
+}
+
+/// Stores a large transaction, and reports each part. The inner error says that the log can't be read.
+async fn ship_parts(
+    cx: &Context,
+    mut large: LargeTransaction,
+    mut writer: TransactionWriter,
+    progress: &mut ShipProgress,
+) -> Result<io::Result<()>, StoreError> {
+    loop {
+        match large.next_part().await {
+            Ok(Some(part)) => writer.add(part).await?,
+            Ok(None) => return writer.finish(large.header).await.map(Ok),
+            Err(error) => return Ok(Err(error)),
+        }
+        progress.parts += 1;
+        cx.node.store.shipped.send_replace(Some(progress.clone()));
+    }
 }
 
 /// Finds the end of the log in the store. The listing begins at the newest base backup, to keep it short.
@@ -148,15 +182,16 @@ async fn find_end(store: &Store, order: &ShipOrder) -> Result<Option<u64>, Store
     }
 }
 
-async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<Vec<u8>, ShipOutcome> {
+/// Returns log, or the reason why this node has none. Never returns `Gone` or `NotYet` as log.
+async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<LogRead, ShipOutcome> {
     let unavailable = |why: &str| ShipOutcome::Unavailable(why.to_owned());
     for _ in 0..LOG_POLLS.0 {
         let read =
             timeout(DATABASE_TIMEOUT, cx.source.read_log(&order.history, range.start, range.end)).await;
         match read.map_err(|_| unavailable("the database does not answer"))? {
-            Ok(LogRead::Bytes(bytes)) => return Ok(bytes),
             Ok(LogRead::Gone) => return Err(ShipOutcome::Gone),
             Ok(LogRead::NotYet) => sleep(LOG_POLLS.1).await,
+            Ok(log) => return Ok(log),
             Err(error) => return Err(unavailable(&error.chain())),
         }
     }

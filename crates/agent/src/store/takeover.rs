@@ -28,6 +28,8 @@ pub(super) struct Takeover {
     patience: Duration,
     /// The first round whose outcome has not been acted on. `None`: the shipper has had no order yet.
     open_round: Option<u64>,
+    /// The shipper's last report on a large transaction: the round, and the number of stored parts.
+    parts: (u64, u64),
     /// Why each node has failed, since the last progress.
     failures: BTreeMap<NodeName, ShipOutcome>,
 }
@@ -46,6 +48,7 @@ impl Takeover {
             least_patience: patience,
             patience,
             open_round: None,
+            parts: (0, 0),
             failures,
         }
     }
@@ -62,6 +65,14 @@ impl Takeover {
             progress.filter(|progress| progress.round >= open_round && progress.outcome.is_some())?;
         self.open_round = Some(progress.round + 1);
         progress.outcome
+    }
+
+    /// Whether the shipper reports further parts of a large transaction. Its offset stands still meanwhile.
+    pub(super) fn has_new_parts(&mut self, progress: Option<&ShipProgress>) -> bool {
+        let working = progress.filter(|progress| progress.parts > 0 && progress.outcome.is_none());
+        working.is_some_and(|now| {
+            std::mem::replace(&mut self.parts, (now.round, now.parts)) != (now.round, now.parts)
+        })
     }
 
     /// The shipper has stored more, or has nothing left to do.
@@ -152,12 +163,29 @@ mod tests {
     fn a_late_outcome_counts_once_and_an_outcome_of_an_earlier_turn_never() {
         let log = LogId { series: "c".into(), instance: None, epoch: Epoch(2), begun_at: None };
         let ended = |round| {
-            Some(ShipProgress { log: log.clone(), round, stored: None, outcome: Some(ShipOutcome::Empty) })
+            Some(ShipProgress {
+                log: log.clone(),
+                round,
+                stored: None,
+                parts: 0,
+                outcome: Some(ShipOutcome::Empty),
+            })
         };
         let mut t = takeover();
         assert_eq!(t.new_outcome(5, ended(2)), None);
         assert_eq!(t.new_outcome(6, ended(5)), Some(ShipOutcome::Empty));
         assert_eq!(t.new_outcome(7, ended(5)), None);
+    }
+
+    #[test]
+    fn each_part_of_a_large_transaction_is_progress_once() {
+        let log = LogId { series: "c".into(), instance: None, epoch: Epoch(2), begun_at: None };
+        let mut t = takeover();
+        let report = |parts| ShipProgress { log: log.clone(), round: 1, stored: None, parts, outcome: None };
+        assert_eq!(
+            [0, 1, 1, 2].map(|parts| t.has_new_parts(Some(&report(parts)))),
+            [false, true, false, true]
+        );
     }
 
     #[test]

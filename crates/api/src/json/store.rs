@@ -14,7 +14,8 @@ pub struct StoreStatus {
     pub shipper: NodeName,
     /// The age of the oldest log that the store lacks, in seconds. 0: the store has all of the log.
     pub behind_seconds: f64,
-    /// How much log the store lacks, in bytes. `None`: no node has read the store yet.
+    /// How much log the store lacks, in bytes. `None`: no node has read the store yet, or the log counts
+    /// transactions.
     pub behind_bytes: Option<u64>,
     /// The latest time that can be restored, in milliseconds since the Unix epoch. `None`: the newest log has
     /// no base backup yet.

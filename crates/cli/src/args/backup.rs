@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
+use trine_engine::OffsetUnit;
 use trine_protocol::NodeName;
 use trine_store::{RestoreTarget, StoreUrl};
 
@@ -130,7 +131,8 @@ pub(crate) struct RestoreArgs {
     /// The old cluster's name, or its folder in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848), or name:BACKUP
+    /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or position:3:57),
+    /// or name:BACKUP
     #[arg(long, value_name = "TARGET", default_value = "latest", value_parser = parse_target)]
     pub(crate) to: RestoreTarget,
     /// Create and start a local cluster in this new folder
@@ -166,12 +168,16 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     if let Some(name) = text.strip_prefix("name:") {
         return Ok(RestoreTarget::Backup(name.to_owned()));
     }
-    let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
-    if let Some((high, low)) = text.split_once('/').and_then(|(high, low)| half(high).zip(half(low))) {
-        return Ok(RestoreTarget::Offset(high << 32 | low));
+    if let Some(offset) = OffsetUnit::Bytes.parse(text) {
+        return Ok(RestoreTarget::Offset(offset));
     }
-    let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848), or \
-                 name:BACKUP";
+    // Without the prefix, 14:30 could be a time of day.
+    if let Some(offset) = text.strip_prefix("position:").and_then(|text| OffsetUnit::Transactions.parse(text))
+    {
+        return Ok(RestoreTarget::Offset(offset));
+    }
+    let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or \
+                 position:3:57), or name:BACKUP";
     let time = parse_since(text.strip_suffix(" ago").unwrap_or(text)).map_err(|_| forms)?;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
@@ -186,6 +192,7 @@ mod tests {
     #[test]
     fn the_forms_of_a_target() {
         assert_eq!(parse_target("16/B374D848"), Ok(RestoreTarget::Offset(0x16_B374_D848)));
+        assert_eq!(parse_target("position:3:57"), Ok(RestoreTarget::Offset((3 << 40) + 57)));
         assert_eq!(parse_target("name:a"), Ok(RestoreTarget::Backup("a".into())));
         // The second form is that of PostgreSQL's now().
         for time in ["1970-01-01T00:00:01.5Z", "1970-01-01 01:00:01.500123+01"] {

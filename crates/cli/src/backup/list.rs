@@ -16,11 +16,15 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
     let store = open(args).await?;
     let catalog = Catalog::read(&store).await?;
     let (descriptor, windows) = (store.descriptor(), catalog.windows());
+    let unit = OffsetUnit::of_store(descriptor);
     let damaged: Vec<String> = catalog.damaged.iter().map(|error| error_chain(error)).collect();
     if args.json {
-        let backups: Vec<_> = catalog.backups.iter().map(|backup| backup_json(&catalog, backup)).collect();
-        let window =
-            |window: &RecoveryWindow| json!({"from": point_json(window.from), "to": point_json(window.to)});
+        let backups: Vec<_> =
+            catalog.backups.iter().map(|backup| backup_json(&catalog, backup, unit)).collect();
+        let window = |window: &RecoveryWindow| {
+            let (from, to) = (point_json(window.from, unit), point_json(window.to, unit));
+            json!({"from": from, "to": to})
+        };
         print::json(&json!({
             "cluster": descriptor.cluster,
             "series": descriptor.series,
@@ -31,7 +35,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
         return Ok(());
     }
     print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
-    print::line(describe_windows(&windows));
+    print::line(describe_windows(&windows, unit));
     if let Some((backup, verification)) = catalog.last_verified() {
         let time = local_time::with_zone(verification.time_ms);
         print::line(format!("  last verified {time}, backup {}", backup.id));
@@ -57,12 +61,12 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
 }
 
 /// The times that can be restored, one range on each line. Names the gaps by the lines around them.
-pub(super) fn describe_windows(windows: &[RecoveryWindow]) -> String {
+pub(super) fn describe_windows(windows: &[RecoveryWindow], unit: OffsetUnit) -> String {
     let describe = |window: &RecoveryWindow| {
         format!(
             "restorable from {}\n             to {}",
-            describe_point(window.from),
-            describe_point(window.to)
+            describe_point(window.from, unit),
+            describe_point(window.to, unit)
         )
     };
     match windows {
@@ -71,16 +75,16 @@ pub(super) fn describe_windows(windows: &[RecoveryWindow]) -> String {
     }
 }
 
-pub(super) fn describe_point(point: RestorePoint) -> String {
-    let position = OffsetUnit::Bytes.format(point.position);
+pub(super) fn describe_point(point: RestorePoint, unit: OffsetUnit) -> String {
+    let position = unit.format(point.position);
     match point.time_ms {
         Some(time_ms) => format!("{}, position {position}", local_time::with_zone(time_ms)),
         None => format!("position {position}"),
     }
 }
 
-pub(super) fn point_json(point: RestorePoint) -> serde_json::Value {
-    let position = OffsetUnit::Bytes.format(point.position);
+pub(super) fn point_json(point: RestorePoint, unit: OffsetUnit) -> serde_json::Value {
+    let position = unit.format(point.position);
     json!({"time_ms": point.time_ms, "position": position, "epoch": point.position.epoch})
 }
 
@@ -92,7 +96,7 @@ pub(super) fn kind(backup: &Manifest) -> &'static str {
     }
 }
 
-pub(super) fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::Value {
+pub(super) fn backup_json(catalog: &Catalog, backup: &Manifest, unit: OffsetUnit) -> serde_json::Value {
     json!({
         "id": backup.id,
         "name": backup.name,
@@ -100,7 +104,7 @@ pub(super) fn backup_json(catalog: &Catalog, backup: &Manifest) -> serde_json::V
         "node": backup.node,
         "started_ms": backup.started_ms,
         "finished_ms": backup.finished_ms,
-        "position": OffsetUnit::Bytes.format(backup.end),
+        "position": unit.format(backup.end),
         "size_bytes": backup.size,
         "stored_bytes": backup.stored_bytes,
         "has_log": catalog.is_restorable(backup),

@@ -19,7 +19,7 @@ use super::volume;
 use crate::args::RestoreArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::progress::bytes_bar;
+use crate::progress::{bytes_bar, transactions_bar};
 use crate::{daemon, local, local_time, print};
 
 /// The folder in which the copy is made, in the node's folder. An interrupted restore leaves it behind, and
@@ -31,13 +31,15 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let store = open_url(&args.from, &args.key_file, args.cluster.as_deref()).await?;
     let catalog = Catalog::read(&store).await?;
     catalog.damaged.iter().for_each(|error| print::note(format!("! {}", error_chain(error))));
-    let plan = plan(&catalog, &args.to).await?;
+    let unit = OffsetUnit::of_store(store.descriptor());
+    let plan = plan(&catalog, &args.to, unit).await?;
     let summary = json!({
         "series": store.descriptor().series,
-        "point": point_json(plan.point),
+        "point": point_json(plan.point, unit),
         "backup": plan.backup.id,
         "backup_bytes": plan.backup.size,
-        "log_bytes": plan.log.to - plan.log.from,
+        "log_bytes": log_bytes(&plan),
+        "log_transactions": plan.log.transactions,
     });
     let text = describe_plan(&store, &args.to, &plan);
     if args.dry_run && !args.json {
@@ -72,9 +74,17 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     Ok(())
 }
 
-pub(super) async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult<RestorePlan> {
+pub(super) async fn plan(
+    catalog: &Catalog,
+    target: &RestoreTarget,
+    unit: OffsetUnit,
+) -> CliResult<RestorePlan> {
     let other_key = catalog.damaged.iter().find(|error| matches!(error, StoreError::WrongKey { .. }));
-    catalog.plan(target).await.map_err(|error| match error {
+    // The numbers of transactions jump at the beginning of an epoch. No state has a number within the jump.
+    let planned = catalog.plan(target).await.and_then(|plan| {
+        if unit.is_valid(plan.point.position) { Ok(plan) } else { Err(StoreError::OutsideWindows) }
+    });
+    planned.map_err(|error| match error {
         StoreError::OutsideWindows | StoreError::NothingRestorable if other_key.is_some() => {
             Failure::failed("the key file does not open all base backups")
                 .hint("use the cluster's newest store.key")
@@ -90,12 +100,13 @@ pub(super) async fn plan(catalog: &Catalog, target: &RestoreTarget) -> CliResult
                     format!("the store lacks the log that the backup {name} needs")
                 }
             };
-            Failure::not_safe(format!("{what}\n{}", describe_windows(&catalog.windows())))
+            Failure::not_safe(format!("{what}\n{}", describe_windows(&catalog.windows(), unit)))
                 .hint("nothing was changed; choose one of these times or positions with --to")
         }
         StoreError::NoSuchBackup(_) => Failure::from(error).hint("`trine backup list` shows the backups"),
         StoreError::AmbiguousTime(first, last) => {
-            let place = |offset| OffsetUnit::Bytes.format(Position { offset, ..Position::default() });
+            let prefix = if unit == OffsetUnit::Bytes { "" } else { "position:" };
+            let place = |offset| prefix.to_owned() + &unit.format(Position { offset, ..Position::default() });
             let hint =
                 format!("use --to {} for the first time, or --to {} for the last", place(first), place(last));
             Failure::not_safe(error.to_string()).hint(hint)
@@ -112,10 +123,19 @@ fn describe_plan(store: &Store, target: &RestoreTarget, plan: &RestorePlan) -> S
     if let RestoreTarget::Time(time_ms) = target {
         lines.push(format!("  asked for    {}", local_time::with_zone(*time_ms)));
     }
-    lines.push(format!("  restores     {}", describe_point(plan.point)));
+    lines.push(format!(
+        "  restores     {}",
+        describe_point(plan.point, OffsetUnit::of_store(store.descriptor()))
+    ));
     lines.push(format!("  base backup  {}, {}", plan.backup.id, print::bytes(plan.backup.size)));
-    lines.push(format!("  log          {}", print::bytes(plan.log.to - plan.log.from)));
+    let log = plan.log.transactions.map(|count| format!("{count} transactions"));
+    lines.push(format!("  log          {}", log.or(log_bytes(plan).map(print::bytes)).unwrap_or_default()));
     lines.join("\n")
+}
+
+/// The size of the log. `None`: the log counts transactions, whose size is unknown.
+pub(super) fn log_bytes(plan: &RestorePlan) -> Option<u64> {
+    plan.log.transactions.is_none().then(|| plan.log.to - plan.log.from)
 }
 
 /// Makes the restored data the first copy of the seed node of a new cluster.
@@ -130,7 +150,7 @@ async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: Re
         return Err(Failure::wrong_use(format!("the backups are of {found}, but this node runs {wanted}")));
     }
     volume::check_database(store.descriptor(), config)?;
-    check_space(&config.dir, plan.backup.size + (plan.log.to - plan.log.from))?;
+    check_space(&config.dir, plan.backup.size + log_bytes(&plan).unwrap_or(0))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let scratch = config.dir.join(SCRATCH);
@@ -166,7 +186,7 @@ async fn make_copy(
             .ok_or_else(|| Failure::failed(&damage))?;
         print::note(format!("! {damage}\n  using the older base backup {}", plan.backup.id));
     }
-    let bar = bytes_bar("log", Some(plan.log.to - plan.log.from));
+    let bar = plan.log.transactions.map_or_else(|| bytes_bar("log", log_bytes(&plan)), transactions_bar);
     let progress = |bytes| {
         bar.inc(bytes);
         if Some(bar.position()) >= bar.length() {

@@ -1,6 +1,7 @@
 //! `trine backup show`.
 
 use serde_json::json;
+use trine_engine::OffsetUnit;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
 use super::hold::hold_json;
@@ -11,14 +12,16 @@ use crate::failure::{CliResult, Failure};
 use crate::{local_time, print};
 
 pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
-    let catalog = Catalog::read(&open(&args.store).await?).await?;
+    let store = open(&args.store).await?;
+    let catalog = Catalog::read(&store).await?;
     let backup = catalog.backups.iter().rfind(|backup| backup.is_called(&args.name)).ok_or_else(|| {
         Failure::from(StoreError::NoSuchBackup(args.name.clone()))
             .hint("`trine backup list` shows the backups")
     })?;
     let holds: Vec<_> = catalog.holds().filter(|hold| hold.keeps(&backup.id)).collect();
+    let unit = OffsetUnit::of_store(store.descriptor());
     if args.store.json {
-        let mut value = backup_json(&catalog, backup);
+        let mut value = backup_json(&catalog, backup, unit);
         if let Some(fields) = value.as_object_mut() {
             fields.insert("chain".to_owned(), json!(backup.chain));
             fields.insert("holds".to_owned(), holds.into_iter().map(hold_json).collect());
@@ -35,7 +38,10 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     }
     row("node", &backup.node);
     row("began", &local_time::with_zone(backup.started_ms));
-    row("ended", &describe_point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }));
+    row(
+        "ended",
+        &describe_point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }, unit),
+    );
     row("size", &format!("{}, {} stored", print::bytes(backup.size), print::bytes(backup.stored_bytes)));
     let verified = catalog.verification(backup);
     let verified = verified.map(|v| format!("{}, by {}", local_time::with_zone(v.time_ms), v.version));

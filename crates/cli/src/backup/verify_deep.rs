@@ -7,16 +7,16 @@ use rustix::process::{Signal, set_parent_process_death_signal, setpriority_proce
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use trine_agent::{Config, SECRETS_FILE, Secrets, VERIFIER_VERSION, VerifyFolder};
-use trine_engine::EngineError;
+use trine_engine::{EngineError, OffsetUnit};
 use trine_platform::{BootClock, Clock};
 use trine_store::{BackupVerification, Catalog, RestorePlan, RestoreTarget, Store};
 
 use super::open::{node_config, open};
-use super::restore::{check_space, fetch_files, plan};
+use super::restore::{check_space, fetch_files, log_bytes, plan};
 use crate::args::VerifyBackupArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
-use crate::progress::bytes_bar;
+use crate::progress::{bytes_bar, transactions_bar};
 use crate::{daemon, print};
 
 /// The space that stays free for the node's own database, in bytes.
@@ -38,10 +38,12 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
         let _ = set_parent_process_death_signal(Some(Signal::TERM));
         let _ = setpriority_process(None, NICE);
     }
-    let config =
-        node_config(args.store.config.as_deref(), args.store.dir.as_deref())?.ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
+    let config = node_config(args.store.config.as_deref(), args.store.dir.as_deref())?
+        .ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
     let store = open(&args.store).await?;
-    let plan = plan(&Catalog::read(&store).await?, &RestoreTarget::Latest).await?;
+    let plan =
+        plan(&Catalog::read(&store).await?, &RestoreTarget::Latest, OffsetUnit::of_store(store.descriptor()))
+            .await?;
     let backup = plan.backup.id.clone();
     let path = VerifyFolder::path_of(&config);
     let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
@@ -75,8 +77,8 @@ async fn restore_and_check(
     folder: &Path,
 ) -> CliResult<Vec<&'static str>> {
     // The log needs space twice: as files, and as the changes that it makes.
-    let log_bytes = plan.log.to - plan.log.from;
-    check_space(folder, plan.backup.size + 2 * log_bytes + RESERVED_BYTES)
+    let log_bytes = log_bytes(&plan);
+    check_space(folder, plan.backup.size + 2 * log_bytes.unwrap_or(0) + RESERVED_BYTES)
         .map_err(|failure| failure.hint("set store.verify_dir to a folder on another disk"))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     // An engine of its own shares no file and no socket with the node's database.
@@ -89,7 +91,7 @@ async fn restore_and_check(
     let fetched = fetch_files(store, &plan, &data).await?;
     fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
     let failed = |error: EngineError| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT);
-    let bar = bytes_bar("log", Some(log_bytes));
+    let bar = plan.log.transactions.map_or_else(|| bytes_bar("log", log_bytes), transactions_bar);
     source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
     drop(bar);
     print::note("checking the restored copy");

@@ -25,8 +25,14 @@ async fn create_stores(dir: &Path) {
     assert!(create_key.current_dir(dir).args(["store", "create-key", "store.key"]).output().is_ok());
     let keys: Keyring = fs::read_to_string(dir.join("store.key")).unwrap().parse().unwrap();
     let bucket = dir.join("a").to_str().unwrap().parse::<StoreUrl>().unwrap().bucket().unwrap();
-    let new =
-        NewSeries { series: "c1".into(), cluster: "demo".into(), engine: "postgres".into(), created_ms: 0 };
+    let new = NewSeries {
+        series: "c1".into(),
+        cluster: "demo".into(),
+        engine: "postgres".into(),
+        preset: None,
+        is_customized: false,
+        created_ms: 0,
+    };
     let (store, _) = Store::open_or_create(bucket, new, keys, false).await.unwrap();
     store.write_history(&LogHistory { earlier: Vec::new(), epoch: Epoch(1) }).await.unwrap();
     store.write_log(Epoch(1), 0, &[7; 100], &Marks::default()).await.unwrap();

@@ -46,3 +46,13 @@ pub(crate) fn remove_file(file: &Path) -> Result<(), EngineError> {
 pub(crate) fn write_readable(path: &Path, text: &str) -> Result<(), EngineError> {
     safe_fs::write(path, text.as_bytes(), 0o644, None, false).map_err(EngineError::io("write", path))
 }
+
+/// Changes the owner of a tree. The top comes last, so the new owner can't change the tree meanwhile.
+pub(crate) fn give_tree(path: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        for child in fs::read_dir(path)? {
+            give_tree(&child?.path(), (uid, gid))?;
+        }
+    }
+    std::os::unix::fs::lchown(path, Some(uid), Some(gid))
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use tokio::net::UnixStream;
@@ -10,6 +11,7 @@ use tokio::sync::watch;
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 
+use super::backup::MysqlBackups;
 use super::binaries::MysqlBinaries;
 use super::config::MysqlConfig;
 use super::paths::MysqlPaths;
@@ -21,8 +23,8 @@ use crate::common::inspection_runner::InspectionRunner;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
 use crate::{
-    AdoptionResult, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding, FollowOutcome,
-    Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState, Progress,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
+    FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState, Progress,
     ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 
@@ -76,6 +78,11 @@ impl Engine for MysqlEngine {
 
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
         let _ = self.inner.peers.set(peers);
+    }
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        self.inner.has_store.store(true, Ordering::Relaxed);
+        Some(Arc::new(MysqlBackups::new(Arc::clone(&self.inner))))
     }
 
     async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {

@@ -6,6 +6,7 @@
 //! | `lifecycle/` | the first copy; starts and stops; the cluster's accounts; regular maintenance |
 //! | `failover/` | the seal, the promotion, following a primary; logs that are errant or reset |
 //! | `copy/` | new copies |
+//! | `backup/` | the log and the base backups for the store; restores |
 //! | `replication/` | what the database itself does to follow a primary, and to complete its log |
 //! | `semisync/` | the sync rule; the log and the acknowledgements on their way through the agents |
 //! | `observe/` | inspections, metrics, and work that holds up commits or a switchover |
@@ -33,6 +34,7 @@
 //!   database itself has no setting for this.
 
 mod agent_sessions;
+mod backup;
 mod binaries;
 mod config;
 mod contents;

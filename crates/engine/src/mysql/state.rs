@@ -1,7 +1,7 @@
 //! The engine's state on this node.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -83,6 +83,8 @@ pub(super) struct Mysql {
     pub(super) log_mark: AtomicU64,
     /// Up to which length the database's log file was searched, in bytes.
     pub(super) log_checked: AtomicU64,
+    /// Whether the cluster has a store, which needs the binary log.
+    pub(super) has_store: AtomicBool,
 }
 
 /// The role that the agent has given to the running database.
@@ -141,6 +143,7 @@ impl Mysql {
             diverged_log: Mutex::new(None),
             log_mark: AtomicU64::new(0),
             log_checked: AtomicU64::new(0),
+            has_store: AtomicBool::new(false),
         })
     }
 

@@ -12,7 +12,7 @@ use super::state::Mysql;
 use crate::{EngineError, Finding};
 
 /// The settings that the agent itself changes while the database runs.
-const AGENT_SETTINGS: [&str; 8] = [
+const AGENT_SETTINGS: [&str; 10] = [
     "read_only",
     "super_read_only",
     "sync_relay_log",
@@ -21,6 +21,8 @@ const AGENT_SETTINGS: [&str; 8] = [
     "clone_valid_donor_list",
     "init_connect",
     "skip_slave_start",
+    "binlog_expire_logs_seconds",
+    "expire_logs_days",
 ];
 /// The beginnings of the names of settings that change by themselves.
 const VOLATILE_PREFIXES: [&str; 3] = ["gtid_", "timestamp", "innodb_redo_log_"];

@@ -6,6 +6,7 @@ mod join;
 mod marks;
 mod piece;
 mod reader;
+mod transactions;
 
 use trine_protocol::Epoch;
 
@@ -18,6 +19,7 @@ pub use marks::{Mark, Marks};
 pub use piece::MAX_PIECE_BYTES;
 pub(crate) use piece::{Piece, PieceName};
 pub use reader::LogReader;
+pub use transactions::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 
 pub(crate) const EPOCHS: &str = "epochs";
 pub(crate) const LOG: &str = "log";
@@ -45,7 +47,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let to = from + bytes.len() as u64;
         let marks = marks.between(from, to);
-        let name = PieceName { from, to, epoch, time_ms: marks.last().map_or(0, |mark| mark.time_ms) }.path();
+        let name = PieceName::new(epoch, from, to, marks).path();
         let fits = (1..=MAX_PIECE_BYTES).contains(&bytes.len());
         let content = Piece::encode(marks, bytes).filter(|_| fits).ok_or(StoreError::Encode(name.clone()))?;
         self.create(&name, content, Piece::have_same_log).await
@@ -66,19 +68,38 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn has_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<bool, StoreError> {
-        Ok(from >= to || Cover::new(history, &self.list_pieces(from).await?).between(from, to).is_some())
+        let covers = |pieces: Vec<PieceName>| Cover::new(history, &pieces).between(from, to).is_some();
+        if from >= to || covers(self.list_pieces(from).await?) {
+            return Ok(true);
+        }
+        // `from` may be within the jump of the numbers, whose piece begins at the end of the epoch before.
+        match history.earlier.iter().rfind(|end| end.offset < from) {
+            Some(end) if self.descriptor().counts_transactions() => {
+                Ok(covers(self.list_pieces(end.offset).await?))
+            }
+            _ => Ok(false),
+        }
     }
 
-    /// Lists at least the pieces that end at or after `from`.
+    /// Lists at least the pieces that end at or after `from`. Only the piece of an epoch's first transaction
+    /// may be missing, if it begins before `from`.
     pub(crate) async fn list_pieces(&self, from: u64) -> Result<Vec<PieceName>, StoreError> {
-        let objects = self.list(LOG, &PieceName::before_all_that_reach(from)).await?;
+        let max_length = if self.descriptor().counts_transactions() {
+            MAX_PIECE_TRANSACTIONS
+        } else {
+            MAX_PIECE_BYTES as u64
+        };
+        let objects = self.list(LOG, &PieceName::before_all_that_reach(from, max_length)).await?;
         Ok(objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect())
     }
 
     pub(crate) async fn read_piece(&self, piece: PieceName) -> Result<Piece, StoreError> {
         let name = piece.path();
         let decoded = Piece::decode(&self.read(&name).await?);
-        decoded.filter(|p| p.log.len() as u64 == piece.to - piece.from).ok_or_else(|| self.undecodable(&name))
+        let is_whole = |p: &Piece| {
+            self.descriptor().counts_transactions() || p.log.len() as u64 == piece.to - piece.from
+        };
+        decoded.filter(is_whole).ok_or_else(|| self.undecodable(&name))
     }
 
     /// The newest epoch with a history.

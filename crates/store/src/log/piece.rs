@@ -22,6 +22,11 @@ pub(crate) struct PieceName {
 }
 
 impl PieceName {
+    /// The name of the piece with these marks.
+    pub(super) fn new(epoch: Epoch, from: u64, to: u64, marks: &[Mark]) -> Self {
+        Self { from, to, epoch, time_ms: marks.last().map_or(0, |mark| mark.time_ms) }
+    }
+
     /// Parses a name in the folder of the log. `None`: the object is not a piece.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('-');
@@ -31,7 +36,7 @@ impl PieceName {
         (piece.from < piece.to && piece.name() == name).then_some(piece)
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         format!("{:016x}-{:016x}-{}-{}", self.from, self.to, self.epoch.0, self.time_ms)
     }
 
@@ -40,9 +45,10 @@ impl PieceName {
         format!("{LOG}/{}", self.name())
     }
 
-    /// A text that sorts before the names of all pieces that end at or after `offset`.
-    pub(super) fn before_all_that_reach(offset: u64) -> String {
-        format!("{:016x}", offset.saturating_sub(MAX_PIECE_BYTES as u64))
+    /// A text that sorts before the names of all pieces that end at or after `offset`, and are at most
+    /// `max_length` long.
+    pub(super) fn before_all_that_reach(offset: u64, max_length: u64) -> String {
+        format!("{:016x}", offset.saturating_sub(max_length))
     }
 }
 

@@ -5,11 +5,12 @@ use std::fmt;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
-use super::{LogHistory, PieceSpan};
+use super::transactions::count_transactions;
+use super::{LogHistory, PieceSpan, TransactionBatch};
 use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
 
-/// Returns the bytes of a range of the log, in their order and without a gap.
+/// Returns the bytes or the transactions of a range of the log, in their order and without a gap.
 pub struct LogReader {
     /// The history of the log up to `to`.
     pub history: LogHistory,
@@ -17,13 +18,22 @@ pub struct LogReader {
     pub from: u64,
     /// The offset after the last byte.
     pub to: u64,
+    /// The number of transactions. `None`: the offsets of the log count bytes.
+    pub transactions: Option<u64>,
     parts: BoxStream<'static, Result<Bytes, StoreError>>,
+    batches: BoxStream<'static, Result<TransactionBatch, StoreError>>,
 }
 
 impl LogReader {
     pub(crate) fn new(store: &Store, history: &LogHistory, spans: Vec<PieceSpan>) -> Self {
         let from = spans.first().map_or(0, |span| span.from);
         let to = spans.last().map_or(0, |span| span.to);
+        let history = history.up_to(to);
+        if store.descriptor().counts_transactions() {
+            let transactions = Some(spans.iter().map(count_transactions).sum());
+            let (parts, batches) = (stream::empty().boxed(), store.read_transactions(spans));
+            return Self { history, from, to, transactions, parts, batches };
+        }
         let store = store.clone();
         let read = move |span: PieceSpan| {
             let store = store.clone();
@@ -35,15 +45,24 @@ impl LogReader {
             }
         };
         let parts = stream::iter(spans).map(read).buffered(PARALLEL_REQUESTS).boxed();
-        Self { history: history.up_to(to), from, to, parts }
+        Self { history, from, to, transactions: None, parts, batches: stream::empty().boxed() }
     }
 
-    /// Returns the next bytes. `None`: all bytes up to `to` were returned.
+    /// Returns the next bytes. `None`: all bytes up to `to` were returned, or the log counts transactions.
     ///
     /// # Errors
     /// A piece is damaged or missing, or the storage fails.
     pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, StoreError> {
         self.parts.try_next().await
+    }
+
+    /// Returns the next transactions. The bytes of a large transaction come in several batches, each time
+    /// with its number. `None`: all transactions up to `to` were returned, or the log counts bytes.
+    ///
+    /// # Errors
+    /// A piece or a part is damaged or missing, or the storage fails.
+    pub async fn next_transactions(&mut self) -> Result<Option<TransactionBatch>, StoreError> {
+        self.batches.try_next().await
     }
 }
 

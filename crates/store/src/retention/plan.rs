@@ -50,7 +50,7 @@ pub struct ExpiryPlan {
     pub deleted_bytes: u64,
     /// The objects to delete. Each group is gone before the next one begins, so an interruption leaves no
     /// record that names a deleted object.
-    groups: [Vec<String>; 4],
+    groups: [Vec<String>; 5],
     next: Option<Boundary>,
     compaction: Compaction,
     now_ms: u64,
@@ -88,6 +88,7 @@ impl ExpiryPlan {
             janitor.ended_holds.clone(),
             old_manifests.map(|record| record.name.clone()).collect(),
             old.iter().map(|(folder, object)| format!("{folder}/{}", object.name)).collect(),
+            store.list_parts(|piece| janitor.deletes_piece(piece)).await?,
             old_verified.map(|r| r.name.clone()).chain(old_boundaries.map(|r| r.name.clone())).collect(),
         ];
         let with_fate = |backup: &Manifest| (backup.clone(), fate(&janitor, next.as_ref(), backup));

@@ -14,3 +14,4 @@ mod opening;
 mod retention;
 mod servers;
 mod simulation;
+mod transactions;

@@ -27,7 +27,8 @@ const MAX_PIECE: usize = 256 << 10;
 /// Sent instead of a piece's length if the copy has failed. The reason follows.
 const FAILED: u32 = u32::MAX;
 /// The file in which a backup says how far it reaches: its newer name and its older name.
-const POSITION_FILES: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
+pub(in crate::mysql) const POSITION_FILES: [&str; 2] =
+    ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
 
 impl Mysql {
     /// Reads the data with `mariadb-backup`, and sends the backup in pieces. An empty piece says that the
@@ -179,7 +180,7 @@ impl Mysql {
 }
 
 /// Returns the part of the tool's output that says why the tool failed, in one line.
-fn failure_reason(said: &str) -> String {
+pub(in crate::mysql) fn failure_reason(said: &str) -> String {
     // `[00] 2026-12-18 19:45:41 Can't open dir ./lost+found`
     let plain =
         |line: &str| line.trim_start_matches(|c: char| "[]-: ".contains(c) || c.is_ascii_digit()).to_owned();
@@ -198,7 +199,7 @@ fn failure_reason(said: &str) -> String {
 /// Removes the `.isl` files of tables that were created with `data directory`. The copy has the data of these
 /// tables in its own folder, but an `.isl` file still names the old path. It would lead the database to
 /// another file of the same table: an older one, or, on the same machine, the primary's.
-fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
+pub(in crate::mysql) fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
     for entry in fs::read_dir(folder).map_err(EngineError::io("read", folder))?.flatten() {
         let path = entry.path();
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
@@ -217,7 +218,7 @@ fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
 
 /// Returns how far a backup reaches. The text has a file name, an offset and GTIDs, separated by tabs. GTIDs
 /// of several domains are on several lines.
-fn parse_position(text: &str) -> LogEnd {
+pub(in crate::mysql) fn parse_position(text: &str) -> LogEnd {
     let identifiers = text.trim().splitn(3, '\t').nth(2).unwrap_or_default();
     last_in_list(identifiers.trim()).unwrap_or_default()
 }

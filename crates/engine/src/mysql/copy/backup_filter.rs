@@ -13,7 +13,7 @@ const TABLE_EXTENSIONS: [&str; 8] = ["frm", "ibd", "isl", "MYD", "MYI", "MAD", "
 
 /// Returns the folders that `mariadb-backup` must leave out, as the value of its option
 /// `--databases-exclude`.
-pub(super) fn excluded_folders(data: &Path) -> Option<String> {
+pub(in crate::mysql) fn excluded_folders(data: &Path) -> Option<String> {
     let folders = fs::read_dir(data).into_iter().flatten().flatten();
     let names = folders.filter(|f| f.file_type().is_ok_and(|t| t.is_dir())).filter_map(|f| {
         let name = f.file_name().into_string().ok()?;

@@ -19,6 +19,8 @@ use tokio::time::sleep;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
+pub(super) use self::backup::{POSITION_FILES, failure_reason, parse_position, remove_isl_files};
+pub(super) use self::backup_filter::excluded_folders;
 use super::dialect::Dialect;
 use super::paths::own;
 use super::state::{Mysql, RunningState};
@@ -182,7 +184,7 @@ impl Mysql {
 }
 
 /// Returns the approximate size of a folder's files in bytes, without binary logs.
-fn folder_size(folder: &std::path::Path) -> u64 {
+pub(super) fn folder_size(folder: &std::path::Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|e| match e.metadata() {
         Ok(meta) if meta.is_dir() => folder_size(&e.path()),

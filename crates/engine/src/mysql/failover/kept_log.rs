@@ -149,7 +149,7 @@ fn end_before_events(mut events: &[u8]) -> Option<u64> {
 
 /// Reads MariaDB's list: a number of entries, whose upper four bits are flags, and for each entry a domain, a
 /// server and a transaction's number. The cluster writes in domain 0.
-fn last_in_gtid_list(body: &[u8]) -> Option<u64> {
+pub(in crate::mysql) fn last_in_gtid_list(body: &[u8]) -> Option<u64> {
     let count = u32::from_le_bytes(*body.first_chunk()?) & 0x0fff_ffff;
     let entries = body.get(4..)?.chunks_exact(16).take(count as usize);
     let numbers = entries.filter(|entry| entry.starts_with(&[0; 4])).filter_map(|entry| {

@@ -21,6 +21,18 @@ impl Mysql {
 
     /// On a primary whose epoch has begun: enables the events, and starts the scheduler.
     pub(in crate::mysql) async fn start_events(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        self.enable_events(session).await?;
+        if self.is_scheduler_enabled() {
+            session.run("start the scheduled events", "set global event_scheduler = ON").await?;
+        }
+        Ok(())
+    }
+
+    /// Enables the events that have come from another server.
+    pub(in crate::mysql) async fn enable_events(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<(), EngineError> {
         const ACTION: &str = "start the scheduled events";
         // An event that somebody has disabled on this server stays disabled.
         let asked = "select event_schema, event_name, definer from information_schema.events \
@@ -34,9 +46,6 @@ impl Mysql {
                 }
                 done => done?,
             }
-        }
-        if self.is_scheduler_enabled() {
-            session.run(ACTION, "set global event_scheduler = ON").await?;
         }
         Ok(())
     }

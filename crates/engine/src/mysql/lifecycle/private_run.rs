@@ -71,7 +71,7 @@ impl Mysql {
         startup::private_session(server, &self.private_log(), POLL_INTERVAL, open).await
     }
 
-    fn private_log(&self) -> PathBuf {
+    pub(in crate::mysql) fn private_log(&self) -> PathBuf {
         self.paths.sockets.join("private.log")
     }
 }

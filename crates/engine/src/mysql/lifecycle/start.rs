@@ -245,6 +245,10 @@ impl Mysql {
         let mut args = vec![format!("--defaults-file={}", self.paths.settings().display())];
         args.push(format!("--init-file={}", self.paths.init_file().display()));
         args.extend(more);
+        if self.has_store.load(Ordering::Relaxed) {
+            // A start would remove old log that the store may lack. `backup/expiry.rs` sets the expiry again.
+            args.push("--binlog-expire-logs-seconds=0".into());
+        }
         let spec = LaunchSpec {
             socket: self.paths.run.join("guard.sock"),
             lock: self.paths.run.join("guard.lock"),

@@ -4,15 +4,16 @@
 //! each record that is whole. So a restore does not depend on the times in commit records.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, lchown};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use trine_store::LogReader;
 
 use super::wal::{WalLayout, to_index};
 use crate::EngineError;
+use crate::common::files::give_tree;
 use crate::common::safe_fs;
 use crate::postgres::Postgres;
 use crate::postgres::binaries::{PgBinaries, data_major};
@@ -146,14 +147,4 @@ fn read_length(wal: &Path, layout: WalLayout, log: &LogReader, offset: u64) -> O
     let mut length = [0; size_of::<u32>()];
     let file = safe_fs::open(&wal.join(layout.file_name(&log.history, offset))).ok()?;
     file.read_exact_at(&mut length, offset % layout.segment).ok().map(|()| u32::from_ne_bytes(length))
-}
-
-/// Changes the owner of a tree. The top comes last, so the new owner can't change the tree meanwhile.
-fn give_tree(path: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.is_dir() {
-        for child in fs::read_dir(path)? {
-            give_tree(&child?.path(), (uid, gid))?;
-        }
-    }
-    lchown(path, Some(uid), Some(gid))
 }

@@ -301,7 +301,7 @@ fn parse_gtid(server: u32, body: &[u8]) -> Option<(Gtid, bool)> {
 
 /// Returns whether a query event is the `COMMIT` or `ROLLBACK` that ends a transaction on non-transactional
 /// tables. The statement is at the end of the body, or before a checksum.
-fn is_transaction_end(body: &[u8]) -> bool {
+pub(in crate::mysql) fn is_transaction_end(body: &[u8]) -> bool {
     let ends_with =
         |body: &[u8]| [b"\0COMMIT".as_slice(), b"\0ROLLBACK"].iter().any(|word| body.ends_with(word));
     ends_with(body) || body.len().checked_sub(4).and_then(|n| body.get(..n)).is_some_and(ends_with)

@@ -159,7 +159,7 @@ pub(in crate::mysql) async fn own_transactions(
 
 /// Returns the number of the transaction that an event begins. `None`: the event begins none of the cluster's
 /// domain.
-pub(super) fn begun_transaction(kind: u8, body: &[u8]) -> Option<u64> {
+pub(in crate::mysql) fn begun_transaction(kind: u8, body: &[u8]) -> Option<u64> {
     let number = u64::from_le_bytes(*body.first_chunk()?);
     let domain = u32::from_le_bytes(*body.get(8..)?.first_chunk()?);
     (kind == binlog::kind::GTID && domain == gtid::DOMAIN).then_some(number)

@@ -129,16 +129,39 @@ impl GtidSet {
         let mut set = Self::default();
         for _ in 0..u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?) {
             let name = format_uuid(*bytes.split_off(..16)?.first_chunk()?);
-            for _ in 0..u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?) {
-                let first = u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?);
-                let after = u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?);
-                if first == 0 || after <= first {
-                    return None;
-                }
-                set.add(&name, (first, after - 1));
-            }
+            set.decode_ranges(&name, &mut bytes)?;
         }
         bytes.is_empty().then_some(set)
+    }
+
+    /// Reads the set at the beginning of a log file. If a GTID has a tag, the first and the last byte of the
+    /// number of sources are 1, and each source has a tag after its UUID. `None`: the bytes are of another
+    /// form.
+    pub(crate) fn decode_with_tags(mut bytes: &[u8]) -> Option<Self> {
+        let [1, a, b, c, d, e, f, 1] = *bytes.first_chunk()? else { return Self::decode(bytes) };
+        bytes = bytes.get(8..)?;
+        let mut set = Self::default();
+        for _ in 0..u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) {
+            let uuid = format_uuid(*bytes.split_off(..16)?.first_chunk()?);
+            let length = usize::from(*bytes.split_off_first()? >> 1);
+            let tag = std::str::from_utf8(bytes.split_off(..length)?).ok()?;
+            let name = if tag.is_empty() { uuid } else { format!("{uuid}:{tag}") };
+            set.decode_ranges(&name, &mut bytes)?;
+        }
+        bytes.is_empty().then_some(set)
+    }
+
+    /// Adds the ranges of one source, and removes them from `bytes`.
+    fn decode_ranges(&mut self, name: &str, bytes: &mut &[u8]) -> Option<()> {
+        for _ in 0..u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?) {
+            let first = u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?);
+            let after = u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?);
+            if first == 0 || after <= first {
+                return None;
+            }
+            self.add(name, (first, after - 1));
+        }
+        Some(())
     }
 
     /// Returns the number of transactions.
@@ -193,6 +216,17 @@ impl std::fmt::Display for GtidSet {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_set_with_tags() {
+        let source = |tag: &[u8], after: u64| {
+            [&[0xaa; 16][..], tag, &1_u64.to_le_bytes(), &1_u64.to_le_bytes(), &after.to_le_bytes()].concat()
+        };
+        let bytes = [&[1, 2, 0, 0, 0, 0, 0, 1][..], &source(b"\0", 12), &source(b"\x06tag", 2)].concat();
+        let set = GtidSet::parse("aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-11:tag:1").unwrap();
+        assert_eq!(GtidSet::decode_with_tags(&bytes), Some(set));
+        assert_eq!(GtidSet::decode_with_tags(&bytes[..bytes.len() - 1]), None);
+    }
 
     const A: &str = "aaaaaaaa-0000-0000-0000-000000000001";
     const B: &str = "bbbbbbbb-0000-0000-0000-000000000002";

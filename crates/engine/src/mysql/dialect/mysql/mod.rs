@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use trine_protocol::Epoch;
 
-pub(crate) use self::gtid_set::GtidSet;
+pub(crate) use self::gtid_set::{EPOCH_UUID, GtidSet};
 pub(super) use self::settings::SETTING_RULES;
 use crate::EngineError;
 use crate::mysql::binaries::RequiredPrograms;
@@ -132,7 +132,7 @@ pub(in crate::mysql) async fn own_transactions(
 
 /// Returns the transaction that an event begins (`GTID_LOG_EVENT`): the UUID of the server that wrote it, and
 /// this server's number for it.
-pub(super) fn begun_transaction(kind: u8, body: &[u8]) -> Option<(String, u64)> {
+pub(in crate::mysql) fn begun_transaction(kind: u8, body: &[u8]) -> Option<(String, u64)> {
     const GTID: u8 = 33;
     if kind != GTID {
         return None;
