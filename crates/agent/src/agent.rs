@@ -42,7 +42,7 @@ use crate::reconciler::run_reconciler;
 use crate::shutdown::shut_down;
 use crate::store::run_store;
 
-pub use database::{database_spec, engine};
+pub use database::{database_spec, engine, engine_in};
 
 use servers::{Listeners, serve};
 

@@ -48,7 +48,7 @@ mod store;
 #[cfg(test)]
 mod testing;
 
-pub use agent::{Machine, database_spec, engine, run, start};
+pub use agent::{Machine, database_spec, engine, engine_in, run, start};
 pub use config::{
     CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig, Durability, EndpointConfig,
     EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig, NotifyReceiver, NotifySecret,

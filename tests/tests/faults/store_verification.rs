@@ -14,6 +14,7 @@ const SOON: Duration = Duration::from_secs(90);
 fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
     let store = TestStore::create("verify")?;
     let options = store.options(Options::local()).set("store.verify_every_h=1");
+    let options = options.set("engine.parameters.max_prepared_transactions=5");
     scenario("store-verify", &options, |s| {
         let cluster = &s.cluster;
         let verified = || Ok(store_status(cluster)?.get("last_verified_ms").and_then(|ms| ms.as_u64()));
@@ -29,6 +30,8 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         let file = primary.value("select pg_relation_filepath('t')")?;
         primary.rows("vacuum freeze t")?;
         primary.rows("checkpoint")?;
+        primary.rows("create table locked (g int)")?;
+        primary.rows("begin; truncate locked; prepare transaction 'open'")?;
         wait_restorable(cluster)?;
         let config = cluster.config("n1");
         let deep = ["backup", "verify", "--deep", "--json", "--config", &config.to_string_lossy()];
@@ -49,6 +52,7 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         let newest = list["backups"].as_array().and_then(|all| all.last()).context("no backup")?;
         ensure!(newest["verified"].is_null(), "{list}");
         ensure!(verified()? >= Some(first));
+        primary.rows("rollback prepared 'open'")?;
         primary.rows("drop table t; alter database app reset all").map(drop)
     });
     Ok(())

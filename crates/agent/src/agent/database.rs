@@ -1,6 +1,7 @@
 //! Creates the engine of a node's database.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use trine_engine::guard::GuardCommand;
@@ -23,6 +24,19 @@ pub fn engine(
     secrets: &Secrets,
     clock: Arc<dyn Clock>,
 ) -> Result<Arc<dyn Engine>, AgentError> {
+    engine_in(&config.dir, config, secrets, clock)
+}
+
+/// Like [`engine`], but the engine keeps its files and sockets in `dir` instead of the node's folder.
+///
+/// # Errors
+/// As [`engine`].
+pub fn engine_in(
+    dir: &Path,
+    config: &Config,
+    secrets: &Secrets,
+    clock: Arc<dyn Clock>,
+) -> Result<Arc<dyn Engine>, AgentError> {
     let program = std::env::current_exe()
         .map_err(|source| trine_engine::EngineError::Guard { action: "find the program of", source })?;
     match config.engine.kind {
@@ -37,7 +51,7 @@ pub fn engine(
             let (cert, key) = config.database_identity();
             let postgres = PostgresConfig {
                 me: config.node.clone(),
-                dir: config.dir.clone(),
+                dir: dir.to_owned(),
                 address: config.listen,
                 port: config.ports.database,
                 bin_dir: config.engine.bin_dir.clone(),
@@ -62,7 +76,7 @@ pub fn engine(
             let mysql = MysqlConfig {
                 dialect,
                 me: config.node.clone(),
-                dir: config.dir.clone(),
+                dir: dir.to_owned(),
                 bin_dir: config.engine.bin_dir.clone(),
                 user: config.engine.user.clone(),
                 parameters: config.engine.parameters.clone(),
@@ -83,7 +97,7 @@ pub fn engine(
                 config.volume.as_ref().map(|v| VolumeSettings { grade: v.grade, retain: v.journal_bytes });
             let volume = VolumeConfig {
                 me: config.node.clone(),
-                dir: config.dir.clone(),
+                dir: dir.to_owned(),
                 spec,
                 settings: settings.unwrap_or_default(),
                 verify_every: config.volume.as_ref().and_then(|v| v.verify_every),

@@ -311,7 +311,7 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
     ))
 }
 
-/// Finds a base backup that is missing or overdue, whichever node should have made it. `had_backup` is when
+/// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is when
 /// the log last had one.
 fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option<String> {
     let (clock, every) = (&cx.node.clock, cx.config.backup_every);
@@ -321,5 +321,10 @@ fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option
         return (clock.now().since(had_backup) > limit).then(|| text.to_owned());
     };
     let is_overdue = Duration::from_millis(clock.wall_ms().saturating_sub(started_ms)) > every * 2;
-    is_overdue.then(|| format!("the newest base backup is more than {} h old", every.as_secs() / 1800))
+    if is_overdue {
+        return Some(format!("the newest base backup is more than {} h old", every.as_secs() / 1800));
+    }
+    let (verified_ms, every) = order.last_verified_ms.zip(cx.config.verify_every)?;
+    let is_overdue = Duration::from_millis(clock.wall_ms().saturating_sub(verified_ms)) > every * 2;
+    is_overdue.then(|| format!("the last test restore is more than {} h old", every.as_secs() / 1800))
 }

@@ -45,8 +45,7 @@ enum VerifyError {
 /// Verifies backups whenever this node ships the log.
 pub(super) async fn verify_backups(cx: &Context) {
     let state = &cx.node.store;
-    let folder = VerifyFolder::path_of(&cx.node.config);
-    Blocking::Threads.run(move || VerifyFolder::remove_abandoned(&folder)).await;
+    remove_abandoned(cx).await;
     let mut orders = state.order.subscribe();
     // The newest backup, if this node ships the log.
     let own_backup = |order: &Option<ShipOrder>| {
@@ -77,10 +76,16 @@ pub(super) async fn verify_backups(cx: &Context) {
         // After a failure, a person makes a new backup and expects another try.
         let has_changed = |order: &Option<ShipOrder>| own_backup(order).is_none_or(|(ms, _)| ms != backup_ms);
         let _ = timeout(pause, async { drop(orders.wait_for(has_changed).await) }).await;
-        if !is_shipper(cx) {
+        // The next shipper finds the same problem. A log without a base backup is a problem of its own.
+        if own_backup(&orders.borrow()).is_none() {
             state.set_problem(StoreTask::Verification, None);
         }
     }
+}
+
+async fn remove_abandoned(cx: &Context) {
+    let folder = VerifyFolder::path_of(&cx.node.config);
+    Blocking::Threads.run(move || VerifyFolder::remove_abandoned(&folder)).await;
 }
 
 fn is_shipper(cx: &Context) -> bool {
@@ -104,8 +109,11 @@ async fn verify_if_due(cx: &Context, store: &Store) -> Result<(), VerifyError> {
     if !is_shipper(cx) {
         return Ok(());
     }
-    timeout(every, run_command(cx, store)).await.map_err(|_| VerifyError::TimedOut)??;
-    let text = format!("{} has restored and checked the newest backup", node.me());
+    let ended = timeout(every, run_command(cx, store)).await;
+    // A process that was killed has left its copy.
+    remove_abandoned(cx).await;
+    ended.map_err(|_| VerifyError::TimedOut)??;
+    let text = format!("{} has made a test restore of the newest backup", node.me());
     node.spawn_record_event(EventKind::Notification, text, Evidence::new());
     Ok(read_last().await.map(drop)?)
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use crate::config::Config;
@@ -12,6 +12,10 @@ const NAME: &str = "verify";
 
 /// The file that shows that the folder is trine's own. A verification holds a lock on it.
 const LOCK_FILE: &str = "verify.lock";
+
+/// Bits of a file's mode.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+const STICKY: u32 = 0o1000;
 
 /// An empty folder that only one verification uses. Dropping the value removes the folder.
 #[derive(Debug)]
@@ -32,11 +36,22 @@ impl VerifyFolder {
     /// Creates the folder, or empties what an interrupted verification has left.
     ///
     /// # Errors
-    /// Another verification runs, the folder has other content, or it can't be written.
+    /// Another verification runs, the folder has other content, other users can change it, or it can't be
+    /// written.
     pub fn create(path: &Path) -> io::Result<Self> {
+        let is_own = |owner: u32| owner == 0 || owner == rustix::process::geteuid().as_raw();
+        // Whoever can replace the folder by a link could make this process empty any folder.
+        let parent = fs::metadata(path.parent().unwrap_or(path))?;
+        if !is_own(parent.uid()) || parent.mode() & WRITABLE_BY_OTHERS != 0 && parent.mode() & STICKY == 0 {
+            return Err(io::Error::other("other users can change the folder above it: set store.verify_dir"));
+        }
         if let Err(error) = fs::DirBuilder::new().mode(0o700).create(path) {
             if error.kind() != io::ErrorKind::AlreadyExists {
                 return Err(error);
+            }
+            let found = fs::symlink_metadata(path)?;
+            if !found.is_dir() || !is_own(found.uid()) || found.mode() & WRITABLE_BY_OTHERS != 0 {
+                return Err(io::Error::other("it is a link, or other users can change it: remove it"));
             }
             if !path.join(LOCK_FILE).exists() && fs::read_dir(path)?.next().is_some() {
                 return Err(io::Error::other("it has files that are not trine's: move them away"));
@@ -94,11 +109,22 @@ mod tests {
         assert!(path.join("data").exists());
         drop(running);
 
-        fs::create_dir(&path).unwrap();
+        fs::DirBuilder::new().mode(0o700).create(&path).unwrap();
         fs::write(path.join("data"), "").unwrap();
         assert!(VerifyFolder::create(&path).unwrap_err().to_string().contains("not trine's"));
         fs::write(path.join(LOCK_FILE), "").unwrap();
         VerifyFolder::remove_abandoned(&path);
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_link_is_not_followed() {
+        let parent = tempfile::tempdir().unwrap();
+        let (path, other) = (parent.path().join(NAME), parent.path().join("other"));
+        fs::create_dir(&other).unwrap();
+        fs::write(other.join(LOCK_FILE), "kept").unwrap();
+        std::os::unix::fs::symlink(&other, &path).unwrap();
+        VerifyFolder::remove_abandoned(&path);
+        assert_eq!(fs::read(other.join(LOCK_FILE)).unwrap(), b"kept");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
 use serde_json::json;
@@ -22,6 +23,21 @@ use crate::{daemon, print};
 /// The space that stays free for the node's own database, in bytes.
 const RESERVED_BYTES: u64 = 1 << 30;
 
+/// The pause between two looks at the free space. A fast disk writes less than the reserve in this time.
+const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+const SPACE_HINT: &str = "set store.verify_dir to a folder on another disk";
+
+/// The copy does not get the parameters with these parts in their names. They would take the memory of the
+/// node's own database, or write to its log files.
+const LEFT_OUT: [&str; 6] = [
+    "innodb_buffer_pool",
+    "key_buffer_size",
+    "pagecache_buffer_size",
+    "slow_query",
+    "general_log",
+    "server_audit",
+];
+
 /// The nice value of an automatic verification: the node's own database comes first.
 const NICE: i32 = 10;
 
@@ -34,6 +50,8 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let wait_for = |kind| signal(kind).map_err(|e| Failure::with_cause("can't wait for signals", &e));
     let (mut interrupt, mut terminate) =
         (wait_for(SignalKind::interrupt())?, wait_for(SignalKind::terminate())?);
+    // If memory runs out, the kernel must end the copy, not the node's own database.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     if args.automatic {
         let _ = set_parent_process_death_signal(Some(Signal::TERM));
         let _ = setpriority_process(None, NICE);
@@ -49,6 +67,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
     let passed = tokio::select! {
         passed = restore_and_check(&config, &store, plan, &path) => passed?,
+        failure = wait_for_full_disk(&path) => return Err(failure),
         _ = interrupt.recv() => return Err(Failure::failed("interrupted")),
         _ = terminate.recv() => return Err(Failure::failed("interrupted")),
     };
@@ -69,6 +88,14 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     Ok(())
 }
 
+/// The size of a log of transactions is not known beforehand, and the node's own data grows meanwhile.
+async fn wait_for_full_disk(folder: &Path) -> Failure {
+    while check_space(folder, RESERVED_BYTES / 2).is_ok() {
+        tokio::time::sleep(SPACE_INTERVAL).await;
+    }
+    Failure::failed(format!("the disk of {} is nearly full", folder.display())).hint(SPACE_HINT)
+}
+
 /// Returns the names of the checks that the restored copy has passed.
 async fn restore_and_check(
     config: &Config,
@@ -79,11 +106,16 @@ async fn restore_and_check(
     // The log needs space twice: as files, and as the changes that it makes.
     let log_bytes = log_bytes(&plan);
     check_space(folder, plan.backup.size + 2 * log_bytes.unwrap_or(0) + RESERVED_BYTES)
-        .map_err(|failure| failure.hint("set store.verify_dir to a folder on another disk"))?;
+        .map_err(|failure| failure.hint(SPACE_HINT))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     // An engine of its own shares no file and no socket with the node's database.
-    let scratch = Config { dir: folder.to_owned(), ..config.clone() };
-    let engine = trine_agent::engine(&scratch, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    let mut config = config.clone();
+    config.engine.parameters.retain(|name, _| {
+        let name = name.to_ascii_lowercase().replace('-', "_");
+        !LEFT_OUT.iter().any(|part| name.contains(part))
+    });
+    let engine =
+        trine_agent::engine_in(folder, &config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let source = engine.enable_backups();
     let source =
         source.ok_or_else(|| Failure::wrong_use(format!("this version can't restore {}", engine.kind())))?;

@@ -18,6 +18,10 @@ use crate::{EngineError, common::startup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The default of PostgreSQL. A restored copy may have a value of `alter system` for which the machine has no
+/// memory left.
+pub(super) const SMALL_BUFFERS: &str = "shared_buffers=128MB";
+
 /// A private run of the database: no TCP, a separate socket, no password.
 pub(super) struct PrivateRun<'a> {
     pub(super) binaries: &'a PgBinaries,
@@ -49,8 +53,8 @@ impl PrivateRun<'_> {
     pub(super) async fn recover(&self, timeline: u64) -> Result<(), EngineError> {
         let target = format!("recovery_target_timeline={timeline}");
         // PostgreSQL insists on a command. When the command fails, PostgreSQL looks in `pg_wal`.
-        self.single_user_with(&["-c", "restore_command=exit 1", "-c", &target, "-c", "hot_standby=off"], "")
-            .await
+        let settings = ["restore_command=exit 1", &target, "hot_standby=off", SMALL_BUFFERS];
+        self.single_user_with(&settings.map(|setting| ["-c", setting]).concat(), "").await
     }
 
     async fn single_user_with(&self, options: &[&str], statements: &str) -> Result<(), EngineError> {

@@ -7,11 +7,12 @@ use crate::common::tool::Tool;
 use crate::postgres::Postgres;
 use crate::postgres::binaries::{PgBinaries, data_major};
 use crate::postgres::control_data::ControlData;
-use crate::postgres::private_run::PrivateRun;
+use crate::postgres::paths::remove_tree;
+use crate::postgres::private_run::{PrivateRun, SMALL_BUFFERS};
 
 /// Settings of the check. Without background workers, no subscription and no scheduled job of the copy reaches
 /// another machine.
-const SETTINGS: [&str; 4] = ["max_worker_processes=0", "autovacuum=off", "fsync=off", "shared_buffers=128MB"];
+const SETTINGS: [&str; 4] = ["max_worker_processes=0", "autovacuum=off", "fsync=off", SMALL_BUFFERS];
 
 /// The connection of the tools. The options override what is set for a role or a database.
 const CONNECTION: &str = "dbname=postgres options='-c statement_timeout=0 -c lock_timeout=0 \
@@ -32,6 +33,10 @@ impl Postgres {
             let args = ["--check".to_owned(), format!("--pgdata={}", data.display())];
             passed.push(run("pg_checksums", &args).await?);
         }
+        // Nobody ends the prepared transactions of the copy, and their locks would block the check for ever.
+        let prepared = data.join("pg_twophase");
+        remove_tree(&prepared)?;
+        self.account.make_dir(&prepared)?;
         let folder = self.paths.private();
         let mut args = vec![format!("--host={}", folder.display()), "--username=trine".to_owned()];
         // `pg_amcheck` exists since PostgreSQL 14. Before, a dump at least reads every row.
