@@ -79,7 +79,12 @@ impl BinlogReader {
         bookmark.take_if(|mark| !files.contains(&mark.path));
         let first = match &bookmark {
             Some(mark) => files.iter().position(|path| *path == mark.path),
-            None => file_after(&files, &request.format, request.from)?,
+            // The file with the transaction `from` may end with foreign events, so the search begins there.
+            None => file_after(&files, &request.format, request.from.saturating_sub(1))?.or(file_after(
+                &files,
+                &request.format,
+                request.from,
+            )?),
         };
         let Some(first) = first else { return Ok(LogRead::Gone.into()) };
         for (index, path) in files.iter().enumerate().skip(first) {

@@ -122,9 +122,11 @@ impl Mysql {
         }
     }
 
-    /// The user's settings come first: some data can't be read without them.
+    /// The user's settings come first: some data can't be read without them. They are `loose`,
+    /// because a private run lacks the plugins that some of them belong to.
     pub(super) fn replay_arguments(&self) -> Vec<String> {
-        let mut all: Vec<String> = self.config.parameters.iter().map(|(k, v)| format!("--{k}={v}")).collect();
+        let mut all: Vec<String> =
+            self.config.parameters.iter().map(|(k, v)| format!("--loose-{k}={v}")).collect();
         all.extend(ARGUMENTS.iter().chain(self.applier().arguments).map(|&argument| argument.to_owned()));
         all.push(format!("--tmpdir={}", self.paths.tools.display()));
         all.push(format!("--init-file={}", self.paths.init_file().display()));

@@ -24,6 +24,7 @@ use crate::mysql::copy::{
 };
 use crate::mysql::dialect::Dialect;
 use crate::mysql::dialect::mariadb::last_in_list;
+use crate::mysql::failover::standby_sessions::NO_SUCH_THREAD;
 use crate::mysql::log_end::{LogEnd, epoch_of};
 use crate::mysql::paths::own;
 use crate::mysql::session::{MysqlSession, USER, literal};
@@ -59,8 +60,15 @@ impl MysqlBackups {
         let (process, mut session) = self.session().await?;
         let applied = tokio::select! {
             applied = self.copy(&scratch, before, &mut session) => applied?,
-            error = self.wait_for_full_disk() => return Err(error),
+            error = self.wait_for_full_disk() => {
+                self.end_clone().await?;
+                return Err(error);
+            }
         };
+        // Such a table may have been created since the first look.
+        if let Some(why) = self.table_without_backup().await {
+            return Err(EngineError::BackupFailed(why));
+        }
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
         // The backup needs no transaction that it has applied. But with the last one, its log is never empty.
@@ -106,6 +114,19 @@ impl MysqlBackups {
                 return error;
             }
         }
+    }
+
+    /// MySQL goes on with a clone although its client has left.
+    async fn end_clone(&self) -> Result<(), EngineError> {
+        const ACTION: &str = "end the copy for a base backup";
+        let (_, mut session) = self.session().await?;
+        let list = self.mysql.info().process_list;
+        let asked = format!("select id from {list} where user = '{USER}' and info like 'clone local %'");
+        for id in session.rows(ACTION, &asked).await?.iter().filter_map(|row| row.get_opt::<u64, _>(0)?.ok())
+        {
+            session.run_ignoring(ACTION, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
+        }
+        Ok(())
     }
 
     /// Makes the copy. Returns the lowest and the highest number that its last transaction may have. `before`
