@@ -56,9 +56,15 @@ fn each_target_has_exactly_its_values_across_a_failover_and_a_lost_shipper() -> 
         clients.wait_acked(100)?;
         cluster.start_node(&primary)?;
         clients.stop()?;
-        let status = cluster.wait_healthy()?;
-        let position = status.primary.as_deref().and_then(|name| status.node(name)?.position.clone());
-        let mut expected = vec![(position.context("the primary has no position")?, ledger(cluster)?)];
+        cluster.wait_healthy()?;
+        wait_restorable(cluster)?;
+        // The status has the position of a node's last report, which may be older than the last commit.
+        let list = store.json(cluster, &["backup", "list"])?;
+        let position = list["restorable"][0]["to"]["position"].as_str().context("no window")?.to_owned();
+        cluster.wait_status("the position of the store", Duration::from_secs(30), |status| {
+            status.nodes.iter().all(|node| node.position.as_ref() == Some(&position))
+        })?;
+        let mut expected = vec![(position, ledger(cluster)?)];
 
         // Redis replaces its files during a base backup. Then the shipper is lost.
         let clients = s.clients()?;
