@@ -3,8 +3,8 @@
 /// Makes the process return large buffers to the kernel when it frees them.
 ///
 /// By default, glibc raises its limits after the first large buffer is freed, and each thread then keeps what
-/// it has used once. After one base backup, an agent kept 40 MiB that it did not use. Other C libraries need no
-/// setting.
+/// it has used once. After one base backup, an agent kept 40 MiB that it did not use. Other C libraries need
+/// no setting.
 pub fn release_large_buffers() {
     #[cfg(target_env = "gnu")]
     for parameter in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {

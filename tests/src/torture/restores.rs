@@ -86,8 +86,8 @@ impl Restores<'_> {
     }
 }
 
-/// What is wrong with a restored list. `reported` is the time of its state, and `asked` the time of the target,
-/// both in nanoseconds since boot.
+/// What is wrong with a restored list. `reported` is the time of its state, and `asked` the time of the
+/// target, both in nanoseconds since boot.
 fn flaw(run: &FinishedRun<'_>, restored: &[u64], reported: u64, asked: u64) -> Option<String> {
     if !run.list.starts_with(restored) {
         return Some("the restored list is not a beginning of the real one".to_owned());

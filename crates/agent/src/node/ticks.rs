@@ -6,8 +6,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Lets periodic tasks wake up together. On an idle node, a wake-up costs more than the work of most tasks.
 ///
-/// The ticks begin at a full second of the wall clock. So the reports of other nodes arrive while this node is
-/// awake for its own tasks. The wall clock is read only once, and a wrong clock costs only processor time.
+/// The ticks begin at a full second of the wall clock. So the reports of other nodes arrive while this node
+/// is awake for its own tasks. The wall clock is read only once, and a wrong clock costs only processor time.
 #[derive(Debug)]
 pub(crate) struct Ticks {
     origin: Instant,

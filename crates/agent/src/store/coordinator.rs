@@ -311,8 +311,8 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
     ))
 }
 
-/// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is when
-/// the log last had one.
+/// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is
+/// when the log last had one.
 fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option<String> {
     let (clock, every) = (&cx.node.clock, cx.config.backup_every);
     let Some(started_ms) = order.last_backup_ms else {

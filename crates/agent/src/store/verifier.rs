@@ -18,8 +18,8 @@ use crate::node::{ShipOrder, StoreTask};
 /// The version that a verification records. After an upgrade, a verification is due at once.
 pub const VERIFIER_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A new shipper waits for this share of `store.verify_every_h`: 10 min of a week. The nodes have enough to do
-/// after a start or a failover.
+/// A new shipper waits for this share of `store.verify_every_h`: 10 min of a week. The nodes have enough to
+/// do after a start or a failover.
 const DELAY_DIVISOR: u32 = 1000;
 /// The pause after the store has failed. After a restore has failed, the pause grows by [`RETRY_FACTOR`].
 const RETRY_PAUSE: Duration = Duration::from_secs(15);

@@ -1,9 +1,12 @@
 //! The folder into which a backup is restored for its verification.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 use crate::config::Config;
 
@@ -58,9 +61,9 @@ impl VerifyFolder {
             }
         }
         let lock = File::create(path.join(LOCK_FILE))?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => io::Error::other("another verification uses it: wait for its end"),
-            TryLockError::Error(error) => error,
+        flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
+            Errno::WOULDBLOCK => io::Error::other("another verification uses it: wait for its end"),
+            other => other.into(),
         })?;
         remove_content(path)?;
         Ok(Self { path: path.to_owned(), _lock: lock })

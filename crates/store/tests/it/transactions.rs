@@ -19,8 +19,9 @@ const THREE: u64 = 3 << 40;
 async fn fixture() -> Fixture {
     let (bucket, new) =
         (Arc::new(MemoryBucket::default()), NewSeries { engine: "mariadb".into(), ..series() });
-    let opened = Store::open_or_create(bucket.clone(), new, Keyring::generate().unwrap(), false).await;
-    let f = Fixture { bucket, store: opened.unwrap().0 };
+    let keys = Keyring::generate().unwrap();
+    let opened = Store::open_or_create(bucket.clone(), new, keys.clone(), false).await;
+    let f = Fixture { bucket, store: opened.unwrap().0, keys };
     f.store.write_history(&history(&[], 2)).await.unwrap();
     f
 }

@@ -10,8 +10,8 @@ use crate::postgres::control_data::ControlData;
 use crate::postgres::paths::remove_tree;
 use crate::postgres::private_run::{PrivateRun, SMALL_BUFFERS};
 
-/// Settings of the check. Without background workers, no subscription and no scheduled job of the copy reaches
-/// another machine.
+/// Settings of the check. Without background workers, no subscription and no scheduled job of the copy
+/// reaches another machine.
 const SETTINGS: [&str; 4] = ["max_worker_processes=0", "autovacuum=off", "fsync=off", SMALL_BUFFERS];
 
 /// The connection of the tools. The options override what is set for a role or a database.
