@@ -1,12 +1,12 @@
 //! A cluster restores and checks its newest backup by itself.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::store::{TestStore, store_status, wait_restorable};
-use trine_tests::{Options, scenario, wait_for};
+use trine_tests::{Options, scenario, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(90);
 
@@ -39,21 +39,33 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         let said = String::from_utf8_lossy(&passed.stdout);
         ensure!(said.contains("pg_amcheck"), "{said}{}", String::from_utf8_lossy(&passed.stderr));
 
-        // The disk of a node damages a page. The next backup of this node has the damage, intact.
-        let name = cluster.primary()?;
-        let table = File::options().write(true).open(cluster.node(&name).data().join(file))?;
+        // The disk of the shipper damages a page. The store keeps the damaged page without a fault of its
+        // own.
+        let shipper = store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned();
+        let session = cluster.sql(&shipper, "app")?;
+        wait_until("the replay", SOON, || Ok(session.value("select to_regclass('locked')")? == "locked"))?;
+        session.rows("checkpoint")?;
+        let table = File::options().write(true).open(cluster.node(&shipper).data().join(file))?;
         table.write_all_at(b"damaged", 8000)?;
-        cluster.trine_ok(&["backup", "--full", "--node", &name])?;
+        // Without the records of the earlier verifications, the next one is due.
+        let series = store_status(cluster)?["series"].as_str().context("no series")?.to_owned();
+        fs::remove_dir_all(store.objects().join(series).join("verified"))?;
+        cluster.trine_ok(&["backup", "--full", "--node", &shipper])?;
         store.json(cluster, &["backup", "verify"])?;
-        let failed = cluster.command().args(deep).output()?;
-        let said = String::from_utf8_lossy(&failed.stderr);
-        ensure!(failed.status.code() == Some(1) && said.contains("checksum"), "{said}");
-        let list = store.json(cluster, &["backup", "list"])?;
-        let newest = list["backups"].as_array().and_then(|all| all.last()).context("no backup")?;
-        ensure!(newest["verified"].is_null(), "{list}");
-        ensure!(verified()? >= Some(first));
+        cluster.wait_status("the failed test restore", SOON, |status| {
+            let troubles = status.more.get("troubles").map(ToString::to_string).unwrap_or_default();
+            !status.is_healthy()
+                && troubles.contains("test restore has failed")
+                && troubles.contains("checksum")
+        })?;
+        wait_until("no verification in the status", SOON, || Ok(verified()?.is_none()))?;
+
+        // A good backup ends the problem.
         primary.rows("rollback prepared 'open'")?;
-        primary.rows("drop table t; alter database app reset all").map(drop)
+        primary.rows("drop table t; alter database app reset all")?;
+        cluster.trine_ok(&["backup", "--full", "--node", &shipper])?;
+        ensure!(wait_for("the next verification", SOON, verified)? > first);
+        cluster.wait_healthy().map(drop)
     });
     Ok(())
 }
