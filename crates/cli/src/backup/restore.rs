@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use indicatif::ProgressBar;
 use serde_json::json;
 use trine_agent::{Config, SECRETS_FILE, Secrets};
 use trine_engine::{Engine, OffsetUnit};
@@ -138,6 +139,11 @@ pub(super) fn log_bytes(plan: &RestorePlan) -> Option<u64> {
     plan.log.transactions.is_none().then(|| plan.log.to - plan.log.from)
 }
 
+/// The progress bar for the log, in the log's own unit.
+pub(super) fn log_bar(plan: &RestorePlan) -> ProgressBar {
+    plan.log.transactions.map_or_else(|| bytes_bar("log", log_bytes(plan)), transactions_bar)
+}
+
 /// Makes the restored data the first copy of the seed node of a new cluster.
 async fn restore_into(config: &Config, store: &Store, catalog: Catalog, plan: RestorePlan) -> CliResult {
     if config.copy_dir().exists() {
@@ -186,7 +192,7 @@ async fn make_copy(
             .ok_or_else(|| Failure::failed(&damage))?;
         print::note(format!("! {damage}\n  using the older base backup {}", plan.backup.id));
     }
-    let bar = plan.log.transactions.map_or_else(|| bytes_bar("log", log_bytes(&plan)), transactions_bar);
+    let bar = log_bar(&plan);
     let progress = |bytes| {
         bar.inc(bytes);
         if Some(bar.position()) >= bar.length() {

@@ -13,11 +13,10 @@ use trine_platform::{BootClock, Clock};
 use trine_store::{BackupVerification, Catalog, RestorePlan, RestoreTarget, Store};
 
 use super::open::{node_config, open};
-use super::restore::{check_space, fetch_files, log_bytes, plan};
+use super::restore::{check_space, fetch_files, log_bar, log_bytes, plan};
 use crate::args::VerifyBackupArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
-use crate::progress::{bytes_bar, transactions_bar};
 use crate::{daemon, print};
 
 /// The space that stays free for the node's own database, in bytes.
@@ -42,8 +41,8 @@ const LEFT_OUT: [&str; 6] = [
 const NICE: i32 = 10;
 
 /// The hint if the backup itself is bad. An incremental backup would use the same blocks again.
-const NEW_BACKUP_HINT: &str = "`trine backup --full` makes a new backup; if that one fails too, check the \
-    database itself";
+const NEW_BACKUP_HINT: &str = "`trine backup --full` makes a new backup; if the new backup fails too, check \
+    the database itself";
 
 /// `trine backup verify --deep`.
 pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
@@ -104,16 +103,15 @@ async fn restore_and_check(
     folder: &Path,
 ) -> CliResult<Vec<&'static str>> {
     // The log needs space twice: as files, and as the changes that it makes.
-    let log_bytes = log_bytes(&plan);
-    check_space(folder, plan.backup.size + 2 * log_bytes.unwrap_or(0) + RESERVED_BYTES)
+    check_space(folder, plan.backup.size + 2 * log_bytes(&plan).unwrap_or(0) + RESERVED_BYTES)
         .map_err(|failure| failure.hint(SPACE_HINT))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
-    // An engine of its own shares no file and no socket with the node's database.
     let mut config = config.clone();
     config.engine.parameters.retain(|name, _| {
         let name = name.to_ascii_lowercase().replace('-', "_");
         !LEFT_OUT.iter().any(|part| name.contains(part))
     });
+    // An engine of its own shares no file and no socket with the node's database.
     let engine =
         trine_agent::engine_in(folder, &config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let source = engine.enable_backups();
@@ -123,7 +121,7 @@ async fn restore_and_check(
     let fetched = fetch_files(store, &plan, &data).await?;
     fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
     let failed = |error: EngineError| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT);
-    let bar = plan.log.transactions.map_or_else(|| bytes_bar("log", log_bytes), transactions_bar);
+    let bar = log_bar(&plan);
     source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
     drop(bar);
     print::note("checking the restored copy");

@@ -14,6 +14,7 @@
 //! | `diagnose.rs`, `variables.rs` | findings for a person |
 //! | `writer_probe.rs`, `probe_tls.rs` | the client that checks whether a writer endpoint serves |
 //! | `dialect/`, `dialect_info.rs` | the differences between MariaDB and MySQL |
+//! | `binlog_format.rs` | the numbers of the binary log's format |
 //! | `state.rs` | the engine's state on this node |
 //! | `settings.rs`, `paths.rs`, `binaries.rs` | the settings file; the node's folders; the programs |
 //! | `session.rs`, `agent_sessions.rs` | the agent's own connections to the database |
@@ -36,6 +37,7 @@
 mod agent_sessions;
 mod backup;
 mod binaries;
+mod binlog_format;
 mod config;
 mod contents;
 mod copy;

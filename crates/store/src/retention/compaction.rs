@@ -11,9 +11,6 @@ use crate::{Catalog, ObjectInfo, Store, StoreError};
 /// that the next of the daily rounds deletes them.
 const REPLACE_AFTER_MS: u64 = DELETE_AFTER_MS / 2;
 
-/// The kinds of databases whose log is a sequence of bytes. Only such pieces can be joined.
-const BYTE_LOGS: [&str; 2] = ["postgres", "volume"];
-
 /// What one round does to make the pieces fewer.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
@@ -30,8 +27,8 @@ impl Compaction {
         log: &[ObjectInfo],
         next: Option<&Boundary>,
     ) -> Self {
-        let engine = catalog.store.descriptor().engine.as_str();
-        if janitor.hold_on_everything().is_some() || !BYTE_LOGS.contains(&engine) {
+        // Only pieces of bytes can be joined.
+        if janitor.hold_on_everything().is_some() || catalog.store.descriptor().counts_transactions() {
             return Self::default();
         }
         let is_due =

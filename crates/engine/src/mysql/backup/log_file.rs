@@ -9,38 +9,16 @@ use crc32fast::Hasher;
 use trine_protocol::Epoch;
 
 use crate::common::safe_fs;
+use crate::mysql::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, kind};
 use crate::mysql::dialect::mariadb::binlog::is_transaction_end;
 use crate::mysql::dialect::{GtidSet, mariadb, mysql};
 use crate::mysql::failover::kept_log::last_in_gtid_list;
 use crate::mysql::log_end::{count_of, first_of};
 
-/// The first bytes of every log file that is not encrypted.
-pub(super) const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
-/// The length of an event's header, in bytes: time, kind, server, length, position of the next event, flags.
-pub(super) const HEADER: usize = 19;
 /// The place of the flags in a header. The lowest flag of a format event says that the file is in use.
 const FLAGS: usize = 17;
-/// The CRC32 of any data that ends with its own CRC32.
-const CRC_RESIDUE: u32 = 0x2144_df1c;
 /// How many bytes of an event's body are looked at, at most.
 const MAX_BODY: usize = 1 << 20;
-
-/// The kinds of events that matter.
-pub(super) mod kind {
-    pub(crate) const QUERY: u8 = 2;
-    pub(crate) const FORMAT: u8 = 15;
-    pub(crate) const XID: u8 = 16;
-    pub(crate) const XA_PREPARE: u8 = 38;
-    pub(crate) const MYSQL_GTID: u8 = 33;
-    pub(crate) const MYSQL_ANONYMOUS_GTID: u8 = 34;
-    pub(crate) const MYSQL_PREVIOUS_GTIDS: u8 = 35;
-    pub(crate) const MYSQL_TAGGED_GTID: u8 = 42;
-    pub(crate) const MARIADB_GTID: u8 = 162;
-    pub(crate) const MARIADB_GTID_LIST: u8 = 163;
-    pub(crate) const MARIADB_COMPRESSED_QUERY: u8 = 165;
-    /// The events that change no data: stop, rotate, format, MariaDB's checkpoint, and the lists of GTIDs.
-    pub(crate) const OF_THE_FILE: [u8; 6] = [3, 4, FORMAT, 161, MYSQL_PREVIOUS_GTIDS, MARIADB_GTID_LIST];
-}
 
 /// How a database numbers the transactions in its files.
 #[derive(Clone, Debug)]

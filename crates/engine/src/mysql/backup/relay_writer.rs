@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, TransactionBatch};
 
-use super::log_file::{HEADER, MAGIC, has_checksums, kind, new_event};
+use super::log_file::{has_checksums, new_event};
 use super::log_reader::is_successor;
 use crate::common::safe_fs::{self, Owner};
+use crate::mysql::binlog_format::{HEADER, MAGIC, kind};
 use crate::mysql::dialect::{Dialect, mariadb};
 use crate::{EngineError, OffsetUnit};
 

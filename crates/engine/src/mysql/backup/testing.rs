@@ -2,7 +2,8 @@
 
 use trine_protocol::Epoch;
 
-use super::log_file::{MAGIC, kind, new_event};
+use super::log_file::new_event;
+use crate::mysql::binlog_format::{MAGIC, kind};
 use crate::mysql::dialect::mysql::EPOCH_UUID;
 use crate::mysql::log_end::first_of;
 

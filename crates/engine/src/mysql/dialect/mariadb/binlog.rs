@@ -9,30 +9,7 @@ use crc32fast::Hasher;
 
 use super::gtid::{DOMAIN, Gtid};
 use crate::common::safe_fs;
-
-/// The first bytes of every log file.
-const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
-/// The length of an event's header, in bytes: time, kind, server, length, position of the next event, flags.
-const HEADER: usize = 19;
-/// The CRC32 of any data that ends with its own CRC32.
-const CRC_RESIDUE: u32 = 0x2144_df1c;
-
-/// The kinds of events that matter (MariaDB, `log_event.h`).
-pub(super) mod kind {
-    pub(super) const QUERY: u8 = 2;
-    /// Says how the events after it are written.
-    pub(super) const FORMAT: u8 = 15;
-    pub(super) const XID: u8 = 16;
-    /// Ends what `XA PREPARE` has logged. A standby acknowledges this like a commit.
-    pub(super) const XA_PREPARE: u8 = 38;
-    /// Names the first file that may have uncommitted transactions.
-    pub(super) const CHECKPOINT: u8 = 161;
-    pub(crate) const GTID: u8 = 162;
-    /// Everything after it is encrypted.
-    pub(super) const ENCRYPTION: u8 = 164;
-    /// The events outside of transactions: stop, rotate, format, heartbeat, checkpoint, list of GTIDs.
-    pub(super) const OF_NO_TRANSACTION: [u8; 6] = [3, 4, FORMAT, 27, CHECKPOINT, 163];
-}
+use crate::mysql::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, kind};
 
 /// The flags of a transaction with only one event: a DDL statement (`FL_STANDALONE`), or the end of a
 /// prepared transaction (`FL_COMPLETED_XA`).
@@ -64,7 +41,8 @@ pub(in crate::mysql) fn checkpoint(file: &Path) -> io::Result<Option<String>> {
 }
 
 fn file_named(event: &Event, body: &[u8]) -> Option<String> {
-    let length = u32::from_le_bytes(*body.first_chunk().filter(|_| event.kind == kind::CHECKPOINT)?) as usize;
+    let length =
+        u32::from_le_bytes(*body.first_chunk().filter(|_| event.kind == kind::MARIADB_CHECKPOINT)?) as usize;
     body.get(4..4 + length).map(|name| String::from_utf8_lossy(name).into_owned())
 }
 
@@ -88,7 +66,7 @@ pub(in crate::mysql) fn move_rest(file: &Path, before: Option<&Path>) -> io::Res
         let end = at + HEADER + event.length;
         match event.kind {
             _ if begin.is_some() => {}
-            kind::GTID => begin = Some(at),
+            kind::MARIADB_GTID => begin = Some(at),
             kind if kind::OF_NO_TRANSACTION.contains(&kind) => kept.push(at..end),
             _ => rest.push(at..end),
         }
@@ -181,7 +159,7 @@ fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> i
             rest -= length;
         }
         match event.kind {
-            kind::ENCRYPTION => return Err(invalid("it is encrypted")),
+            kind::MARIADB_ENCRYPTION => return Err(invalid("it is encrypted")),
             // The event ends with a byte that says whether the other events have checksums, and with its own
             // checksum.
             kind::FORMAT => summed = body.len().checked_sub(5).and_then(|n| body.get(n)) == Some(&1),
@@ -273,7 +251,7 @@ struct TransactionScan {
 impl TransactionScan {
     fn add(&mut self, event: &Event, body: &[u8]) {
         match (event.kind, self.open) {
-            (kind::GTID, _) => self.open = parse_gtid(event.server, body),
+            (kind::MARIADB_GTID, _) => self.open = parse_gtid(event.server, body),
             (kind::XID | kind::XA_PREPARE, Some((gtid, _))) | (_, Some((gtid, true))) => self.complete(gtid),
             (kind::QUERY, Some((gtid, false))) if is_transaction_end(body) => self.complete(gtid),
             _ => {}
@@ -322,7 +300,10 @@ mod tests {
     }
 
     fn gtid_event(number: u64, flags: u8) -> Vec<u8> {
-        event(kind::GTID, &[&number.to_le_bytes()[..], &0_u32.to_le_bytes(), &[flags], &[0; 6]].concat())
+        event(
+            kind::MARIADB_GTID,
+            &[&number.to_le_bytes()[..], &0_u32.to_le_bytes(), &[flags], &[0; 6]].concat(),
+        )
     }
 
     fn last(bytes: &[u8]) -> Option<u64> {
@@ -375,7 +356,7 @@ mod tests {
     fn up_to_a_limit_and_from_a_checkpoint() {
         let named = |name: &str| {
             let length = u32::try_from(name.len()).unwrap().to_le_bytes();
-            event(kind::CHECKPOINT, &[&length[..], name.as_bytes(), &[1, 2, 3, 4]].concat())
+            event(kind::MARIADB_CHECKPOINT, &[&length[..], name.as_bytes(), &[1, 2, 3, 4]].concat())
         };
         let commit = event(kind::XID, &[0; 8]);
         let parts = [
@@ -496,7 +477,8 @@ mod tests {
         let gtid = [&5_u64.to_le_bytes()[..], &[0; 4], &[0; 7]].concat();
         let long = vec![7; 3 * MAX_BODY];
         let begun =
-            [&MAGIC[..], &summed(15, &[&[0; 90][..], &[1]].concat()), &summed(kind::GTID, &gtid)].concat();
+            [&MAGIC[..], &summed(15, &[&[0; 90][..], &[1]].concat()), &summed(kind::MARIADB_GTID, &gtid)]
+                .concat();
         let mut log = [&begun[..], &summed(30, &long), &summed(kind::XID, &[0; 8])].concat();
         assert_eq!(last(&log), Some(5));
         log[begun.len() + 2 * MAX_BODY] ^= 1;

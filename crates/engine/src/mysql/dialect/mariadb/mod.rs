@@ -18,6 +18,7 @@ pub(in crate::mysql) use self::gtid::{Gtid, last_in_list};
 pub(super) use self::settings::SETTING_RULES;
 use crate::EngineError;
 use crate::mysql::binaries::RequiredPrograms;
+use crate::mysql::binlog_format::kind::MARIADB_GTID;
 use crate::mysql::dialect_info::{DataDirectoryFormat, DialectInfo};
 use crate::mysql::log_end::{self, LogEnd, OwnTransactions};
 use crate::mysql::session::{MysqlSession, column};
@@ -162,7 +163,7 @@ pub(in crate::mysql) async fn own_transactions(
 pub(in crate::mysql) fn begun_transaction(kind: u8, body: &[u8]) -> Option<u64> {
     let number = u64::from_le_bytes(*body.first_chunk()?);
     let domain = u32::from_le_bytes(*body.get(8..)?.first_chunk()?);
-    (kind == binlog::kind::GTID && domain == gtid::DOMAIN).then_some(number)
+    (kind == MARIADB_GTID && domain == gtid::DOMAIN).then_some(number)
 }
 
 pub(in crate::mysql) fn first_gtid_of_epoch(epoch: Epoch) -> String {
