@@ -10,6 +10,7 @@ mod holds;
 mod joining;
 mod log;
 mod memory_bucket;
+mod nfs;
 mod opening;
 mod retention;
 mod servers;
