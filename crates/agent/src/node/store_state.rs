@@ -229,6 +229,10 @@ impl StoreState {
         });
     }
 
+    pub(crate) fn has_problem(&self, task: StoreTask) -> bool {
+        self.problems.borrow().contains_key(&task)
+    }
+
     /// The instance of the open store.
     pub(crate) fn instance(&self) -> Option<String> {
         self.open.borrow().as_ref().map(|open| open.store.descriptor().instance.clone())

@@ -104,6 +104,12 @@ async fn verify_if_due(cx: &Context, store: &Store) -> Result<(), VerifyError> {
     if !is_due(last.as_ref(), every, node.clock.wall_ms()) {
         return Ok(());
     }
+    // The primary finds a test restore that is overdue only if there has been one.
+    let age = Duration::from_millis(node.clock.wall_ms().saturating_sub(store.descriptor().created_ms));
+    if last.is_none() && age > every * 2 && !node.store.has_problem(StoreTask::Verification) {
+        let problem = "no backup in this store has passed a test restore yet";
+        node.store.set_problem(StoreTask::Verification, Some(problem.to_owned()));
+    }
     sleep(every / DELAY_DIVISOR).await;
     // A verification that has begun goes on if another node becomes the shipper.
     if !is_shipper(cx) {
