@@ -50,10 +50,10 @@ mod testing;
 
 pub use agent::{Machine, database_spec, engine, engine_in, run, start};
 pub use config::{
-    CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig, Durability, EndpointConfig,
-    EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig, NotifyReceiver, NotifySecret,
-    Ports, SECRETS_FILE, STORE_KEY_FILE, Secrets, StoreConfig, SyncConfig, Timing, VolumeSection,
-    load_store_keys,
+    BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig, Durability,
+    EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
+    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, Secrets, StoreConfig, SyncConfig,
+    Timing, VolumeSection, load_store_keys,
 };
 pub use errors::AgentError;
 pub use restart::RestartReason;

@@ -178,6 +178,7 @@ pub(super) struct StoreTable {
     pub(super) key_file: Option<Spanned<PathBuf>>,
     pub(super) interval_ms: Option<Spanned<i64>>,
     pub(super) backup_every_h: Option<Spanned<i64>>,
+    pub(super) backup_window: Option<Spanned<String>>,
     pub(super) retention_days: Option<Spanned<i64>>,
     pub(super) keep_daily: Option<Spanned<i64>>,
     pub(super) keep_weekly: Option<Spanned<i64>>,

@@ -3,6 +3,7 @@
 //! All values are checked before the agent changes anything. An error names the file, the line, the key, the
 //! value and the allowed values.
 
+mod backup_window;
 mod check;
 mod dns;
 mod engine;
@@ -33,6 +34,7 @@ pub use trine_volume::Grade;
 
 pub use trine_protocol::Durability;
 
+pub use backup_window::BackupWindow;
 pub use error::ConfigError;
 pub use notify::{NotifyConfig, NotifyReceiver};
 pub use ports::Ports;

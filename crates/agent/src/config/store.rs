@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use toml::Spanned;
 use trine_store::{Keyring, RetentionPolicy, StoreUrl};
 
 use super::check::Checker;
 use super::file::StoreTable;
-use super::{ConfigError, read_secret_file};
+use super::{BackupWindow, ConfigError, read_secret_file};
 
 /// The name of the file with the store's keys, in a node's folder.
 pub const STORE_KEY_FILE: &str = "store.key";
@@ -23,6 +24,8 @@ pub struct StoreConfig {
     pub interval: Duration,
     /// The time between two automatic base backups. One day by default.
     pub backup_every: Duration,
+    /// The time of day in which automatic base backups begin. `None`, the default: at any time.
+    pub backup_window: Option<BackupWindow>,
     /// How long backups stay. By default, each time of the last seven days can be restored, and no other.
     pub retention: RetentionPolicy,
     /// How fast a base backup may read files, in bytes per second. 200 MiB/s by default.
@@ -77,6 +80,11 @@ impl Checker<'_> {
                 .map_or_else(|| dir.join(STORE_KEY_FILE), |file| file.get_ref().clone()),
             interval: self.millis(t.interval_ms.as_ref(), "store.interval_ms", 1000, 200..=60_000)?,
             backup_every: Duration::from_secs(hours * 3600),
+            backup_window: t
+                .backup_window
+                .as_ref()
+                .map(|text| self.backup_window(text, hours))
+                .transpose()?,
             retention: RetentionPolicy {
                 window: Duration::from_secs(days * 86_400),
                 daily: self.number(t.keep_daily.as_ref(), "store.keep_daily", 0, 0..=366, " (days)")?,
@@ -94,5 +102,14 @@ impl Checker<'_> {
             verify_dir: t.verify_dir.as_ref().map(|dir| dir.get_ref().clone()),
             allow_unconditional: t.allow_unconditional,
         })
+    }
+
+    fn backup_window(&self, text: &Spanned<String>, every_h: u64) -> Result<BackupWindow, ConfigError> {
+        let refuse = |allowed: &str| self.value_error(text, "store.backup_window", text.get_ref(), allowed);
+        if !every_h.is_multiple_of(24) {
+            return Err(refuse("a daily window needs a store.backup_every_h that is a multiple of 24"));
+        }
+        BackupWindow::parse(text.get_ref())
+            .ok_or_else(|| refuse("use two times in UTC, at least 30 minutes apart, such as 02:00-04:00"))
     }
 }

@@ -139,8 +139,13 @@ impl Schedule {
         let useless_before = cx.source.last_replay_barrier().await.filter(|ms| *ms <= clock.wall_ms());
         checked.survey.started_ms = checked.survey.started_ms.filter(|ms| Some(*ms) >= useless_before);
         state.survey.send_replace(Some(checked.survey.clone()));
-        let age = |started_ms: u64| Duration::from_millis(clock.wall_ms().abs_diff(started_ms));
-        if checked.survey.started_ms.is_none_or(|started_ms| age(started_ms) >= cx.config.backup_every) {
+        let (every, now_ms) = (cx.config.backup_every, clock.wall_ms());
+        let is_due = |last_ms: u64| match cx.config.backup_window {
+            Some(window) => window.is_due(last_ms, every, now_ms),
+            None => Duration::from_millis(now_ms.abs_diff(last_ms)) >= every,
+        };
+        // A log without a base backup can't be restored, so this backup waits for no window.
+        if checked.survey.started_ms.is_none_or(is_due) {
             let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
             (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
             state.survey.send_replace(Some(checked.survey.clone()));
