@@ -153,6 +153,12 @@ impl StoreError {
         matches!(self, Self::Bucket { source: BucketError::NotFound, .. })
     }
 
+    /// Whether the storage is away, as a server that fails or a directory that is not mounted.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Bucket { source: BucketError::Failed(_), .. } | Self::NoSeries(_))
+    }
+
     /// Whether an object is missing or unreadable, so that another attempt does not help.
     #[must_use]
     pub fn is_damage(&self) -> bool {

@@ -24,6 +24,12 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
 const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
 
+/// How long a backup that was interrupted waits for the store and for a primary. No other node begins a
+/// backup in this time, so the time is short compared with `store.backup_every_h`.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The pause before each attempt to resume a backup.
+const RESUME_PAUSE: Duration = Duration::from_secs(2);
+
 /// Why a base backup has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackupError {
@@ -41,6 +47,17 @@ pub(super) enum BackupError {
     PrimaryChanged,
 }
 
+impl BackupError {
+    /// Whether the store or the primary is away, and may come back.
+    fn is_outage(&self) -> bool {
+        match self {
+            Self::Store(error) => error.is_outage(),
+            Self::NoPrimary | Self::PrimaryChanged => true,
+            Self::Engine(_) | Self::NoStore(_) | Self::NoLog => false,
+        }
+    }
+}
+
 /// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
 /// acknowledged before this call. `progress` is called with the number of bytes that were read so far.
 pub(super) async fn make_backup(
@@ -50,14 +67,14 @@ pub(super) async fn make_backup(
 ) -> Result<Manifest, BackupError> {
     let node = &cx.node;
     node.store.is_backing_up.send_replace(true);
-    let log =
-        node.store.order.borrow().as_ref().map(|order| order.log.clone()).ok_or(BackupError::NoPrimary)?;
-    let store = node.store.store_of(&log).map_err(BackupError::NoStore)?.store;
+    let store = present_store(node)?;
+    // A directory that is not mounted lists no backups, so a backup seems to be due.
+    store.check_present().await?;
     let started_ms = node.clock.wall_ms();
     let parent = if request.full { None } else { choose_parent(store.backups().await?, started_ms) };
     let new = NewBackup { name: request.name, node: node.me().to_string(), started_ms, parent };
     let mut writer = BaseWriter::begin(&store, new).await?;
-    let made = match store_files(cx, &store, &mut writer, progress).await {
+    let made = match store_with_resume(cx, store, &mut writer, progress).await {
         Ok((start, end, finished_ms)) => writer.finish(start, end, finished_ms).await?,
         Err(error) => {
             if let Err(error) = writer.abort().await {
@@ -80,6 +97,53 @@ pub(super) async fn make_backup(
     Ok(made)
 }
 
+fn present_store(node: &Node) -> Result<Store, BackupError> {
+    let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
+    Ok(node.store.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
+}
+
+/// Like [`store_files`], but a failover or an outage of the store does not waste what is stored already.
+async fn store_with_resume(
+    cx: &Context,
+    mut store: Store,
+    writer: &mut BaseWriter,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<(u64, Position, u64), BackupError> {
+    let node = &cx.node;
+    let is_primary = || node.state().primary() == Some(node.me());
+    let began_as_primary = is_primary();
+    let mut deadline = None;
+    loop {
+        let epoch = node.state().epoch;
+        let error = match store_files(cx, &store, writer, progress).await {
+            Ok(stored) => return Ok(stored),
+            Err(error) => error,
+        };
+        if writer.size() > 0 {
+            deadline = Some(node.clock.now() + RESUME_TIMEOUT);
+        }
+        let may_pass = match &error {
+            BackupError::Engine(_) => node.state().epoch != epoch,
+            other => other.is_outage(),
+        };
+        let Some(deadline) = deadline.filter(|_| may_pass) else { return Err(error) };
+        tracing::warn!(error = error_chain(&error), "a base backup is interrupted, and waits to resume");
+        store = loop {
+            sleep(RESUME_PAUSE).await;
+            // A standby makes the backup at less cost for the clients.
+            if node.clock.now() > deadline || is_primary() && !began_as_primary {
+                return Err(error);
+            }
+            let Ok(store) = present_store(node) else { continue };
+            match writer.resume(&store, node.clock.wall_ms()).await.map_err(BackupError::from) {
+                Ok(true) => break store,
+                Err(again) if again.is_outage() => {}
+                Ok(false) | Err(_) => return Err(error),
+            }
+        };
+    }
+}
+
 /// Returns the start and the end of the backup's log, and the time of the end.
 async fn store_files(
     cx: &Context,
@@ -91,9 +155,13 @@ async fn store_files(
     let (before, _) = primary_sample(node).await?;
     let mut snapshot = cx.source.snapshot(before).await?;
     let (began, mut read) = (node.clock.now(), 0);
-    while let Some(chunk) = snapshot.next_chunk().await? {
+    let mut next = snapshot.next_chunk().await?;
+    while let Some(chunk) = next {
         read += chunk.bytes.as_ref().map_or(0, Vec::len) as u64;
-        writer.add(chunk).await?;
+        // One thread reads the next chunk while another one compresses this chunk.
+        let (read_ahead, added) = tokio::join!(snapshot.next_chunk(), writer.add(chunk));
+        added?;
+        next = read_ahead?;
         progress(read);
         let due = Duration::from_secs_f64(read as f64 / cx.config.backup_rate as f64);
         if let Some(early) = due.checked_sub(node.clock.now().since(began)) {
@@ -105,6 +173,7 @@ async fn store_files(
     let range = snapshot.log_range().filter(|range| end.epoch == before.epoch && range.end <= end.offset);
     let start = range.ok_or(BackupError::PrimaryChanged)?.start;
     drop(snapshot);
+    writer.flush().await?;
     wait_until_stored(node, store, start, end).await?;
     Ok((start, end, finished_ms))
 }

@@ -1,6 +1,7 @@
 //! The description of a complete base backup.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use trine_protocol::Position;
@@ -71,11 +72,40 @@ pub struct Manifest {
     pub stored_bytes: u64,
     /// The bytes that this backup and all its ancestors have added to the store.
     pub chain_bytes: u64,
-    /// The number of objects that the index consists of.
-    pub(crate) index_parts: u32,
+    pub(crate) index_parts: IndexParts,
     /// The seed of the blocks' hashes. It is the same in the whole chain, and unknown to the database's
     /// clients, who could otherwise write two pages with the same hash.
     pub(crate) seed: u64,
+}
+
+/// The numbers of the objects that an index consists of.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum IndexParts {
+    /// This many objects, from number 0 on.
+    Count(u32),
+    /// The objects with lower numbers are from earlier attempts. A version that knows only a count can't
+    /// decode this, and so does not restore an earlier attempt.
+    Resumed(Range<u32>),
+}
+
+impl Default for IndexParts {
+    fn default() -> Self {
+        Self::Count(0)
+    }
+}
+
+impl IndexParts {
+    pub(super) fn new(numbers: Range<u32>) -> Self {
+        if numbers.start == 0 { Self::Count(numbers.end) } else { Self::Resumed(numbers) }
+    }
+
+    pub(super) fn numbers(&self) -> Range<u32> {
+        match self {
+            Self::Count(count) => 0..*count,
+            Self::Resumed(numbers) => numbers.clone(),
+        }
+    }
 }
 
 impl Manifest {

@@ -11,6 +11,7 @@ mod parent;
 mod reader;
 mod writer;
 
+pub(crate) use manifest::IndexParts;
 pub use manifest::{BackupId, Manifest};
 pub(crate) use reader::check_index;
 pub use writer::{BaseWriter, CHUNK_BYTES, FileChunk, NewBackup};

@@ -13,7 +13,7 @@ const PACK_BYTES: usize = 4 << 20;
 /// Stores the frames of one backup.
 #[derive(Debug)]
 pub(super) struct Packer {
-    store: Store,
+    pub(super) store: Store,
     chain: BackupId,
     backup: BackupId,
     number: u32,

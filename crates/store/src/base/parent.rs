@@ -1,6 +1,7 @@
 //! Reads the index of the backup that an incremental backup is compared with.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use super::index::{Block, Extent, FrameLocation, IndexPart};
 use super::{DATA, Manifest};
@@ -13,7 +14,8 @@ pub(super) struct ParentIndex {
     manifest: Manifest,
     /// The size of each object of the chain in bytes, by its name.
     sizes: HashMap<String, u64>,
-    next_part: u32,
+    /// The parts that were not read yet.
+    parts: Range<u32>,
     /// `None`: the pack of the frame is missing or cut.
     frames: Vec<Option<FrameLocation>>,
     extents: VecDeque<Extent>,
@@ -24,7 +26,8 @@ impl ParentIndex {
         let folder = format!("{DATA}/{}", manifest.chain);
         let objects = store.list(&folder, "").await?.into_iter();
         let sizes = objects.map(|object| (format!("{folder}/{}", object.name), object.size)).collect();
-        Ok(Self { manifest, sizes, next_part: 0, frames: Vec::new(), extents: VecDeque::new() })
+        let parts = manifest.index_parts.numbers();
+        Ok(Self { manifest, sizes, parts, frames: Vec::new(), extents: VecDeque::new() })
     }
 
     /// Returns the parent's blocks at this place, and passes over everything before the place. There are none
@@ -37,17 +40,14 @@ impl ParentIndex {
     ) -> Result<Vec<Block>, StoreError> {
         loop {
             let Some(next) = self.extents.front() else {
-                if self.next_part >= self.manifest.index_parts {
-                    return Ok(Vec::new());
-                }
-                let part = IndexPart::read(store, &self.manifest, self.next_part).await?;
+                let Some(number) = self.parts.next() else { return Ok(Vec::new()) };
+                let part = IndexPart::read(store, &self.manifest, number).await?;
                 let is_there = |frame: &FrameLocation| {
                     let size = self.sizes.get(&frame.pack_name(&self.manifest.chain));
                     size.is_some_and(|size| frame.offset.saturating_add(frame.length) <= *size)
                 };
                 self.frames = part.frames.into_iter().map(|frame| Some(frame).filter(is_there)).collect();
                 self.extents = part.extents.into();
-                self.next_part += 1;
                 continue;
             };
             let order = (next.path.as_str(), next.offset).cmp(&(path, offset));
@@ -58,6 +58,10 @@ impl ParentIndex {
                 return Ok(extent.blocks);
             }
         }
+    }
+
+    pub(super) fn manifest(&self) -> &Manifest {
+        &self.manifest
     }
 
     /// The frame of one of the blocks that were returned last. `None`: the block has to be stored again.

@@ -37,7 +37,7 @@ impl Store {
         folder: Option<&Path>,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), StoreError> {
-        for number in 0..manifest.index_parts {
+        for number in manifest.index_parts.numbers() {
             let part = IndexPart::read(self, manifest, number).await?;
             let (frames, runs) = (part.frames.clone(), runs_by_frame(&part));
             if let Some(folder) = folder.map(Path::to_owned) {

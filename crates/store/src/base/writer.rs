@@ -7,7 +7,7 @@ use trine_protocol::Position;
 use super::index::{BLOCK_BYTES, Block, Extent, FrameLocation, IndexPart, hash_block};
 use super::packer::Packer;
 use super::parent::ParentIndex;
-use super::{BackupId, DATA, Manifest};
+use super::{BackupId, DATA, IndexParts, Manifest};
 use crate::keyring::random_hex;
 use crate::{Store, StoreError};
 
@@ -20,6 +20,9 @@ const FRAME_BYTES: usize = 1 << 20;
 /// A part of the index is stored when it has this many blocks and extents: 256 MiB of files, and about 1 MiB
 /// of memory.
 const PART_ENTRIES: usize = 32_768;
+
+/// A backup is resumed at most this often. Each attempt leaves the blocks behind that change afterwards.
+const MAX_RESUMPTIONS: u32 = 10;
 
 /// A folder, or a chunk of a file. An empty file has one empty chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,18 +49,24 @@ pub struct NewBackup {
     pub parent: Option<Manifest>,
 }
 
-/// Writes one base backup. After an error, the writer can't be used any more. A backup that is neither
-/// finished nor aborted leaves objects that no manifest names; they are deleted with their chain.
+/// Writes one base backup. After an error, the writer must be [resumed](Self::resume) or
+/// [aborted](Self::abort). A backup that is neither finished nor aborted leaves objects that no manifest
+/// names; they are deleted with their chain.
 #[derive(Debug)]
 pub struct BaseWriter {
     store: Store,
     /// The manifest so far.
     manifest: Manifest,
     parent: Option<ParentIndex>,
+    /// The earlier attempt that has come furthest.
+    attempt: Option<ParentIndex>,
+    /// The size of the files that `attempt` has read, in bytes.
+    attempt_size: u64,
+    resumptions: u32,
     packer: Packer,
     part: IndexPart,
     part_entries: usize,
-    /// The parent's frames that `part` refers to, with their indexes in `part.frames`.
+    /// The stored frames that `part` refers to, with their indexes in `part.frames`.
     inherited: HashMap<FrameLocation, usize>,
     /// The frame that is being filled: its index in `part.frames`, and its blocks.
     open_frame: Option<(usize, Vec<u8>)>,
@@ -99,19 +108,64 @@ impl BaseWriter {
             size: 0,
             stored_bytes: 0,
             chain_bytes,
-            index_parts: 0,
+            index_parts: IndexParts::default(),
             seed,
         };
         Ok(Self {
             store: store.clone(),
             manifest,
             parent,
+            attempt: None,
+            attempt_size: 0,
+            resumptions: 0,
             packer,
             part: IndexPart::default(),
             part_entries: 0,
             inherited: HashMap::new(),
             open_frame: None,
         })
+    }
+
+    /// Begins another attempt, to which the caller adds all files again. Blocks that an earlier attempt has
+    /// stored are not stored again. `store` has the present keys, and `started_ms` is the present time.
+    ///
+    /// Returns `false` if the backup has to be aborted: `store` is another one, a newer backup exists, or the
+    /// backup has failed too often.
+    ///
+    /// # Errors
+    /// The storage fails. The call may be repeated.
+    pub async fn resume(&mut self, store: &Store, started_ms: u64) -> Result<bool, StoreError> {
+        // The order of the ids must stay the order of the backups, and a name must stay unique.
+        let Manifest { id, name, .. } = &self.manifest;
+        let is_rival = |other: &Manifest| other.id > *id || name.as_ref().is_some_and(|n| other.is_called(n));
+        if self.resumptions >= MAX_RESUMPTIONS
+            || store.descriptor() != self.store.descriptor()
+            || store.backups().await?.iter().any(is_rival)
+        {
+            return Ok(false);
+        }
+        (self.store, self.packer.store) = (store.clone(), store.clone());
+        // The index may name frames and packs that were lost with the error. `ParentIndex` finds these.
+        let _ = self.packer.wait_for_upload().await;
+        self.flush().await?;
+        let furthest = self.attempt.as_ref().filter(|_| self.attempt_size > self.manifest.size);
+        let furthest = furthest.map_or(&self.manifest, ParentIndex::manifest).clone();
+        self.attempt_size = furthest.size;
+        self.attempt = Some(ParentIndex::open(store, furthest).await?);
+        if let Some(parent) = &mut self.parent {
+            *parent = ParentIndex::open(store, parent.manifest().clone()).await?;
+        }
+        let next_part = self.manifest.index_parts.numbers().end;
+        self.manifest.index_parts = IndexParts::new(next_part..next_part);
+        self.resumptions += u32::from(self.manifest.size > 0);
+        (self.manifest.started_ms, self.manifest.size) = (started_ms, 0);
+        Ok(true)
+    }
+
+    /// The size of the files that the present attempt has added, in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.manifest.size
     }
 
     /// Adds a chunk. A folder must come before its content. Chunks should be sorted by path and offset: a
@@ -121,17 +175,27 @@ impl BaseWriter {
     /// The storage fails, or the index of the parent is damaged.
     pub async fn add(&mut self, chunk: FileChunk) -> Result<(), StoreError> {
         let FileChunk { path, offset, bytes } = chunk;
-        let old_blocks = match &mut self.parent {
-            Some(parent) => parent.blocks(&self.store, &path, offset).await?,
-            None => Vec::new(),
-        };
+        let mut stored = Vec::new();
+        for index in [&mut self.attempt, &mut self.parent].into_iter().flatten() {
+            let blocks = index.blocks(&self.store, &path, offset).await?;
+            stored.push((&*index, blocks));
+        }
         let content = bytes.as_deref().unwrap_or_default();
-        let mut blocks = Vec::new();
-        for (number, block) in content.chunks(BLOCK_BYTES).enumerate() {
+        let compare = |(number, block): (usize, &[u8])| {
             let hash = hash_block(block, self.manifest.seed);
-            let old = old_blocks.get(number).filter(|old| old.hash == hash && old.length == block.len());
-            let inherited = old.and_then(|old| self.inherit(old));
-            blocks.push(inherited.unwrap_or_else(|| self.append(block, hash)));
+            let same = stored.iter().find_map(|(index, blocks)| {
+                let old = blocks.get(number).filter(|old| old.hash == hash && old.length == block.len())?;
+                Some((*old, index.frame(old)?.clone()))
+            });
+            (hash, same)
+        };
+        let compared: Vec<_> = content.chunks(BLOCK_BYTES).enumerate().map(compare).collect();
+        let mut blocks = Vec::new();
+        for (block, (hash, same)) in content.chunks(BLOCK_BYTES).zip(compared) {
+            blocks.push(match same {
+                Some((old, location)) => self.inherit(old, location),
+                None => self.append(block, hash),
+            });
         }
         self.manifest.size += content.len() as u64;
         self.part_entries += blocks.len() + 1;
@@ -144,6 +208,18 @@ impl BaseWriter {
         Ok(())
     }
 
+    /// Stores all that was added so far. Unlike [`finish`](Self::finish), this leaves a writer that can be
+    /// resumed.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn flush(&mut self) -> Result<(), StoreError> {
+        if !self.part.extents.is_empty() {
+            self.write_part().await?;
+        }
+        self.packer.finish().await
+    }
+
     /// Completes the backup. The arguments are those of the [`Manifest`].
     ///
     /// # Errors
@@ -154,8 +230,7 @@ impl BaseWriter {
         end: Position,
         finished_ms: u64,
     ) -> Result<Manifest, StoreError> {
-        self.write_part().await?;
-        self.packer.finish().await?;
+        self.flush().await?;
         let stored_bytes = self.packer.stored_bytes;
         let chain_bytes = self.manifest.chain_bytes + stored_bytes;
         let manifest = Manifest { finished_ms, start, end, stored_bytes, chain_bytes, ..self.manifest };
@@ -184,15 +259,13 @@ impl BaseWriter {
         self.store.delete_folder(&format!("{DATA}/{}/{}", self.manifest.chain, self.manifest.id)).await
     }
 
-    /// Refers to a block of the parent.
-    fn inherit(&mut self, old: &Block) -> Option<Block> {
-        let location = self.parent.as_ref()?.frame(old)?;
-        let frame = self.inherited.get(location).copied().unwrap_or_else(|| {
-            self.inherited.insert(location.clone(), self.part.frames.len());
+    /// Refers to a block that is stored already.
+    fn inherit(&mut self, old: Block, location: FrameLocation) -> Block {
+        let frame = *self.inherited.entry(location).or_insert_with_key(|location| {
             self.part.frames.push(location.clone());
             self.part.frames.len() - 1
         });
-        Some(Block { frame, ..*old })
+        Block { frame, ..old }
     }
 
     /// Adds a block to the open frame.
@@ -218,11 +291,13 @@ impl BaseWriter {
 
     async fn write_part(&mut self) -> Result<(), StoreError> {
         self.close_frame().await?;
-        let name = self.manifest.index_name(self.manifest.index_parts);
-        let part = std::mem::take(&mut self.part);
-        let content = postcard::to_stdvec(&part).map_err(|_| StoreError::Encode(name.clone()))?;
+        let numbers = self.manifest.index_parts.numbers();
+        let name = self.manifest.index_name(numbers.end);
+        // The part stays until it is stored: a repeated request must have the same content.
+        let content = postcard::to_stdvec(&self.part).map_err(|_| StoreError::Encode(name.clone()))?;
         self.store.create(&name, content.into(), |a, b| a == b).await?;
-        self.manifest.index_parts += 1;
+        self.manifest.index_parts = IndexParts::new(numbers.start..numbers.end + 1);
+        self.part = IndexPart::default();
         self.part_entries = 0;
         self.inherited.clear();
         Ok(())

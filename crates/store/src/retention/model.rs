@@ -12,6 +12,7 @@ use trine_protocol::{Epoch, Position};
 use super::RetentionPolicy;
 use super::janitor::Janitor;
 use super::policy::DAY_MS;
+use crate::base::IndexParts;
 use crate::inventory::{Boundary, Inventory, Pin, Record, Verified};
 use crate::log::PieceName;
 use crate::{BackupId, BackupVerification, Hold, Manifest};
@@ -116,7 +117,7 @@ fn full_backup(started_ms: u64, start: u64) -> Manifest {
         size: 0,
         stored_bytes: 0,
         chain_bytes: 0,
-        index_parts: 0,
+        index_parts: IndexParts::default(),
         seed: 0,
     }
 }

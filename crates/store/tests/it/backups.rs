@@ -1,6 +1,7 @@
 //! Base backups.
 
-use trine_store::{RestoreTarget, StoreError};
+use trine_protocol::{Epoch, Position};
+use trine_store::{BaseWriter, FileChunk, Manifest, NewBackup, RestoreTarget, StoreError};
 
 use crate::fixture::{Files, Fixture, history, noise, one_file};
 
@@ -67,4 +68,81 @@ async fn an_increment_stores_again_what_the_store_has_lost() {
     f.bucket.state().objects.retain(|name, _| !name.ends_with("pack-0"));
     f.back_up(&one_file(1), (1, 20..30), None, Some(&full)).await.unwrap();
     assert_eq!(f.restore(RestoreTarget::Latest).await.unwrap().0, one_file(1));
+}
+
+async fn begin(f: &Fixture, parent: Option<&Manifest>) -> BaseWriter {
+    let new = NewBackup { name: None, node: "n1".into(), started_ms: 5, parent: parent.cloned() };
+    BaseWriter::begin(&f.store, new).await.unwrap()
+}
+
+async fn add_all(writer: &mut BaseWriter, files: &Files) -> Result<(), StoreError> {
+    for (path, content) in files {
+        writer.add(FileChunk { path: path.clone(), offset: 0, bytes: Some(content.clone()) }).await?;
+    }
+    writer.flush().await
+}
+
+/// `count` files of 1 MiB. Four of them fill a pack.
+fn large_files(count: u64) -> Files {
+    (0..count).map(|n| (format!("{n:02}"), noise(n, 1 << 20))).collect()
+}
+
+const END: Position = Position { epoch: Epoch(1), offset: 30 };
+
+#[tokio::test]
+async fn a_backup_is_resumed_after_each_failed_write() {
+    let old = large_files(13);
+    let mut new = old.clone();
+    new.remove("02");
+    new.get_mut("00").unwrap()[9000] ^= 1;
+    for writes in 0.. {
+        let f = Fixture::new().await;
+        f.ship(&history(&[], 1), 0..100).await;
+        let mut writer = begin(&f, None).await;
+        f.bucket.state().writes_left = Some(writes);
+        let is_complete = add_all(&mut writer, &old).await.is_ok();
+        assert_eq!(writer.resume(&f.store, 6).await.is_ok(), is_complete, "the store is still down");
+        let packs = |f: &Fixture| f.bucket.names().iter().filter(|name| name.contains("/pack-")).count();
+        let packs_before = packs(&f);
+        f.bucket.state().writes_left = None;
+        assert!(writer.resume(&f.store, 7).await.unwrap());
+        add_all(&mut writer, &new).await.unwrap();
+        let made = writer.finish(20, END, 8).await.unwrap();
+        assert!(made.is_full() && made.started_ms == 7 && made.size == 12 << 20, "{made:?}");
+        assert!(f.restore(RestoreTarget::Latest).await.unwrap().0 == new, "after {writes} writes");
+        let bytes: usize = f.bucket.state().objects.values().map(|(content, _)| content.len()).sum();
+        // The frame that was being added at the failure is stored twice.
+        assert!(bytes < 15 << 20, "{bytes} bytes after {packs_before} packs: blocks were stored twice");
+        if is_complete {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_resumed_increment_uses_its_parent_and_its_furthest_attempt() {
+    let f = Fixture::new().await;
+    f.ship(&history(&[], 1), 0..100).await;
+    let full = f.back_up(&large_files(2), (1, 0..10), None, None).await.unwrap();
+    let mut writer = begin(&f, Some(&full)).await;
+    for count in [4, 1] {
+        add_all(&mut writer, &large_files(count)).await.unwrap();
+        assert!(writer.resume(&f.store, 6).await.unwrap());
+    }
+    add_all(&mut writer, &large_files(5)).await.unwrap();
+    let made = writer.finish(20, END, 8).await.unwrap();
+    assert_eq!(made.stored_bytes >> 20, 3);
+    assert!(f.restore(RestoreTarget::Latest).await.unwrap().0 == large_files(5));
+    f.bucket.state().now_ms = 9;
+    assert_eq!(f.back_up(&large_files(5), (1, 40..50), None, Some(&made)).await.unwrap().stored_bytes, 0);
+}
+
+#[tokio::test]
+async fn a_backup_is_not_resumed_after_a_newer_one_or_in_another_store() {
+    let f = Fixture::new().await;
+    let mut writer = begin(&f, None).await;
+    assert!(!writer.resume(&Fixture::new().await.store, 6).await.unwrap());
+    f.bucket.state().now_ms = 6;
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    assert!(!writer.resume(&f.store, 7).await.unwrap());
 }
