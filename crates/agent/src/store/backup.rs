@@ -11,6 +11,7 @@ use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};
 
 use super::Context;
 use super::coordinator::next_sample;
+use super::resume::{RESUME_PAUSE, ResumeWait};
 use crate::node::{Node, ShipOrder};
 
 /// After this time, the next backup is a full one, in milliseconds: a week. Backups expire chain by chain.
@@ -23,12 +24,6 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
 const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
-
-/// How long a backup that was interrupted waits for the store and for a primary. No other node begins a
-/// backup in this time, so the time is short compared with `store.backup_every_h`.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The pause before each attempt to resume a backup.
-const RESUME_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a base backup has failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,17 +40,6 @@ pub(super) enum BackupError {
     NoPrimary,
     #[error("the primary has changed during the backup")]
     PrimaryChanged,
-}
-
-impl BackupError {
-    /// Whether the store or the primary is away, and may come back.
-    fn is_outage(&self) -> bool {
-        match self {
-            Self::Store(error) => error.is_outage(),
-            Self::NoPrimary | Self::PrimaryChanged => true,
-            Self::Engine(_) | Self::NoStore(_) | Self::NoLog => false,
-        }
-    }
 }
 
 /// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
@@ -97,7 +81,7 @@ pub(super) async fn make_backup(
     Ok(made)
 }
 
-fn present_store(node: &Node) -> Result<Store, BackupError> {
+pub(super) fn present_store(node: &Node) -> Result<Store, BackupError> {
     let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
     Ok(node.store.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
 }
@@ -110,9 +94,8 @@ async fn store_with_resume(
     progress: &(dyn Fn(u64) + Sync),
 ) -> Result<(u64, Position, u64), BackupError> {
     let node = &cx.node;
-    let is_primary = || node.state().primary() == Some(node.me());
-    let began_as_primary = is_primary();
-    let mut deadline = None;
+    let mut wait = None;
+    let began_as_primary = node.state().primary() == Some(node.me());
     loop {
         let epoch = node.state().epoch;
         let error = match store_files(cx, &store, writer, progress).await {
@@ -120,27 +103,24 @@ async fn store_with_resume(
             Err(error) => error,
         };
         if writer.size() > 0 {
-            deadline = Some(node.clock.now() + RESUME_TIMEOUT);
+            wait = Some(ResumeWait::new(node, began_as_primary));
         }
+        let Some(wait) = &mut wait else { return Err(error) };
+        // At a switchover, the database stops a moment before the next epoch begins.
+        sleep(RESUME_PAUSE).await;
         let may_pass = match &error {
+            BackupError::NoPrimary | BackupError::PrimaryChanged => true,
+            // A directory that is not mounted seems to have lost its objects.
+            BackupError::Store(error) => error.is_outage() || store.check_present().await.is_err(),
+            BackupError::Engine(_) if writer.size() == 0 => wait.allows_failure(),
             BackupError::Engine(_) => node.state().epoch != epoch,
-            other => other.is_outage(),
+            BackupError::NoStore(_) | BackupError::NoLog => false,
         };
-        let Some(deadline) = deadline.filter(|_| may_pass) else { return Err(error) };
+        if !may_pass {
+            return Err(error);
+        }
         tracing::warn!(error = error_chain(&error), "a base backup is interrupted, and waits to resume");
-        store = loop {
-            sleep(RESUME_PAUSE).await;
-            // A standby makes the backup at less cost for the clients.
-            if node.clock.now() > deadline || is_primary() && !began_as_primary {
-                return Err(error);
-            }
-            let Ok(store) = present_store(node) else { continue };
-            match writer.resume(&store, node.clock.wall_ms()).await.map_err(BackupError::from) {
-                Ok(true) => break store,
-                Err(again) if again.is_outage() => {}
-                Ok(false) | Err(_) => return Err(error),
-            }
-        };
+        store = wait.resume(writer).await.ok_or(error)?;
     }
 }
 

@@ -11,6 +11,7 @@
 mod backup;
 mod connection;
 mod coordinator;
+mod resume;
 mod schedule;
 mod shipper;
 mod takeover;

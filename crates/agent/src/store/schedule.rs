@@ -27,6 +27,8 @@ struct Schedule {
     failed_at: Option<Moment>,
     /// Whether an attempt has found the previous backup damaged.
     needs_full: bool,
+    /// Whether a backup has begun and failed. It is tried again, also after the end of its window.
+    is_unfinished: bool,
 }
 
 /// The store had the whole log from the newest backup up to `offset`.
@@ -73,7 +75,7 @@ pub(super) async fn make_backups(cx: &Context) {
         };
         if let Some((request, _)) = requested {
             make_requested(cx, request).await;
-            schedule.checked = None;
+            (schedule.checked, schedule.is_unfinished) = (None, false);
         } else if let Some(order) = order.filter(is_mine) {
             schedule.run(cx, &order).await;
         } else {
@@ -145,7 +147,8 @@ impl Schedule {
             None => Duration::from_millis(now_ms.abs_diff(last_ms)) >= every,
         };
         // A log without a base backup can't be restored, so this backup waits for no window.
-        if checked.survey.started_ms.is_none_or(is_due) {
+        if self.is_unfinished || checked.survey.started_ms.is_none_or(is_due) {
+            self.is_unfinished = true;
             let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
             (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
             state.survey.send_replace(Some(checked.survey.clone()));

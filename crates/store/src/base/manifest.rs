@@ -58,7 +58,7 @@ pub struct Manifest {
     pub name: Option<String>,
     /// The node whose files were read.
     pub node: String,
-    /// When the backup began, in milliseconds since the Unix epoch.
+    /// When the last attempt of the backup began, in milliseconds since the Unix epoch.
     pub started_ms: u64,
     /// When the log had reached `end`, in milliseconds since the Unix epoch.
     pub finished_ms: u64,

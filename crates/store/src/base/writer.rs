@@ -21,7 +21,7 @@ const FRAME_BYTES: usize = 1 << 20;
 /// of memory.
 const PART_ENTRIES: usize = 32_768;
 
-/// A backup is resumed at most this often. Each attempt leaves the blocks behind that change afterwards.
+/// A backup is resumed at most this often. A block that changes between two attempts takes space twice.
 const MAX_RESUMPTIONS: u32 = 10;
 
 /// A folder, or a chunk of a file. An empty file has one empty chunk.
@@ -129,15 +129,14 @@ impl BaseWriter {
     /// Begins another attempt, to which the caller adds all files again. Blocks that an earlier attempt has
     /// stored are not stored again. `store` has the present keys, and `started_ms` is the present time.
     ///
-    /// Returns `false` if the backup has to be aborted: `store` is another one, a newer backup exists, or the
+    /// Returns `false` if the backup has to be aborted: `store` is another one, its name is in use, or the
     /// backup has failed too often.
     ///
     /// # Errors
     /// The storage fails. The call may be repeated.
     pub async fn resume(&mut self, store: &Store, started_ms: u64) -> Result<bool, StoreError> {
-        // The order of the ids must stay the order of the backups, and a name must stay unique.
-        let Manifest { id, name, .. } = &self.manifest;
-        let is_rival = |other: &Manifest| other.id > *id || name.as_ref().is_some_and(|n| other.is_called(n));
+        let is_rival =
+            |other: &Manifest| self.manifest.name.as_ref().is_some_and(|name| other.is_called(name));
         if self.resumptions >= MAX_RESUMPTIONS
             || store.descriptor() != self.store.descriptor()
             || store.backups().await?.iter().any(is_rival)
@@ -214,7 +213,7 @@ impl BaseWriter {
     /// # Errors
     /// The storage fails.
     pub async fn flush(&mut self) -> Result<(), StoreError> {
-        if !self.part.extents.is_empty() {
+        if !self.part.extents.is_empty() || self.manifest.index_parts.numbers().is_empty() {
             self.write_part().await?;
         }
         self.packer.finish().await
