@@ -35,6 +35,7 @@ pub mod fuzzing;
 mod inventory;
 mod keyring;
 mod log;
+mod object_cache;
 mod retention;
 mod store;
 mod verify;

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_platform::Blocking;
 
+use crate::object_cache::ObjectCache;
 use crate::{Bucket, BucketError, BucketFeatures, Descriptor, Keyring, NewSeries, ObjectInfo, StoreError};
 
 /// How many requests one operation sends at the same time. A request to S3 takes some tens of milliseconds,
@@ -27,6 +28,8 @@ pub struct Store {
     keys: Arc<Keyring>,
     descriptor: Arc<Descriptor>,
     pub(crate) blocking: Blocking,
+    /// Where [`read`](Self::read) looks first, and keeps what it fetches.
+    cache: Option<Arc<ObjectCache>>,
 }
 
 impl Store {
@@ -43,6 +46,7 @@ impl Store {
             keys: Arc::new(keys),
             descriptor: Arc::new(descriptor),
             blocking: Blocking::Threads,
+            cache: None,
         })
     }
 
@@ -74,6 +78,10 @@ impl Store {
     #[must_use]
     pub fn with_blocking(self, blocking: Blocking) -> Self {
         Self { blocking, ..self }
+    }
+
+    pub(crate) fn with_cache(self, cache: ObjectCache) -> Self {
+        Self { cache: Some(Arc::new(cache)), ..self }
     }
 
     /// Tests the storage with a small object.
@@ -156,7 +164,17 @@ impl Store {
 
     /// Reads and decrypts an object.
     pub(crate) async fn read(&self, name: &str) -> Result<Bytes, StoreError> {
-        self.decrypt_in_background(name, self.read_raw(name, None).await?).await
+        if let Some(cache) = &self.cache
+            && let Some(copy) = cache.get(&self.full_name(name)).await
+            && let Ok(content) = self.decrypt_in_background(name, copy).await
+        {
+            return Ok(content);
+        }
+        let object = self.read_raw(name, None).await?;
+        if let Some(cache) = &self.cache {
+            cache.put(&self.full_name(name), &object).await;
+        }
+        self.decrypt_in_background(name, object).await
     }
 
     async fn decrypt_in_background(&self, name: &str, object: Bytes) -> Result<Bytes, StoreError> {

@@ -4,11 +4,13 @@
 //! differ from those of its parent, and refers to the other blocks. The index of each backup names all of its
 //! blocks, so a restore reads one index, however long the chain is. No backup refers to another chain.
 
+mod delta;
 mod index;
 mod manifest;
 mod packer;
 mod parent;
 mod reader;
+mod target_tree;
 mod writer;
 
 pub(crate) use manifest::IndexParts;

@@ -15,13 +15,22 @@ use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
 
 /// Blocks that follow each other both in a frame and in a file.
-struct BlockRun {
-    path: Arc<str>,
+pub(super) struct BlockRun {
+    pub(super) path: Arc<str>,
     /// The offset in the file.
-    offset: u64,
+    pub(super) offset: u64,
     /// The range in the frame.
-    range: Range<usize>,
-    blocks: Vec<Block>,
+    pub(super) range: Range<usize>,
+    pub(super) blocks: Vec<Block>,
+}
+
+impl BlockRun {
+    /// Writes the bytes of the run into its file below `folder`.
+    pub(super) fn write(&self, folder: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+        let path = folder.join(&*self.path);
+        let file = File::options().write(true).open(&path);
+        file.and_then(|file| file.write_all_at(bytes, self.offset)).map_err(write_error(path))
+    }
 }
 
 impl Store {
@@ -54,7 +63,7 @@ impl Store {
     }
 
     /// Returns the size of the blocks in bytes.
-    async fn read_frame(
+    pub(super) async fn read_frame(
         &self,
         manifest: &Manifest,
         frame: FrameLocation,
@@ -72,11 +81,10 @@ impl Store {
             };
             let mut size = 0;
             for run in runs {
-                let bytes = content.get(run.range).filter(|_| run.blocks.iter().all(is_intact));
+                let bytes = content.get(run.range.clone()).filter(|_| run.blocks.iter().all(is_intact));
                 let bytes = bytes.ok_or_else(|| StoreError::damaged(&name, "a block has the wrong hash"))?;
-                if let Some(path) = folder.as_ref().map(|folder| folder.join(&*run.path)) {
-                    let file = File::options().write(true).open(&path);
-                    file.and_then(|file| file.write_all_at(bytes, run.offset)).map_err(write_error(path))?;
+                if let Some(folder) = &folder {
+                    run.write(folder, bytes)?;
                 }
                 size += bytes.len() as u64;
             }
@@ -87,7 +95,7 @@ impl Store {
 }
 
 /// Sorts the blocks of a part by their frames, so that each frame is read once.
-fn runs_by_frame(part: &IndexPart) -> Vec<Vec<BlockRun>> {
+pub(super) fn runs_by_frame(part: &IndexPart) -> Vec<Vec<BlockRun>> {
     let mut by_frame: Vec<Vec<BlockRun>> = part.frames.iter().map(|_| Vec::new()).collect();
     for extent in &part.extents {
         let path: Arc<str> = extent.path.as_str().into();
@@ -120,16 +128,19 @@ pub(crate) fn check_index(content: &[u8]) {
 fn create_entries(part: &IndexPart, folder: &Path) -> Result<(), StoreError> {
     for extent in part.extents.iter().filter(|extent| extent.offset == 0) {
         let path = folder.join(&extent.path);
-        let created = if extent.is_folder {
-            DirBuilder::new().mode(0o700).create(&path)
-        } else {
-            File::options().write(true).create_new(true).mode(0o600).open(&path).map(drop)
-        };
-        created.map_err(write_error(path))?;
+        create_entry(&path, extent.is_folder).map_err(write_error(path))?;
     }
     Ok(())
 }
 
-fn write_error(path: PathBuf) -> impl FnOnce(io::Error) -> StoreError {
+pub(super) fn create_entry(path: &Path, is_folder: bool) -> io::Result<()> {
+    if is_folder {
+        DirBuilder::new().mode(0o700).create(path)
+    } else {
+        File::options().write(true).create_new(true).mode(0o600).open(path).map(drop)
+    }
+}
+
+pub(super) fn write_error(path: PathBuf) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Write { path, source }
 }

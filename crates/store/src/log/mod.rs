@@ -8,7 +8,7 @@ mod piece;
 mod reader;
 mod transactions;
 
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, Position};
 
 use crate::{Store, StoreError};
 
@@ -61,6 +61,22 @@ impl Store {
     pub async fn log_end(&self, history: &LogHistory, from: u64) -> Result<Option<u64>, StoreError> {
         let pieces = self.list_pieces(from).await?;
         Ok(Cover::new(history, &pieces).spans().last().map(|span| span.to))
+    }
+
+    /// The end of the newest log in the store, if this end is further than `position`.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn end_beyond(&self, position: Position) -> Result<Option<Position>, StoreError> {
+        let Some(epoch) = self.newest_epoch().await?.filter(|epoch| *epoch >= position.epoch) else {
+            return Ok(None);
+        };
+        let history = self.read_history(epoch).await?;
+        let from = history.shared_with(position.epoch).map_or(0, |shared| shared.min(position.offset));
+        let end = self.log_end(&history, from).await?;
+        Ok(end
+            .map(|offset| Position { epoch: history.epoch_before(offset), offset })
+            .filter(|end| *end > position))
     }
 
     /// Whether the store has each byte of the log of `history` from `from` up to `to`.

@@ -1,12 +1,14 @@
 //! Reads a range of the log from the store.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::transactions::count_transactions;
 use super::{LogHistory, PieceSpan, TransactionBatch};
+use crate::object_cache::ObjectCache;
 use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
 
@@ -20,6 +22,8 @@ pub struct LogReader {
     pub to: u64,
     /// The number of transactions. `None`: the offsets of the log count bytes.
     pub transactions: Option<u64>,
+    /// What the reader was made of.
+    source: (Store, Vec<PieceSpan>),
     parts: BoxStream<'static, Result<Bytes, StoreError>>,
     batches: BoxStream<'static, Result<TransactionBatch, StoreError>>,
 }
@@ -29,10 +33,11 @@ impl LogReader {
         let from = spans.first().map_or(0, |span| span.from);
         let to = spans.last().map_or(0, |span| span.to);
         let history = history.up_to(to);
+        let source = (store.clone(), spans.clone());
         if store.descriptor().counts_transactions() {
             let transactions = Some(spans.iter().map(count_transactions).sum());
             let (parts, batches) = (stream::empty().boxed(), store.read_transactions(spans));
-            return Self { history, from, to, transactions, parts, batches };
+            return Self { history, from, to, transactions, source, parts, batches };
         }
         let store = store.clone();
         let read = move |span: PieceSpan| {
@@ -45,7 +50,15 @@ impl LogReader {
             }
         };
         let parts = stream::iter(spans).map(read).buffered(PARALLEL_REQUESTS).boxed();
-        Self { history, from, to, transactions: None, parts, batches: stream::empty().boxed() }
+        Self { history, from, to, transactions: None, source, parts, batches: stream::empty().boxed() }
+    }
+
+    /// Begins anew, and keeps the fetched pieces in `folder`, up to `room` further bytes. A later reader with
+    /// this folder does not fetch them again. Nobody else may have access to the folder.
+    #[must_use]
+    pub fn with_cache(self, folder: PathBuf, room: u64) -> Self {
+        let (store, spans) = self.source;
+        Self::new(&store.with_cache(ObjectCache::new(folder, room)), &self.history, spans)
     }
 
     /// Returns the next bytes. `None`: all bytes up to `to` were returned, or the log counts transactions.

@@ -80,3 +80,19 @@ async fn a_time_that_the_log_has_twice_is_refused() {
     assert!(matches!(f.restore(RestoreTarget::Time(30_000)).await, Err(StoreError::AmbiguousTime(20, 50))));
     assert_eq!(f.end_of(RestoreTarget::Time(45_000)).await, Some(50));
 }
+
+#[tokio::test]
+async fn the_store_says_whether_it_reaches_further_than_a_copy() {
+    let f = Fixture::new().await;
+    let at = |epoch, offset| trine_protocol::Position { epoch: trine_protocol::Epoch(epoch), offset };
+    assert_eq!(f.store.end_beyond(at(1, 0)).await.unwrap(), None);
+    f.ship(&history(&[], 1), 0..100).await;
+    f.ship(&history(&[(1, 60)], 3), 60..80).await;
+    // The second copy has log that the third epoch has left behind.
+    for behind in [at(1, 50), at(1, 100), at(2, 90), at(3, 79)] {
+        assert_eq!(f.store.end_beyond(behind).await.unwrap(), Some(at(3, 80)), "{behind:?}");
+    }
+    for complete in [at(3, 80), at(3, 81), at(4, 70)] {
+        assert_eq!(f.store.end_beyond(complete).await.unwrap(), None, "{complete:?}");
+    }
+}

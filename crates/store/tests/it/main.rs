@@ -12,6 +12,7 @@ mod log;
 mod memory_bucket;
 mod nfs;
 mod opening;
+mod resuming;
 mod retention;
 mod servers;
 mod simulation;
