@@ -26,6 +26,7 @@ use crate::controller::{complete_reform, pending_reform, prepare_restart, run_co
 use crate::dns::Dns;
 use crate::endpoints::run_router;
 use crate::errors::AgentError;
+use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
@@ -39,6 +40,7 @@ use crate::observe::{
 use crate::operator::{drill_database, run_drills, run_verifier, status};
 use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
+use crate::restart::RestartReason;
 use crate::shutdown::shut_down;
 use crate::store::run_store;
 
@@ -94,10 +96,13 @@ pub fn run(
 }
 
 async fn run_on_this_machine(
-    config: Config,
+    mut config: Config,
     heartbeat: Handle,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
+    let _lock = NodeLock::for_agent(&config)?;
+    IncarnationSwitch::finish_pending(&config)?;
+    config.incarnation = config.read_incarnation()?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let clock = Arc::new(BootClock);
     let engine = engine(&config, &secrets, clock.clone())?;
@@ -115,6 +120,11 @@ async fn run_on_this_machine(
     };
     loop {
         match start(config.clone(), secrets.clone(), machine.clone(), shutdown.clone()).await {
+            // The engine may still have files of the old copy open, so only a new process moves the copy.
+            Err(AgentError::Restart(RestartReason::Restored { incarnation })) => {
+                IncarnationSwitch { incarnation, origin: None }.record(&config)?;
+                return Err(AgentError::Restored { incarnation });
+            }
             Err(AgentError::Restart(restart)) => prepare_restart(&*machine.disk, &restart)?,
             ended => return ended,
         }
@@ -314,7 +324,7 @@ fn identity(config: &Config) -> Result<Arc<Identity>, AgentError> {
             expected: config.node.to_string(),
         });
     }
-    Ok(Arc::new(identity))
+    Ok(Arc::new(identity.with_incarnation(config.incarnation)))
 }
 
 async fn consensus(
@@ -326,7 +336,7 @@ async fn consensus(
     let settings = ConsensusConfig {
         start_mode,
         voter: config.me.voter,
-        ..ConsensusConfig::new(config.node.clone(), config.cluster_id.clone())
+        ..ConsensusConfig::new(config.node.clone(), config.incarnation_id())
     };
     RaftConsensus::start(settings, disk.clone(), peers.clone()).await.map_err(AgentError::Consensus)
 }

@@ -112,6 +112,17 @@ pub enum AgentError {
               away and start its agent; keep the data".to_owned(),
     })]
     MembershipLost(trine_consensus::Membership),
+    /// The node's folder can't be used because of a restore.
+    #[error(transparent)]
+    Switch(#[from] crate::incarnation::SwitchError),
+    /// The cluster was restored in place without this node. The next start of the agent joins it.
+    #[error(
+        "the cluster was restored in place (incarnation {incarnation}): start the agent again to join it"
+    )]
+    Restored {
+        /// The incarnation of the restored cluster.
+        incarnation: u64,
+    },
     /// The agent has to restart within the same process. [`crate::run`] does this.
     #[error("the agent has to restart")]
     Restart(crate::restart::RestartReason),

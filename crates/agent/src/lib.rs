@@ -20,6 +20,7 @@
 //! | `controller/` | runs the controller while this node leads consensus; handles reformed consensus groups |
 //! | `node/` | what the tasks share: handles, channels, this node's vote |
 //! | `errors.rs`, `restart.rs` | why an agent ends, or starts anew |
+//! | `incarnation/` | changes the node's folder for a restore in place |
 //! | `config/` | `trine.toml` and `secrets.toml` |
 //!
 //! `testing/` contains what the unit tests of these folders share, and `fuzzing.rs` calls the parsers for the
@@ -34,6 +35,7 @@ mod endpoints;
 mod errors;
 #[doc(hidden)]
 pub mod fuzzing;
+mod incarnation;
 mod lease;
 mod node;
 mod notifications;
@@ -56,5 +58,6 @@ pub use config::{
     Timing, VolumeSection, load_store_keys,
 };
 pub use errors::AgentError;
+pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
 pub use restart::RestartReason;
 pub use store::{VERIFIER_VERSION, VerifyFolder};

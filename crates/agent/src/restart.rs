@@ -9,6 +9,11 @@ use trine_protocol::{Actor, ClusterState};
 pub enum RestartReason {
     /// Another node belongs to a newer consensus group, so the group of this node is over.
     Superseded,
+    /// The cluster was restored in place without this node. The node joins it in a new process.
+    Restored {
+        /// The incarnation of the restored cluster.
+        incarnation: u64,
+    },
     /// An operator has given up the majority of the voters. This node begins a new consensus group.
     Reform {
         /// The state of the new group.

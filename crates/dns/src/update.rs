@@ -117,7 +117,8 @@ impl DnsUpdater {
         let name = self.zone.epoch_name()?;
         let mut written = self.ask(&name, RecordType::TXT).await?.answers;
         written.retain(|r| r.record_type() == RecordType::TXT);
-        if let Some((epoch, cluster_id)) = written.iter().find_map(read_epoch) {
+        let counts = |(_, id): &(Epoch, String)| !is_earlier_incarnation(id, self.zone.cluster_id());
+        if let Some((epoch, cluster_id)) = written.iter().find_map(read_epoch).filter(counts) {
             if cluster_id != self.zone.cluster_id() {
                 return Err(UpdateError::OtherCluster { name: name.to_string(), cluster_id });
             }
@@ -196,6 +197,16 @@ impl DnsUpdater {
 fn lasting(view: &DnsView) -> DnsView {
     let lasting = |n: &DnsNode| DnsNode { is_live: true, is_reader: !n.is_primary, ..n.clone() };
     DnsView { nodes: view.nodes.iter().map(lasting).collect(), ..view.clone() }
+}
+
+/// Whether a restore in place has replaced the cluster `written` by the cluster `own`. Each such restore
+/// gives the id a higher suffix `.rNUMBER`, and may use the numbers of epochs again.
+fn is_earlier_incarnation(written: &str, own: &str) -> bool {
+    fn split(id: &str) -> (&str, u64) {
+        id.rsplit_once(".r").and_then(|(id, number)| Some((id, number.parse().ok()?))).unwrap_or((id, 0))
+    }
+    let (written, own) = (split(written), split(own));
+    written.0 == own.0 && written.1 < own.1
 }
 
 /// The epoch and the cluster's identity in a record.

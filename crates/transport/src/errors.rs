@@ -159,6 +159,12 @@ impl CallError {
         matches!(self, Self::UnknownPeer(_) | Self::BadCall { .. } | Self::Unreachable { .. })
     }
 
+    /// Returns whether the peer has another incarnation, or a version without a common protocol.
+    #[must_use]
+    pub fn is_other_protocol(&self) -> bool {
+        matches!(self, Self::Unreachable { source, .. } if matches!(**source, ConnectError::Protocol(_)))
+    }
+
     /// The node's reason, if the node refused the call.
     #[must_use]
     pub fn refusal(&self) -> Option<&CallRefused> {

@@ -14,7 +14,7 @@ use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, CertificateInfo};
-use crate::{ALPN_RPC, ALPN_STREAM};
+use crate::{ALPN_GREETING, ALPN_RPC, ALPN_STREAM};
 
 /// The identity that this node presents to other nodes, and the authority that it trusts.
 pub struct Identity {
@@ -160,6 +160,29 @@ impl Identity {
         Self::build([ca_file, cert_file, key_file], [&ca, &cert, &key], cluster_id)
     }
 
+    /// Limits calls and streams to nodes with the same incarnation. The incarnation is a part of the names of
+    /// the protocols, so each version of trine refuses the handshake with another one. 0 is the default.
+    #[must_use]
+    pub fn with_incarnation(mut self, incarnation: u64) -> Self {
+        let suffix = if incarnation == 0 { String::new() } else { format!("+{incarnation}") };
+        let [rpc, stream] = [ALPN_RPC, ALPN_STREAM].map(|name| [name, suffix.as_bytes()].concat());
+        Arc::make_mut(&mut self.server).alpn_protocols =
+            vec![rpc.clone(), stream.clone(), ALPN_GREETING.to_vec()];
+        Arc::make_mut(&mut self.rpc).alpn_protocols = vec![rpc];
+        Arc::make_mut(&mut self.stream).alpn_protocols = vec![stream];
+        self
+    }
+
+    /// The name of the application protocol of calls.
+    pub(crate) fn rpc_protocol(&self) -> &[u8] {
+        self.rpc.alpn_protocols.first().map_or(ALPN_RPC, Vec::as_slice)
+    }
+
+    /// The name of the application protocol of streams.
+    pub(crate) fn stream_protocol(&self) -> &[u8] {
+        self.stream.alpn_protocols.first().map_or(ALPN_STREAM, Vec::as_slice)
+    }
+
     /// The name of this node.
     #[must_use]
     pub fn name(&self) -> &NodeName {
@@ -237,7 +260,7 @@ impl Identity {
             .with_client_cert_verifier(clients)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(misfit)?;
-        server.alpn_protocols = vec![ALPN_RPC.to_vec(), ALPN_STREAM.to_vec()];
+        server.alpn_protocols = vec![ALPN_RPC.to_vec(), ALPN_STREAM.to_vec(), ALPN_GREETING.to_vec()];
         let mut https = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(IdentityError::Setup)?

@@ -4,6 +4,9 @@
 //! connection for each peer. [`ALPN_STREAM`] is a raw stream of bytes after one line of JSON. Both sides
 //! present a node certificate of the cluster's [`Authority`]. So TLS proves the caller's name that a
 //! [`Service`] receives.
+//!
+//! Nodes of different [incarnations](Identity::with_incarnation) of a cluster have the same certificates, but
+//! other names for these two protocols. They can only [greet](Peers::greet) each other.
 
 mod authority;
 mod certificate;
@@ -30,6 +33,12 @@ pub const ALPN_RPC: &[u8] = b"trine-rpc/1";
 
 /// The application protocol (ALPN) of the raw streams.
 pub const ALPN_STREAM: &[u8] = b"trine-stream/1";
+
+/// The application protocol (ALPN) of greetings: the server sends its answer to [`GREETING`], and closes.
+pub const ALPN_GREETING: &[u8] = b"trine-greeting/1";
+
+/// The method with which a [`Service`] answers a greeting. The call has an empty body.
+pub const GREETING: &str = "greeting";
 
 /// The largest body of a call or an answer, in bytes. The largest ones are snapshots of the replicated state.
 pub const MAX_BODY: usize = 64 << 20;

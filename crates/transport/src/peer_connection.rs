@@ -29,7 +29,7 @@ use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, peer_name};
 use crate::errors::{ConnectError, is_protocol_mismatch};
-use crate::{ALPN_RPC, Identity, MAX_BODY};
+use crate::{Identity, MAX_BODY};
 
 /// While a call waits for its answer and the peer is silent, an HTTP/2 ping is sent at this interval. The
 /// peer has the same time to reply.
@@ -72,8 +72,8 @@ impl PeerConnection {
         let received = Arc::new(Reads::new());
         let stream = CountingStream { inner: resolver.connect(address).await?, received: received.clone() };
         let tls = handshake(stream, identity.rpc.clone(), identity, node).await?;
-        if tls.get_ref().1.alpn_protocol() != Some(ALPN_RPC) {
-            return Err(ConnectError::protocol(&[ALPN_RPC]));
+        if tls.get_ref().1.alpn_protocol() != Some(identity.rpc_protocol()) {
+            return Err(ConnectError::protocol(&[identity.rpc_protocol()]));
         }
         let (sender, mut connection) = h2::client::Builder::new()
             .enable_push(false)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{StatusCode, Uri};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -18,7 +18,7 @@ use trine_protocol::NodeName;
 
 use crate::errors::{CallError, CallRefused, ConnectError};
 use crate::peer_connection::{PeerConnection, handshake};
-use crate::{ALPN_STREAM, Identity, MAX_PREFACE};
+use crate::{ALPN_GREETING, GREETING, Identity, MAX_PREFACE};
 
 /// The time limit for a connection attempt that calls wait for, including TLS. On a healthy network, an
 /// attempt takes milliseconds. If one of its packets is lost, TCP sends the packet again only after a second.
@@ -209,8 +209,8 @@ impl Peers {
             let mut stream = self.resolver.connect(&peer.address).await?;
             trine_platform::expect_keepalive(&mut *stream);
             let mut tls = handshake(stream, self.identity.stream.clone(), &self.identity, node).await?;
-            if tls.get_ref().1.alpn_protocol() != Some(ALPN_STREAM) {
-                return Err(ConnectError::protocol(&[ALPN_STREAM]));
+            if tls.get_ref().1.alpn_protocol() != Some(self.identity.stream_protocol()) {
+                return Err(ConnectError::protocol(&[self.identity.stream_protocol()]));
             }
             tls.write_all(&line).await.map_err(ConnectError::Preface)?;
             tls.flush().await.map_err(ConnectError::Preface)?;
@@ -220,6 +220,30 @@ impl Peers {
             .await
             .unwrap_or(Err(ConnectError::Deadline(OPEN_STREAM_TIMEOUT)));
         opened.map_err(|e| peer.unreachable(Arc::new(e)))
+    }
+
+    /// Asks `node` for its answer to [`GREETING`]. This works across incarnations.
+    ///
+    /// # Errors
+    /// [`CallError::UnknownPeer`], [`CallError::Unreachable`] and [`CallError::BadResponse`].
+    pub async fn greet<Resp: DeserializeOwned>(&self, node: &NodeName) -> Result<Resp, CallError> {
+        let peer = self.peer(node)?;
+        let read = async {
+            let stream = self.resolver.connect(&peer.address).await?;
+            let tls = self.identity.encrypt_as_client(stream, node, &[ALPN_GREETING]).await?;
+            let mut answer = Vec::new();
+            tls.take(MAX_PREFACE as u64).read_to_end(&mut answer).await?;
+            Ok(answer)
+        };
+        let answer = timeout(OPEN_STREAM_TIMEOUT, read)
+            .await
+            .unwrap_or(Err(ConnectError::Deadline(OPEN_STREAM_TIMEOUT)))
+            .map_err(|e| peer.unreachable(Arc::new(e)))?;
+        serde_json::from_slice(&answer).map_err(|e| CallError::BadResponse {
+            node: node.clone(),
+            method: GREETING.to_owned(),
+            source: e.into(),
+        })
     }
 
     fn peer(&self, node: &NodeName) -> Result<Arc<Peer>, CallError> {

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -30,7 +30,9 @@ use trine_protocol::NodeName;
 use crate::certificate::{CertificateError, peer_name};
 use crate::errors::is_protocol_mismatch;
 use crate::migrating_stream::MigratingStream;
-use crate::{ALPN_RPC, ALPN_STREAM, CallRefused, Identity, MAX_BODY, MAX_PREFACE, Service};
+use crate::{
+    ALPN_GREETING, ALPN_RPC, ALPN_STREAM, CallRefused, GREETING, Identity, MAX_BODY, MAX_PREFACE, Service,
+};
 
 /// How long a new connection may take for the TLS handshake and, for a stream, the preface.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -152,7 +154,8 @@ pub(crate) enum HandshakeError {
     #[error("too many connections were in their handshake at the same time")]
     Evicted,
     #[error(
-        "the peer supports neither {} nor {}: check that both nodes run compatible versions of trine",
+        "the peer supports neither {} nor {}: check that both nodes run compatible versions of trine, \
+         and have joined the same restore in place",
         ALPN_RPC.escape_ascii(),
         ALPN_STREAM.escape_ascii()
     )]
@@ -166,6 +169,7 @@ enum Purpose {
     Calls,
     /// A stream, with its preface.
     Stream(serde_json::Value),
+    Greeting,
 }
 
 /// A TLS connection with an authenticated peer.
@@ -201,6 +205,15 @@ impl Shared {
                 trine_platform::expect_keepalive(&mut **tls.get_mut().0);
                 self.service.stream(node, preface, Box::new(MigratingStream::new(tls))).await;
             }
+            Ok((node, Purpose::Greeting, mut tls)) => {
+                let greet = async {
+                    let answer = self.service.call(&node, GREETING, Bytes::new()).await.unwrap_or_default();
+                    tls.write_all(&answer).await?;
+                    tls.shutdown().await
+                };
+                // The peer asks again.
+                let _ = timeout(HANDSHAKE_TIMEOUT, greet).await;
+            }
             Err(reason) => self.refuse(from, &reason),
         }
     }
@@ -226,8 +239,11 @@ impl Shared {
         let node = peer_name(session.peer_certificates(), self.identity.cluster_id())
             .map_err(HandshakeError::Certificate)?;
         let purpose = match session.alpn_protocol() {
-            Some(ALPN_RPC) => Purpose::Calls,
-            Some(ALPN_STREAM) => Purpose::Stream(read_preface(&mut tls).await?),
+            Some(name) if name == self.identity.rpc_protocol() => Purpose::Calls,
+            Some(name) if name == self.identity.stream_protocol() => {
+                Purpose::Stream(read_preface(&mut tls).await?)
+            }
+            Some(ALPN_GREETING) => Purpose::Greeting,
             _ => return Err(HandshakeError::Protocol),
         };
         Ok((node, purpose, tls))

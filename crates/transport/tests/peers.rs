@@ -55,7 +55,7 @@ impl Service for Example {
     async fn call(&self, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
         match method {
             "add" => response_body(&parse::<Vec<i64>>(&body)?.iter().sum::<i64>()),
-            "test/who" => response_body(from),
+            "test/who" | trine_transport::GREETING => response_body(from),
             "big" => response_body(&"x".repeat(parse::<usize>(&body)?)),
             "len" => response_body(&parse::<String>(&body)?.len()),
             "hang" => {
@@ -158,6 +158,25 @@ async fn two_nodes_call_each_other() {
     assert!(matches!(unknown, CallError::UnknownPeer(_)), "{unknown}");
     one.stop().await;
     two.stop().await;
+}
+
+#[tokio::test]
+async fn nodes_of_different_incarnations_only_greet_each_other() {
+    let ca = Authority::create("c1").unwrap();
+    let of = |node, number| Arc::new(Arc::into_inner(identity(&ca, node)).unwrap().with_incarnation(number));
+    for (own, theirs) in [(0, 7), (7, 0), (7, 8), (7, 7)] {
+        let server = TestServer::start(of("n1", theirs), on(1)).await;
+        let (peers, n1) = (peers(of("n2", own), &[("n1", server.address)]), name("n1"));
+        let called = peers.call::<_, i64>(&n1, "add", &[1], LONG).await.map(drop);
+        for result in [called, peers.open_stream(&n1, &()).await.map(drop)] {
+            assert_eq!(
+                result.map_err(|e| e.is_other_protocol()),
+                if own == theirs { Ok(()) } else { Err(true) }
+            );
+        }
+        assert_eq!(peers.greet::<NodeName>(&n1).await.unwrap(), name("n2"));
+        server.stop().await;
+    }
 }
 
 #[tokio::test]

@@ -105,6 +105,7 @@ impl Folders {
             file: "trine.toml".into(),
             cluster: CLUSTER.to_owned(),
             cluster_id: CLUSTER.to_owned(),
+            incarnation: 0,
             node: me.name.clone(),
             listen: address(i),
             dir: self.path.join(me.name.as_str()),

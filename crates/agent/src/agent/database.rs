@@ -84,7 +84,7 @@ pub fn engine_in(
                 app_password: secrets.app_password.clone(),
                 guard: GuardCommand { program, args: vec!["guard".to_owned()] },
                 server_id: server_id(&config.node),
-                identity: CopyId(trine_volume::identity_of(&config.cluster_id)),
+                identity: CopyId(trine_volume::identity_of(&config.incarnation_id())),
             };
             Ok(Arc::new(MysqlEngine::open(mysql, clock)?))
         }
@@ -102,7 +102,7 @@ pub fn engine_in(
                 settings: settings.unwrap_or_default(),
                 verify_every: config.volume.as_ref().and_then(|v| v.verify_every),
                 guard: GuardCommand { program, args: vec!["guard".to_owned()] },
-                identity: trine_volume::identity_of(&config.cluster_id),
+                identity: trine_volume::identity_of(&config.incarnation_id()),
             };
             Ok(Arc::new(VolumeEngine::open(volume, clock)?))
         }

@@ -125,6 +125,7 @@ impl Checker<'_> {
             api_names: self.api_names(&f.api)?,
             cluster: f.cluster.into_inner(),
             cluster_id: f.cluster_id.into_inner(),
+            incarnation: 0,
             node: f.node.into_inner(),
             dir: f.dir.into_inner(),
             members,

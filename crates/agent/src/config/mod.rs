@@ -9,6 +9,7 @@ mod dns;
 mod engine;
 mod error;
 mod file;
+mod incarnation;
 mod members;
 mod notify;
 mod paths;
@@ -54,6 +55,9 @@ pub struct Config {
     /// The cluster's identity. Every node's certificate contains it, and nodes with another identity are
     /// refused.
     pub cluster_id: String,
+    /// The restore in place that this node's data and state belong to. A later restore has a higher number.
+    /// 0: the cluster as it was created. The number is in the [node's folder](Self::incarnation_file).
+    pub incarnation: u64,
     /// The name of this node.
     pub node: NodeName,
     /// The entry of this node in `members`.
@@ -269,14 +273,15 @@ pub struct DnsUpdateConfig {
 }
 
 impl Config {
-    /// Reads and checks a configuration file.
+    /// Reads and checks a configuration file, and reads the node's incarnation.
     ///
     /// # Errors
     /// [`ConfigError`]: the file can't be read, is not valid TOML, or contains a value that is not allowed.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text =
             fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        Self::parse(path, &text)
+        let config = Self::parse(path, &text)?;
+        Ok(Self { incarnation: config.read_incarnation()?, ..config })
     }
 
     /// Checks the text of a configuration file. `path` is used only in messages.

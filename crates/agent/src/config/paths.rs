@@ -85,6 +85,24 @@ impl Config {
         self.dir.join("log")
     }
 
+    /// The file with the node's [incarnation](Self::incarnation). It exists only after a restore in place.
+    #[must_use]
+    pub fn incarnation_file(&self) -> PathBuf {
+        self.dir.join("incarnation")
+    }
+
+    /// The folder in which a restore makes its copy.
+    #[must_use]
+    pub fn restore_dir(&self) -> PathBuf {
+        self.dir.join("restore")
+    }
+
+    /// The folder with the data and the state that the node had before it began `incarnation`.
+    #[must_use]
+    pub fn before_restore_dir(&self, incarnation: u64) -> PathBuf {
+        self.dir.join(format!("before-restore-{incarnation}"))
+    }
+
     /// The marker file that allows this node to create the cluster. It is used once.
     #[must_use]
     pub fn seed_marker(&self) -> PathBuf {

@@ -1,11 +1,13 @@
 //! Runs the controller, and handles consensus groups that an operator has reformed.
 
+mod incarnations;
 mod member_lists;
 mod reform;
 mod runner;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use incarnations::{own_greeting, wait_for_majority};
 pub(crate) use member_lists::{
     compare_member_list, config_findings, member_list_difference, own_member_list,
 };

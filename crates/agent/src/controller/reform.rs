@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use trine_platform::{Disk, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, EventKind, Evidence, FeatureLevel};
 
+use super::incarnations::IncarnationCheck;
 use super::member_lists;
 use crate::errors::AgentError;
 use crate::node::{Node, archive_events};
@@ -101,8 +102,9 @@ pub(crate) async fn complete_reform(node: Arc<Node>, disk: Arc<dyn Disk>, pendin
 }
 
 /// Asks the other nodes for the generation of their consensus group, and restarts the agent when another node
-/// belongs to a newer group. Also compares the member lists.
+/// belongs to a newer group. Also compares the incarnations and the member lists.
 pub(crate) async fn run_peer_checks(node: Arc<Node>) {
+    let mut incarnations = IncarnationCheck::default();
     loop {
         for member in node.config.other_members() {
             let began = node.clock.now();
@@ -116,6 +118,10 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
             // A refusal is an answer, too.
             let silent = answer.as_ref().err().filter(|error| error.refusal().is_none());
             let error = silent.map(|error| format!("its agent gets no answer: {}", error_chain(error)));
+            let error = match &answer {
+                Err(e) if e.is_other_protocol() => incarnations.compare(&node, &member.name).await.or(error),
+                _ => error,
+            };
             node.investigation.record_call(&member.name, error);
             let Ok(theirs) = answer else { continue };
             let list = member_lists::own_member_list(&node.config);

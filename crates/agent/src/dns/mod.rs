@@ -99,7 +99,7 @@ fn settings(config: &Config, dns: &DnsConfig) -> DnsZoneSettings {
     DnsZoneSettings {
         zone: dns.zone.clone(),
         cluster: config.cluster.clone(),
-        cluster_id: config.cluster_id.clone(),
+        cluster_id: config.incarnation_id(),
         ttl: dns.ttl,
         service: service.map(|service| (service, config.ports.writer)),
     }

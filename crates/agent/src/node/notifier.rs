@@ -55,7 +55,7 @@ impl Node {
         text: impl Into<String>,
     ) -> Notification {
         Notification {
-            cluster_id: self.config.cluster_id.clone(),
+            cluster_id: self.config.incarnation_id(),
             cluster: self.config.cluster.clone(),
             origin: Origin::Node(self.me().to_string()),
             kind,

@@ -11,11 +11,11 @@ use tokio_util::task::AbortOnDropHandle;
 use trine_engine::EpochHistory;
 use trine_platform::{BoxFuture, BoxStream};
 use trine_protocol::{Epoch, NodeName};
-use trine_transport::{CallRefused, Service, parse, response_body};
+use trine_transport::{CallRefused, GREETING, Service, parse, response_body};
 
 use super::engine_streams::EnginePreface;
 use crate::alarms::{CheckRequest, own_checks};
-use crate::controller::{compare_member_list, own_member_list};
+use crate::controller::{compare_member_list, own_greeting, own_member_list};
 use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
@@ -109,6 +109,7 @@ impl Service for NodeService {
 /// Answers a call that may take long.
 async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
     match method {
+        GREETING => response_body(&own_greeting(node)),
         "node/position" => response_body(&own_position(node)),
         "alarms/check" => {
             let request: CheckRequest = parse(&body)?;

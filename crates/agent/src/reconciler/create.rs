@@ -7,10 +7,14 @@ use trine_platform::Disk;
 use trine_protocol::{ApplyOutcome, Change, Member};
 
 use crate::config;
+use crate::controller::wait_for_majority;
 use crate::node::Node;
 
 /// Proposes the new cluster until it exists, then removes the marker file.
 pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
+    if node.config.incarnation != 0 {
+        wait_for_majority(&node).await;
+    }
     let mut states = node.consensus.state();
     let mut leader = node.consensus.leader();
     while states.borrow_and_update().members.is_empty() {
@@ -47,7 +51,7 @@ fn create_cluster_change(node: &Node) -> Change {
     };
     Change::Create {
         cluster: config.cluster.clone(),
-        cluster_id: config.cluster_id.clone(),
+        cluster_id: config.incarnation_id(),
         engine: config.engine.kind.as_str().to_owned(),
         settings: config.cluster_settings(),
         members: config.members.iter().map(|m| (m.name.clone(), member(m))).collect(),

@@ -153,6 +153,25 @@ async fn the_names_of_another_cluster_stay() {
 }
 
 #[tokio::test]
+async fn a_restored_cluster_takes_the_names_over_for_ever() {
+    let records = Records::default();
+    let server = start(records.clone()).await;
+    let settings = trine_dns::DnsZoneSettings {
+        zone: "db.test".to_owned(),
+        cluster: "prod".to_owned(),
+        cluster_id: "3f1c.r17".to_owned(),
+        ttl: 1,
+        service: None,
+    };
+    let (zone, key) = (trine_dns::DnsZone::new(settings).unwrap(), UpdateKey::parse(KEY, "trine").unwrap());
+    let restored = DnsUpdater::new(zone, server.into(), key, Arc::new(TcpNetwork), Arc::new(BootClock));
+    assert!(updater(server, KEY).write(&in_epoch(7, 0), false).await.unwrap());
+    assert!(restored.write(&in_epoch(2, 1), false).await.unwrap());
+    assert!(updater(server, KEY).write(&in_epoch(8, 2), false).await.is_err());
+    assert_eq!(addresses(&records, "prod.db.test."), ["10.0.0.2"]);
+}
+
+#[tokio::test]
 async fn a_wrong_key_is_named_as_the_reason() {
     let records = Records::default();
     let updater = updater(start(records.clone()).await, &KEY.replace("c2VjcmV0", "d3Jvbmc="));
