@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use trine_agent::ConfigError;
+use trine_agent::{ConfigError, SwitchError};
 use trine_api::{ClientError, ErrorCode};
 pub(crate) use trine_platform::error_chain;
 use trine_store::StoreError;
@@ -52,6 +52,12 @@ impl Failure {
         self
     }
 
+    /// Adds a hint after those that the error has.
+    pub(crate) fn add_hint(mut self, hint: impl Into<String>) -> Self {
+        let all: Vec<String> = self.hint.take().into_iter().chain([hint.into()]).collect();
+        self.hint(all.join("\n  hint: "))
+    }
+
     /// Prints the error to stderr, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         let mut text = format!("trine: {}\n", self.message);
@@ -72,6 +78,19 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
 impl From<ConfigError> for Failure {
     fn from(e: ConfigError) -> Self {
         Self::wrong_use(error_chain(&e))
+    }
+}
+
+impl From<SwitchError> for Failure {
+    fn from(e: SwitchError) -> Self {
+        let message = error_chain(&e);
+        match e {
+            SwitchError::InUse(_) | SwitchError::MountPoint(_) => Self::not_safe(message),
+            SwitchError::Io { .. } => {
+                Self::failed(message).hint("remove the cause, and run the command again")
+            }
+            _ => Self::failed(message),
+        }
     }
 }
 

@@ -54,15 +54,26 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let node = estimate.estimate.as_ref().map(|e| e.node.clone()).or_else(|| args.to.clone());
     let url = node.as_ref().and_then(|n| before.api_url(n));
     let itself = url.map(|url| client.for_url(url)).transpose()?;
+    let store_end = |accepted: &Accepted| accepted.estimate.as_ref()?.store_position.clone();
+    let mut in_store = store_end(&estimate);
     if let Some(itself) = &itself
         && let Ok(own) = itself.request(&Request::AcceptDataLoss { node: node.clone(), confirm: false }).await
-        && known_loss(&own) > known_loss(&estimate)
     {
-        estimate = own;
+        in_store = store_end(&own).or(in_store);
+        if known_loss(&own) > known_loss(&estimate) {
+            estimate = own;
+        }
     }
     match &estimate.estimate {
         Some(estimate) => show_loss(estimate),
         None => print::note(format!("The possible data loss is not known. {}", estimate.message)),
+    }
+    if let Some(end) = in_store.filter(|_| !args.ignore_store) {
+        return Err(Failure::not_safe(format!(
+            "the store has log up to {end}, which this failover would lose"
+        ))
+        .hint("nothing was changed; to keep this log: trine restore --in-place --to latest")
+        .add_hint("to go on without it, add --ignore-store"));
     }
     let request = Request::AcceptDataLoss { node: node.clone(), confirm: true };
     if let Some(consequence) = request.consequence(&before).filter(|_| !args.yes) {

@@ -18,6 +18,9 @@ use crate::restart::RestartReason;
 /// How long another node may take to report its position.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the store may take to say how far its log reaches.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Estimates the data loss. With `confirm`, also requests the election.
 pub(crate) async fn accept(
     node: &Arc<Node>,
@@ -42,7 +45,7 @@ pub(crate) async fn accept(
             None => "no node that answers has a copy of the data".to_owned(),
         }));
     };
-    let estimate = estimate_loss(
+    let mut estimate = estimate_loss(
         &node.positions(),
         node.engine.offset_unit(),
         winner.clone(),
@@ -50,6 +53,7 @@ pub(crate) async fn accept(
         node.clock.now(),
     );
     if !confirm {
+        compare_with_store(node, position, &mut estimate).await;
         return Ok(Accepted { request: None, message: estimate.text.clone(), estimate: Some(estimate) });
     }
     if !is_majority {
@@ -77,6 +81,32 @@ pub(crate) async fn accept(
     let asked = read_state(node).await?.new_request(OperatorRequest::Failover { to, accept_loss: true });
     let number = propose(node, actor, asked).await?;
     Ok(Accepted { request: Some(number), message: "accepted".to_owned(), estimate: Some(estimate) })
+}
+
+/// Adds to an estimate whether the store has log after `position`.
+async fn compare_with_store(node: &Node, position: Position, estimate: &mut LossEstimate) {
+    if node.config.store.is_none() {
+        return;
+    }
+    let ask = async {
+        let store = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?.store;
+        store.end_beyond(position).await.ok()
+    };
+    let name = &estimate.node;
+    let verdict = match tokio::time::timeout(STORE_TIMEOUT, ask).await.ok().flatten() {
+        None => "The store can't be read, and may have more: see `trine backup list`".to_owned(),
+        Some(None) => format!("The store has nothing that {name} lacks"),
+        Some(Some(end)) => {
+            let end = format!("epoch {} at {}", end.epoch, node.engine.offset_unit().format(end));
+            let verdict = format!(
+                "The store reaches further than {name}, to {end}: `trine restore --in-place --to latest` \
+                 keeps these commits"
+            );
+            estimate.store_position = Some(end);
+            verdict
+        }
+    };
+    estimate.text = format!("{}. {verdict}", estimate.text);
 }
 
 /// The nodes that answer now, with the positions of their data, if they have any. Earlier reports of other
@@ -137,6 +167,7 @@ fn estimate_loss(
         lost_bytes: lost.filter(|_| unit == OffsetUnit::Bytes),
         lost_transactions: lost.filter(|_| unit == OffsetUnit::Transactions),
         lost_seconds: behind.map(|b| b.as_secs_f64()),
+        store_position: None,
         text,
     }
 }

@@ -144,6 +144,10 @@ pub struct LossEstimate {
     /// How many seconds ago the primary last reported a position that `node` has reached. Commits since then
     /// may be lost.
     pub lost_seconds: Option<f64>,
+    /// The end of the log in the store, if the store reaches further than `node`. `None`: it does not, it
+    /// can't be read, or the cluster has no store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_position: Option<String>,
     /// All of this in one sentence.
     pub text: String,
 }

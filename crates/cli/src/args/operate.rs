@@ -28,6 +28,9 @@ pub(crate) struct FailoverArgs {
     /// Do not ask for confirmation
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) yes: bool,
+    /// Continue although the store has commits that the new primary lacks
+    #[arg(long, requires = "accept_data_loss")]
+    pub(crate) ignore_store: bool,
 }
 
 #[derive(Debug, Args)]

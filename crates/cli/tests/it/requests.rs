@@ -148,6 +148,7 @@ impl Control for FakeCluster {
                 lost_bytes: Some(16_777_216),
                 lost_transactions: None,
                 lost_seconds: None,
+                store_position: None,
                 text: "n1 and n2 do not answer".into(),
             };
             return Ok(Accepted { estimate: Some(estimate), ..Accepted::default() });
