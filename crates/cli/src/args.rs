@@ -12,8 +12,8 @@ mod store;
 use clap::{Parser, Subcommand};
 
 pub(crate) use backup::{
-    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, ShowBackupArgs, StoreArgs,
-    VerifyBackupArgs,
+    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
+    StoreArgs, VerifyBackupArgs,
 };
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
@@ -98,7 +98,7 @@ pub(crate) enum CliCommand {
     /// Make a base backup now, or look at the backups
     #[command(long_about = BACKUP_HELP)]
     Backup(BackupArgs),
-    /// Create a new cluster from the store, as the old one was at any time
+    /// Restore any time from the store, into a new cluster or in place
     #[command(long_about = RESTORE_HELP)]
     Restore(RestoreArgs),
     /// Look after the store of the backups: its key, holds, expiry and copies

@@ -1,5 +1,6 @@
 //! The commands `trine agent` and `trine adopt`, which run on a node's own machine.
 
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,13 +49,24 @@ pub(crate) fn agent(args: &args::AgentArgs) -> CliResult {
     control.spawn(abort_if_hung("heartbeat", heartbeat.handle().clone()));
     start_log_rotation(config.dir.join("log"))
         .map_err(|e| Failure::with_cause("can't start a thread", &e))?;
+    let shutdown = CancellationToken::new();
     let ended = control.block_on(async {
-        let shutdown = CancellationToken::new();
         stop_on_signals(&shutdown)?;
-        trine_agent::run(config, heartbeat.handle().clone(), shutdown).await.map_err(failure)
+        CliResult::Ok(trine_agent::run(config, heartbeat.handle().clone(), shutdown.clone()).await)
     });
     log::finish();
-    ended
+    let ended = ended?;
+    if matches!(ended, Err(AgentError::Restored { .. })) && !shutdown.is_cancelled() {
+        start_anew();
+    }
+    ended.map_err(failure)
+}
+
+/// Replaces this process by a new one with the same id and arguments. Returns only if this fails.
+fn start_anew() {
+    if let Ok(program) = std::env::current_exe() {
+        let _ = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+    }
 }
 
 /// Starts a runtime with threads of this name and priority.

@@ -22,6 +22,7 @@ mod notify;
 mod print;
 mod progress;
 mod requests;
+mod restore_folder;
 mod settings;
 mod since;
 mod sql;

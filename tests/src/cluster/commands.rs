@@ -20,6 +20,11 @@ impl Cluster {
         *self.api_nodes.lock().unwrap() = nodes.iter().map(|n| (*n).to_owned()).collect();
     }
 
+    /// Accepts any epoch in the next status. A restore in place sets the epochs back.
+    pub fn forget_epoch(&self) {
+        self.newest_epoch.store(0, Ordering::Relaxed);
+    }
+
     /// Runs a client command (`status`, `events`, `switchover`, …), with the arguments with which it finds
     /// this cluster.
     ///

@@ -19,17 +19,25 @@ every day by itself. This command makes one more, and ends when the backup can b
 name stays until you delete it.";
 
 pub(super) const RESTORE_HELP: &str = "\
-Create a new cluster from the store, as the old one was at any time.
+Restore any time from the store, into a new cluster or in place.
 
-A restore only reads the store, and does not need the old cluster. The new cluster has new passwords for app \
-and for the agents; `trine endpoints` shows them. All other accounts are as they were, and so \
-is a password in the data of a volume.
+A restore only reads the store, and does not need the old cluster. After an interruption, run it again: it \
+goes on with what it has fetched. A new cluster has new passwords for app and for the agents; \
+`trine endpoints` shows them. All other accounts are as they were, and so is a password in the data of a \
+volume.
 
 On this machine:
   trine restore --from URL --key-file store.key --to '10 minutes ago' --dir DIR
 
 On three machines: run `trine init`, then on the first node, before its agent starts:
-  trine restore --from URL --key-file store.key --config DIR/trine.toml";
+  trine restore --from URL --key-file store.key --config DIR/trine.toml
+
+With --in-place, the cluster itself goes back. It keeps its addresses, certificates and passwords, and each \
+node keeps its old data aside. For a local cluster:
+  trine restore --in-place --to TIME --yes CLUSTER --dir DIR
+
+On three machines: stop the agents. Then run this on one node; it says how the others join:
+  trine restore --in-place --to TIME --yes CLUSTER --config DIR/trine.toml";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -119,35 +127,53 @@ pub(crate) struct DeleteBackupArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]")]
+#[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]\n       \
+    trine restore --in-place --to <TARGET> --yes <CLUSTER> [OPTIONS]")]
 #[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "config", "dry_run"])))]
 pub(crate) struct RestoreArgs {
-    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
-    #[arg(long, value_name = "URL")]
-    pub(crate) from: StoreUrl,
+    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://… [default with --in-place: store.url]
+    #[arg(long, value_name = "URL", requires = "key_file", required_unless_present = "in_place")]
+    pub(crate) from: Option<StoreUrl>,
     /// The old cluster's store.key
-    #[arg(long, value_name = "FILE")]
-    pub(crate) key_file: PathBuf,
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub(crate) key_file: Option<PathBuf>,
     /// The old cluster's name, or its folder in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or position:3:57),
-    /// or name:BACKUP
-    #[arg(long, value_name = "TARGET", default_value = "latest", value_parser = parse_target)]
-    pub(crate) to: RestoreTarget,
-    /// Create and start a local cluster in this new folder
+    /// name:BACKUP, or event:NUMBER for the time just before an event [default for a new cluster: latest]
+    #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
+    pub(crate) to: Option<RestoreTo>,
+    /// For event:NUMBER: the folder of a node of the old cluster [default with --in-place: its own]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) events_in: Option<PathBuf>,
+    /// Create and start a local cluster in this new folder. With --in-place: the local cluster's folder
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// One setting of the local cluster's trine.toml; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", requires = "dir")]
+    #[arg(long, value_name = "KEY=VALUE", requires = "dir", conflicts_with = "in_place")]
     pub(crate) set: Vec<String>,
     /// A file with the password of app for the local cluster, if a volume's data contains the old password
-    #[arg(long, value_name = "FILE", requires = "dir")]
+    #[arg(long, value_name = "FILE", requires = "dir", conflicts_with = "in_place")]
     pub(crate) password_file: Option<PathBuf>,
-    /// The configuration of the first node of a new cluster, which gets the data
+    /// The configuration of the node that gets the data: the first node of a new cluster, or any node with
+    /// --in-place
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Only show what would be restored
+    /// Take unchanged blocks from this old copy, which is only read: a node's folder data, or volume
+    #[arg(long, value_name = "DIR", conflicts_with = "in_place")]
+    pub(crate) delta: Option<PathBuf>,
+    /// Set the cluster itself back. Later commits are then only in the old data and in the store
+    #[arg(long)]
+    pub(crate) in_place: bool,
+    /// Confirm --in-place with the cluster's name
+    #[arg(long, value_name = "CLUSTER", requires = "in_place")]
+    pub(crate) yes: Option<String>,
+    /// Let this node join the restore in place that another node has made, and printed this number for
+    #[arg(long, value_name = "NUMBER", requires = "in_place")]
+    #[arg(conflicts_with_all = ["dir", "from", "cluster", "to", "events_in", "dry_run"])]
+    pub(crate) join: Option<u64>,
+    /// Only show what would be restored, and how long it takes to read
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Print one JSON object
@@ -159,6 +185,20 @@ pub(crate) struct RestoreArgs {
 pub(crate) struct KeyFileArgs {
     /// The key file
     pub(crate) file: PathBuf,
+}
+
+/// What `trine restore --to` accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RestoreTo {
+    /// A state that the store finds by itself.
+    Target(RestoreTarget),
+    /// The time just before the event with this number.
+    Event(u64),
+}
+
+fn parse_restore_to(text: &str) -> Result<RestoreTo, String> {
+    let Some(number) = text.strip_prefix("event:") else { return parse_target(text).map(RestoreTo::Target) };
+    number.parse().map(RestoreTo::Event).map_err(|_| "use a number of `trine events`: event:17".to_owned())
 }
 
 pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
@@ -199,6 +239,7 @@ mod tests {
             assert_eq!(parse_target(time), Ok(RestoreTarget::Time(1500)), "{time}");
         }
         assert!(matches!(parse_target("10 minutes ago"), Ok(RestoreTarget::Time(_))));
+        assert_eq!(parse_restore_to("event:17"), Ok(RestoreTo::Event(17)));
         assert!(parse_target("2999-01-01").unwrap_err().contains("future"));
         assert!(parse_target("yesterday").unwrap_err().contains("name:BACKUP"));
     }

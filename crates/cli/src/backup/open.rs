@@ -36,14 +36,15 @@ pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
     open_url(&address.url, &address.key_file, address.cluster.as_deref()).await
 }
 
-/// The id of the cluster and its `[store]`, from a node's configuration or from a local cluster's folder.
+/// The id of the cluster's incarnation and its `[store]`, from a node's configuration or from a local
+/// cluster's folder.
 pub(super) fn configured_store(
     config: Option<&Path>,
     dir: Option<&Path>,
 ) -> CliResult<(String, StoreConfig)> {
-    node_config(config, dir)?.and_then(|config| Some((config.cluster_id, config.store?))).ok_or_else(|| {
-        Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
-    })
+    node_config(config, dir)?.and_then(|config| Some((config.incarnation_id(), config.store?))).ok_or_else(
+        || Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node"),
+    )
 }
 
 /// The configuration of the node that the arguments name. For a local cluster, this is the first node.
@@ -97,7 +98,8 @@ fn is_called(descriptor: &Descriptor, name: &str) -> bool {
     }
 }
 
-fn describe<'a>(all: impl IntoIterator<Item = &'a Descriptor>) -> String {
+/// One line for each series, each after a line break.
+pub(super) fn describe<'a>(all: impl IntoIterator<Item = &'a Descriptor>) -> String {
     let line = |d: &Descriptor| {
         format!("\n  {}/  {}, since {}", d.series, d.cluster, local_time::from_ms(d.created_ms))
     };

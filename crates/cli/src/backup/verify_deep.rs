@@ -118,7 +118,7 @@ async fn restore_and_check(
     let source =
         source.ok_or_else(|| Failure::wrong_use(format!("this version can't restore {}", engine.kind())))?;
     let (data, name) = (folder.join("restored"), format!("the base backup {}", plan.backup.id));
-    let fetched = fetch_files(store, &plan, &data).await?;
+    let fetched = fetch_files(store, &plan, &data, &[]).await?;
     fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
     let failed = |error: EngineError| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT);
     let bar = log_bar(&plan);

@@ -20,6 +20,8 @@ use super::processes::{self, Component, Process};
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a database may continue without its agent before it is killed.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the databases may take to stop for a restore.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Stops a local cluster.
@@ -40,6 +42,18 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
     }
     drop(lock);
     if args.wipe { wipe(&cluster) } else { Ok(()) }
+}
+
+/// Stops all nodes of a local cluster, and unmounts the volumes that killed agents have left.
+pub(crate) async fn stop_all(cluster: &LocalCluster) -> CliResult {
+    let _lock = cluster.lock()?;
+    stop(&cluster.nodes.iter().collect::<Vec<_>>(), STOP_TIMEOUT).await?;
+    cluster.nodes.iter().try_for_each(|node| super::mounts::unmount_all(&node.dir))
+}
+
+/// The id of a process of the node in `dir`, if one runs.
+pub(crate) fn running_process(dir: &Path) -> Option<u32> {
+    processes::of_node(dir).first().map(|(process, _)| process.pid)
 }
 
 /// Stops all processes of the nodes. Agents get SIGTERM, and stop their databases. Databases without an

@@ -12,6 +12,6 @@ mod processes;
 mod up;
 
 pub(crate) use cluster::LocalCluster;
-pub(crate) use down::down;
+pub(crate) use down::{down, running_process, stop_all};
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};
-pub(crate) use up::{up, up_with_data};
+pub(crate) use up::{start_restored, up, up_with_data};

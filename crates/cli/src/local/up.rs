@@ -17,6 +17,7 @@ use crate::daemon;
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::print;
 use crate::progress::ProgressDisplay;
+use crate::restore_folder::{RESTORE_FOLDER, RestoreFolder};
 use crate::settings;
 
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, StartedAgent, canonical_path};
@@ -49,22 +50,35 @@ pub(crate) async fn up_with_data(
         let message = format!("{} holds a cluster, and a restore overwrites nothing", dir.display());
         return Err(Failure::not_safe(message).hint("use a new or an empty folder"));
     }
-    let args = UpArgs {
+    let set = [ports::free_ports().as_slice(), set].concat();
+    start_with_data(&UpArgs { engine: Some(engine), set, ..restore_args(dir, json) }, fill).await
+}
+
+/// Starts a cluster that was restored in place, and waits until it is healthy.
+pub(crate) async fn start_restored(dir: &Path, json: bool) -> CliResult {
+    start_with_data(&restore_args(dir, json), async |_| Ok(())).await
+}
+
+fn restore_args(dir: &Path, json: bool) -> UpArgs {
+    UpArgs {
         dir: dir.to_owned(),
-        engine: Some(engine),
+        engine: None,
         config: None,
-        set: [ports::free_ports().as_slice(), set].concat(),
+        set: Vec::new(),
         unset: Vec::new(),
         adopt: None,
         // The other nodes clone the first copy, which takes as long as the data is large.
         timeout: 86_400,
         keep: true,
         json,
-    };
-    let started = create_and_start(&args, fill).await;
-    started.map_err(|failure| match LocalCluster::open(dir) {
+    }
+}
+
+async fn start_with_data(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliResult) -> CliResult {
+    create_and_start(args, fill).await.map_err(|failure| match LocalCluster::open(&args.dir) {
         Ok(_) => {
-            failure.hint(format!("the data is restored; go on with: trine local up --dir {}", dir.display()))
+            let dir = args.dir.display();
+            failure.hint(format!("the data is restored; go on with: trine local up --dir {dir}"))
         }
         Err(_) => failure,
     })
@@ -128,7 +142,8 @@ async fn create_cluster(
     overrides: &Table,
     fill: impl AsyncFnOnce(&Config) -> CliResult,
 ) -> CliResult<LocalCluster> {
-    let others = create::list_entries(dir)?;
+    let mut others = create::list_entries(dir)?;
+    others.retain(|name| name != RESTORE_FOLDER || !RestoreFolder::is_at(&dir.join(name)));
     if let Some(first) = others.first() {
         let more = if others.len() > 1 { format!(" and {} more", others.len() - 1) } else { String::new() };
         let message = format!("{} contains other files ({first}{more}) and no trine cluster", dir.display());

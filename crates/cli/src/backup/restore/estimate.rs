@@ -1,0 +1,109 @@
+//! How long a restore reads, estimated from a sample.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use trine_store::{LogReader, RestorePlan, Store, StoreError};
+
+/// How long the base backup is read for the sample, and how long the log.
+const SAMPLE_TIME: Duration = Duration::from_secs(3);
+
+/// The time in which this machine fetches, decrypts and checks the two parts of a restore. `None`: the store
+/// has delivered nothing of the part.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadEstimate {
+    backup: Option<Duration>,
+    log: Option<Duration>,
+}
+
+impl ReadEstimate {
+    /// Reads the beginning of the base backup, and the beginning of the log. Writes nothing.
+    pub(super) async fn measure(store: &Store, plan: RestorePlan) -> Self {
+        let read = AtomicU64::new(0);
+        let count = |amount| {
+            read.fetch_add(amount, Ordering::Relaxed);
+        };
+        let backup = sample(store.read_backup(&plan.backup, None, &count), &read, plan.backup.size).await;
+        let length = plan.log.transactions.unwrap_or(plan.log.to - plan.log.from);
+        Self { backup, log: sample(read_log(plan.log, count), &read, length).await }
+    }
+
+    pub(super) fn total(self) -> Option<Duration> {
+        Some(self.backup?.saturating_add(self.log?))
+    }
+
+    /// The lines for `--dry-run`.
+    pub(super) fn describe(self) -> String {
+        let (Some(total), Some(backup), Some(log)) = (self.total(), self.backup, self.log) else {
+            return "  reading      unknown: the store is slow or damaged, see `trine backup verify`"
+                .to_owned();
+        };
+        let [total, backup, log] = [total, backup, log].map(round_up);
+        let indent = " ".repeat(15);
+        format!(
+            "  reading      about {total}: base backup {backup}, log {log}\n\
+             {indent}This rests on reading each for up to {} s on this machine.\n\
+             {indent}The disk, the replay and the clones of the other nodes add to it.",
+            SAMPLE_TIME.as_secs()
+        )
+    }
+}
+
+/// Runs `work` for a while, and scales the time from the amount in `read` to `total`.
+async fn sample(
+    work: impl Future<Output = Result<(), StoreError>>,
+    read: &AtomicU64,
+    total: u64,
+) -> Option<Duration> {
+    read.store(0, Ordering::Relaxed);
+    let began = Instant::now();
+    match timeout(SAMPLE_TIME, work).await {
+        Ok(ended) => ended.ok().map(|()| began.elapsed()),
+        Err(_) => {
+            let share = read.load(Ordering::Relaxed) as f64 / total as f64;
+            Duration::try_from_secs_f64(began.elapsed().as_secs_f64() / share).ok()
+        }
+    }
+}
+
+/// Calls `count` with the number of bytes or transactions.
+async fn read_log(mut log: LogReader, count: impl Fn(u64)) -> Result<(), StoreError> {
+    while let Some(bytes) = log.next_bytes().await? {
+        count(bytes.len() as u64);
+    }
+    let mut counted = log.from;
+    while let Some(batch) = log.next_transactions().await? {
+        // Each part of a large transaction has its number.
+        count(batch.transactions.iter().filter(|t| t.number > counted).count() as u64);
+        counted = batch.transactions.last().map_or(counted, |last| last.number);
+    }
+    Ok(())
+}
+
+fn round_up(time: Duration) -> String {
+    match time.as_secs().saturating_add(1) {
+        seconds @ ..90 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds.div_ceil(60)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sample_is_scaled_to_the_whole_and_silence_is_no_estimate() {
+        let read = AtomicU64::new(0);
+        let reads = async |amount| {
+            read.store(amount, Ordering::Relaxed);
+            std::future::pending().await
+        };
+        let (backup, log) = (sample(reads(10), &read, 1000).await, sample(reads(0), &read, 1000).await);
+        assert_eq!(backup.map(|time| time.as_secs()), Some(300));
+        assert!(ReadEstimate { backup, log }.describe().contains("unknown"));
+        let text = ReadEstimate { backup, log: Some(Duration::from_millis(2500)) }.describe();
+        assert!(text.contains("about 6 min") && text.contains("log 3 s"), "{text}");
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+}
