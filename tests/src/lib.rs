@@ -29,6 +29,7 @@ pub mod prometheus;
 pub mod redis;
 pub mod scenario;
 mod semisync_scenario;
+pub mod solo;
 pub mod sql;
 pub mod status;
 pub mod store;

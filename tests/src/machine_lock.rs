@@ -44,7 +44,10 @@ fn remove_stale_dirs() {
         {
             crate::disks::unmount_stale(&path);
             for node in ["n1", "n2", "n3"] {
-                let _ = trine_volume::detach_stale_mounts(&path.join(node).join("data"));
+                // The second path is that of a group of one.
+                for data in ["data", "node/data"] {
+                    let _ = trine_volume::detach_stale_mounts(&path.join(node).join(data));
+                }
             }
             if path.join("failed").exists() {
                 continue;

@@ -30,7 +30,7 @@ use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, StoreState, TaskMetrics, Ticks,
+    ReconcilerState, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -42,7 +42,7 @@ use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
 use crate::restart::RestartReason;
 use crate::shutdown::shut_down;
-use crate::store::run_store;
+use crate::store::{fence_when_lost, run_store};
 
 pub use database::{database_spec, engine, engine_in};
 
@@ -80,24 +80,28 @@ pub struct Machine {
     /// The folder that contains `proc` and `sys`, for the metrics of the machine. `None`: a simulated
     /// machine, which has no such metrics.
     pub host_root: Option<PathBuf>,
+    /// In a group of one: this instance's claim in the store.
+    pub claim: Option<Arc<dyn StoreClaim>>,
 }
 
 /// Runs a node on this machine until `shutdown` is cancelled. `heartbeat` must have threads of its own: see
-/// [`Machine::heartbeat`].
+/// [`Machine::heartbeat`]. Only a group of one has a `claim`.
 ///
 /// # Errors
 /// [`AgentError`] says why the agent could not start, or which of its tasks ended.
 pub fn run(
     config: Config,
     heartbeat: Handle,
+    claim: Option<Arc<dyn StoreClaim>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
-    Box::pin(run_on_this_machine(config, heartbeat, shutdown))
+    Box::pin(run_on_this_machine(config, heartbeat, claim, shutdown))
 }
 
 async fn run_on_this_machine(
     mut config: Config,
     heartbeat: Handle,
+    claim: Option<Arc<dyn StoreClaim>>,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
     let _lock = NodeLock::for_agent(&config)?;
@@ -117,6 +121,7 @@ async fn run_on_this_machine(
         peer_port: RelayThreads::start(1).map_err(AgentError::Threads)?,
         heartbeat,
         host_root: Some(PathBuf::from("/")),
+        claim,
     };
     loop {
         match start(config.clone(), secrets.clone(), machine.clone(), shutdown.clone()).await {
@@ -146,8 +151,8 @@ pub async fn start(
     machine: Machine,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
-    let Machine { clock, network, disk, engine, relays, api, client_ports, peer_port, heartbeat, host_root } =
-        machine;
+    let Machine { clock, network, disk, engine, relays, api, client_ports, peer_port, .. } = machine;
+    let Machine { heartbeat, host_root, claim, .. } = machine;
     let identity = identity(&config)?;
     // Everything that can fail because of a wrong configuration comes before the database is touched.
     let notifier = Notifier::new(config.notification_targets(&secrets)?, clock.clone(), network.clone());
@@ -179,7 +184,11 @@ pub async fn start(
     let source = config.store.as_ref().and_then(|_| engine.enable_backups());
     engine.attach().await?;
 
-    let serving = Arc::new(Serving::new(clock.clone()));
+    let serving = Arc::new(if claim.is_some() {
+        Serving::without_clients(clock.clone())
+    } else {
+        Serving::new(clock.clone())
+    });
     let metrics = Metrics::new(&config.cluster, config.node.as_str());
     let node = Arc::new(Node {
         reports: ReportStore::new(config.node.clone(), clock.clone()),
@@ -217,6 +226,7 @@ pub async fn start(
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
         store: StoreState { source, ..StoreState::default() },
+        claim,
         restart: watch::channel(None).0,
         inspect_now: Notify::new(),
         report_now: Notify::new(),
@@ -264,6 +274,9 @@ pub async fn start(
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
     task("store", Box::pin(run_store(node.clone(), api.clone())));
+    if let Some(claim) = node.claim.clone() {
+        task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));
+    }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config)));
     task("metrics", Box::pin(run_metrics(node.clone(), api, host, status)));
     start_lease_tasks(&node, &disk, &heartbeat, &mut tasks);

@@ -59,5 +59,6 @@ pub use config::{
 };
 pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
+pub use node::StoreClaim;
 pub use restart::RestartReason;
 pub use store::{VERIFIER_VERSION, VerifyFolder};

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::lease::{release, stop_or_kill, wait_stopped};
 use crate::node::Node;
 use crate::reconciler::step_down;
+use crate::store::ship_rest;
 
 /// How long the database may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,6 +47,7 @@ pub(crate) async fn shut_down(
     }
     database_tasks.shutdown().await;
     if is_requested {
+        ship_rest(node).await;
         step_down_before_shutdown(node).await;
     }
     port_tasks.abort_all();
@@ -79,6 +81,10 @@ async fn step_down_before_shutdown(node: &Arc<Node>) {
     let Some(epoch) = node.serving.epoch() else { return };
     if timeout(STEP_DOWN_TIMEOUT, step_down(node, epoch)).await.is_err() {
         // `stop` tries again, and reports the processes that do not end.
+        return;
+    }
+    if node.claim.is_some() {
+        // The next instance waits for the end of this one.
         return;
     }
     let mut states = node.consensus.state();

@@ -7,6 +7,7 @@ mod local;
 mod observe;
 mod operate;
 mod setup;
+mod solo;
 mod store;
 
 use clap::{Parser, Subcommand};
@@ -26,12 +27,14 @@ pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
 };
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
+pub(crate) use solo::SoloArgs;
 pub(crate) use store::{AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, RemoveHoldArgs, StoreCommand};
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
 use database::{IMPORT_HELP, SQL_HELP};
 use observe::{ALARMS_HELP, AVAILABILITY_HELP, CONSOLE_HELP, DOCTOR_HELP, VERIFY_HELP};
 use operate::DRILL_HELP;
+use solo::AGENT_HELP;
 
 /// A group of three: a highly available database of three machines in three zones.
 #[derive(Debug, Parser)]
@@ -53,6 +56,7 @@ pub(crate) enum CliCommand {
     /// Create new certificates for a node: for a new address, or because its database has none
     Cert(CertArgs),
     /// Run this machine's node
+    #[command(long_about = AGENT_HELP)]
     Agent(AgentArgs),
     /// Run as the parent of a database (started by the agent)
     #[command(hide = true)]

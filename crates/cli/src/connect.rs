@@ -4,6 +4,7 @@ use std::fs;
 
 use trine_agent::Secrets;
 use trine_api::Client;
+use trine_solo::SoloFolder;
 
 use crate::args::ClusterArgs;
 use crate::client::user;
@@ -24,6 +25,9 @@ pub(crate) struct Connection {
 /// Creates a client for the cluster that the arguments name.
 pub(crate) fn to_cluster(target: &ClusterArgs) -> CliResult<Connection> {
     if let Some(dir) = &target.dir {
+        if SoloFolder::is_at(dir) {
+            return Ok(Connection { client: crate::solo::client(dir)?, local: None });
+        }
         let cluster = LocalCluster::open(dir)?;
         return Ok(Connection { client: cluster.client()?, local: Some(cluster) });
     }

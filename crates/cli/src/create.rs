@@ -42,29 +42,34 @@ pub(crate) struct ClusterSpec<'a> {
     pub(crate) file: Option<&'a Path>,
 }
 
+impl ClusterSpec<'_> {
+    /// The text of the `trine.toml` of the node whose folder is `dir`.
+    pub(crate) fn config_text(&self, cluster_id: &str, node: &NodeSpec, dir: &Path) -> CliResult<String> {
+        let mut table = Table::new();
+        table.insert("cluster".into(), self.cluster.into());
+        table.insert("cluster_id".into(), cluster_id.into());
+        table.insert("node".into(), node.name.as_str().into());
+        let path = dir
+            .to_str()
+            .ok_or_else(|| Failure::wrong_use(format!("{} is not UTF-8: use another path", dir.display())))?;
+        table.insert("dir".into(), path.into());
+        table.insert("members".into(), Value::Array(self.nodes.iter().map(member_table).collect()));
+        table.insert(
+            "engine".into(),
+            Value::Table(Table::from_iter([("kind".to_owned(), self.engine.into())])),
+        );
+        settings::merge(&mut table, self.overrides.clone());
+        settings::to_toml(&table)
+    }
+}
+
 impl ClusterPlan {
     /// Creates and checks the configuration of every node, in memory. `dir_of` returns the folder of a node.
     pub(crate) fn new(wanted: &ClusterSpec<'_>, dir_of: impl Fn(&NodeSpec) -> PathBuf) -> CliResult<Self> {
         let cluster_id = uuid::Uuid::new_v4().to_string();
-        let members: Vec<Value> = wanted.nodes.iter().map(member_table).collect();
         let mut nodes = Vec::new();
         for spec in wanted.nodes {
-            let mut table = Table::new();
-            table.insert("cluster".into(), wanted.cluster.into());
-            table.insert("cluster_id".into(), cluster_id.clone().into());
-            table.insert("node".into(), spec.name.as_str().into());
-            let dir = dir_of(spec);
-            let path = dir.to_str().ok_or_else(|| {
-                Failure::wrong_use(format!("{} is not UTF-8: use another path", dir.display()))
-            })?;
-            table.insert("dir".into(), path.into());
-            table.insert("members".into(), Value::Array(members.clone()));
-            table.insert(
-                "engine".into(),
-                Value::Table(Table::from_iter([("kind".to_owned(), wanted.engine.into())])),
-            );
-            settings::merge(&mut table, wanted.overrides.clone());
-            let text = settings::to_toml(&table)?;
+            let text = wanted.config_text(&cluster_id, spec, &dir_of(spec))?;
             let config = settings::check_config(&text, wanted.file)?;
             nodes.push(PlannedNode { spec: spec.clone(), text, config });
         }
@@ -90,12 +95,7 @@ impl ClusterPlan {
         create_folder(&out.join("ca"), 0o700)?;
         create_file(&out.join("ca/ca.pem"), &ca_cert, 0o644)?;
         create_file(&out.join("ca/ca.key"), &ca_key, 0o600)?;
-        let secrets = Secrets {
-            api_token: random_secret(),
-            superuser_password: random_secret(),
-            app_password: random_secret(),
-            notify: std::collections::BTreeMap::new(),
-        };
+        let secrets = new_secrets();
         for node in &self.nodes {
             let name = &node.spec.name;
             let dir = out.join(name.as_str());
@@ -116,7 +116,7 @@ impl ClusterPlan {
 
 /// Creates the certificates of a node: one for the agent, which clients see at `addresses`, and one for the
 /// database.
-fn create_certificates(
+pub(crate) fn create_certificates(
     authority: &Authority,
     node: &NodeName,
     addresses: &[HostAddress],
@@ -205,6 +205,16 @@ fn member_table(spec: &NodeSpec) -> Value {
         m.insert("voter".into(), false.into());
     }
     Value::Table(m)
+}
+
+/// The passwords and the token of a new cluster.
+pub(crate) fn new_secrets() -> Secrets {
+    Secrets {
+        api_token: random_secret(),
+        superuser_password: random_secret(),
+        app_password: random_secret(),
+        notify: std::collections::BTreeMap::new(),
+    }
 }
 
 /// A random string of 32 letters and digits, which has 190 bits of entropy.

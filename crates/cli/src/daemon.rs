@@ -15,7 +15,7 @@ use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_prio
 use crate::args;
 use crate::create::{self, io_failure};
 use crate::failure::{CliResult, Exit, Failure, error_chain};
-use crate::{log, print};
+use crate::{log, print, solo};
 
 /// After this time without running a new task, the threads of a runtime count as hung. It is much longer than
 /// the pauses of a busy machine.
@@ -28,9 +28,11 @@ pub(crate) fn agent(args: &args::AgentArgs) -> CliResult {
         // new session.
         let _ = rustix::process::setsid();
     }
-    let config = Config::load(&args.config)?;
-    log::start().map_err(|e| Failure::with_cause("can't start the log", &e))?;
-    abort_on_panic();
+    let Some(path) = args.config.as_deref().filter(|_| !args.instance.solo) else {
+        return solo::run(&args.instance, args.config.as_deref());
+    };
+    let config = Config::load(path)?;
+    start_log()?;
     // On a busy machine, the lease of a healthy primary could run out because it is renewed too late.
     match set_thread_priority(ThreadPriority::Control) {
         GrantedPriority::RealTime | GrantedPriority::Normal => {}
@@ -39,20 +41,11 @@ pub(crate) fn agent(args: &args::AgentArgs) -> CliResult {
             "no real-time priority: on a busy machine, leases may be renewed late (see docs/operations.md)"
         ),
     }
-    raise_file_limit();
-    if config.store.is_some() {
-        trine_platform::release_large_buffers();
-    }
-    let heartbeat = start_runtime("heartbeat", ThreadPriority::Heartbeat)?;
-    let control = start_runtime("control", ThreadPriority::Control)?;
-    heartbeat.spawn(abort_if_hung("control", control.handle().clone()));
-    control.spawn(abort_if_hung("heartbeat", heartbeat.handle().clone()));
-    start_log_rotation(config.dir.join("log"))
-        .map_err(|e| Failure::with_cause("can't start a thread", &e))?;
+    let AgentRuntimes { heartbeat, control } = AgentRuntimes::start(&config)?;
     let shutdown = CancellationToken::new();
     let ended = control.block_on(async {
         stop_on_signals(&shutdown)?;
-        CliResult::Ok(trine_agent::run(config, heartbeat.handle().clone(), shutdown.clone()).await)
+        CliResult::Ok(trine_agent::run(config, heartbeat.handle().clone(), None, shutdown.clone()).await)
     });
     log::finish();
     let ended = ended?;
@@ -69,11 +62,41 @@ fn start_anew() {
     }
 }
 
+/// Starts the log, to which panics go from now on.
+pub(crate) fn start_log() -> CliResult {
+    log::start().map_err(|e| Failure::with_cause("can't start the log", &e))?;
+    abort_on_panic();
+    Ok(())
+}
+
+/// The runtimes of an agent.
+pub(crate) struct AgentRuntimes {
+    pub(crate) heartbeat: Runtime,
+    pub(crate) control: Runtime,
+}
+
+impl AgentRuntimes {
+    /// Prepares the process for an agent, and starts its threads.
+    pub(crate) fn start(config: &Config) -> CliResult<Self> {
+        raise_file_limit();
+        if config.store.is_some() {
+            trine_platform::release_large_buffers();
+        }
+        let heartbeat = start_runtime("heartbeat", ThreadPriority::Heartbeat)?;
+        let control = start_runtime("control", ThreadPriority::Control)?;
+        heartbeat.spawn(abort_if_hung("control", control.handle().clone()));
+        control.spawn(abort_if_hung("heartbeat", heartbeat.handle().clone()));
+        start_log_rotation(config.dir.join("log"))
+            .map_err(|e| Failure::with_cause("can't start a thread", &e))?;
+        Ok(Self { heartbeat, control })
+    }
+}
+
 /// Starts a runtime with threads of this name and priority.
 ///
 /// One thread could do all the work, but anything that blocks it, such as a disk that hangs, would stop all
 /// tasks of the runtime. With two threads, the other one goes on.
-fn start_runtime(name: &str, priority: ThreadPriority) -> CliResult<Runtime> {
+pub(crate) fn start_runtime(name: &str, priority: ThreadPriority) -> CliResult<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name(name)
@@ -150,7 +173,7 @@ fn abort() -> ! {
     std::process::abort();
 }
 
-fn stop_on_signals(shutdown: &CancellationToken) -> CliResult {
+pub(crate) fn stop_on_signals(shutdown: &CancellationToken) -> CliResult {
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
         let mut signals = signal(kind).map_err(|e| Failure::with_cause("can't wait for signals", &e))?;
         let shutdown = shutdown.clone();

@@ -25,6 +25,7 @@ mod requests;
 mod restore_folder;
 mod settings;
 mod since;
+mod solo;
 mod sql;
 mod status;
 mod verify;

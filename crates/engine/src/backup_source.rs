@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use trine_protocol::Position;
+use trine_protocol::{Epoch, Position};
 use trine_store::{FileChunk, LogHistory, LogReader, MAX_PIECE_BYTES, TransactionBatch};
 
 use crate::EngineError;
@@ -73,6 +73,21 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
         &self,
         folder: &Path,
         log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError>;
+
+    /// Like [`recover`](Self::recover), but makes the result this node's copy, in the cluster that the log is
+    /// from. The copy keeps its accounts and its epochs, so its log continues the log in the store. It will
+    /// be promoted in `epoch` or later. The number before `epoch` must be above all that were ever used: the
+    /// replay may need an epoch of its own.
+    ///
+    /// # Errors
+    /// Those of [`recover`](Self::recover), or the node has a copy already.
+    async fn take_over(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        epoch: Epoch,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError>;
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use futures::{StreamExt, stream};
 
 use crate::base::BASES;
+use crate::claims::CLAIMS;
 use crate::descriptor::DESCRIPTOR;
 use crate::inventory::{BOUNDARIES, HOLDS, VERIFIED};
 use crate::log::LOG;
@@ -53,7 +54,9 @@ impl<'a> StoreCopy<'a> {
         }
         let is_early = |object: &ObjectInfo| {
             let folder = object.name.split_once('/').map(|(folder, _)| folder);
-            folder.is_some_and(|folder| folder != PROBES && !LATE_FOLDERS.contains(&folder))
+            // A claim holds in its own storage only.
+            folder
+                .is_some_and(|folder| ![PROBES, CLAIMS].contains(&folder) && !LATE_FOLDERS.contains(&folder))
         };
         this.add_stage(source.list_all().await?.into_iter().filter(is_early), &sizes)?;
         Ok(this)

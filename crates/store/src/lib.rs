@@ -14,6 +14,7 @@
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
 //! | `holds/NAME.ID` | a [`Hold`] |
 //! | `boundaries/ID` | what lies before this boundary has expired |
+//! | `claims/NUMBER`, `secrets/solo` | only in a group of one: who may lead, and the passwords |
 //!
 //! # Invariants
 //! - No object is ever changed. An epoch has one primary, so its number and two offsets determine the bytes
@@ -27,6 +28,7 @@
 mod base;
 mod bucket;
 mod catalog;
+mod claims;
 mod copy;
 mod descriptor;
 mod error;

@@ -177,6 +177,7 @@ pub(super) async fn run(config: Config, world: Shared, i: usize) -> turmoil::Res
             peer_port: RelayThreads::inline(),
             heartbeat: Handle::current(),
             host_root: None,
+            claim: None,
         };
         let ended =
             trine_agent::start(config.clone(), secrets.clone(), machine, CancellationToken::new()).await;

@@ -122,7 +122,7 @@ impl Options {
     }
 
     /// The arguments with which `trine` creates a cluster of this engine.
-    pub(super) fn engine(&self) -> Vec<String> {
+    pub(crate) fn engine(&self) -> Vec<String> {
         match self.database {
             TestDatabase::Postgres => Vec::new(),
             TestDatabase::Mariadb => ["--engine", "mariadb"].map(str::to_owned).to_vec(),

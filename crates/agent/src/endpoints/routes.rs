@@ -62,6 +62,9 @@ fn writer_route(node: &Node) -> Route {
     if !state.is_open() {
         return Route::hold(epoch, format!("{} is not open in epoch {epoch} yet", led.primary));
     }
+    if !node.serving.admits_clients() {
+        return Route::hold(epoch, "this instance is starting or stopping");
+    }
     if led.primary != *node.me() {
         return Route::remote(epoch, led.primary.clone()).draining(led.successor.is_some());
     }
@@ -94,6 +97,7 @@ fn reader_route(node: &Node) -> Route {
     if targets.len() == late.len()
         && node.config.endpoint.reader_uses_primary
         && state.is_open()
+        && node.serving.admits_clients()
         && let Some(primary) = state.primary()
     {
         targets.push(target(node, primary));

@@ -107,7 +107,8 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                     }
                     None => {}
                 }
-                if let Some(until) = lease.until().filter(|u| announced != Some(*u)) {
+                let limit = |until: Moment| node.claim.as_ref().map_or(until, |c| until.min(c.deadline()));
+                if let Some(until) = lease.until().map(limit).filter(|u| announced != Some(*u)) {
                     let left = announced.replace(until).map(|last| node.clock.now().until(last));
                     if let Some(left) = left {
                         node.task_metrics.lease_left.observe(left);

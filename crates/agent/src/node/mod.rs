@@ -12,6 +12,7 @@ mod position_history;
 mod report_store;
 mod route_table;
 mod serving;
+mod store_claim;
 mod store_state;
 mod task_metrics;
 mod ticks;
@@ -50,6 +51,7 @@ pub(crate) use position_history::PositionHistory;
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
+pub use store_claim::StoreClaim;
 pub(crate) use store_state::{
     BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreState,
     StoreTask,
@@ -132,6 +134,8 @@ pub(crate) struct Node {
     pub(crate) dns_problem: watch::Sender<Option<String>>,
     /// This node's part in the backups.
     pub(crate) store: StoreState,
+    /// In a group of one: this instance's claim in the store.
+    pub(crate) claim: Option<Arc<dyn StoreClaim>>,
     /// Set when the agent has to restart.
     pub(crate) restart: watch::Sender<Option<RestartReason>>,
     /// Starts an inspection of the database.

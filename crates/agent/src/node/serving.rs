@@ -2,12 +2,18 @@
 //! reads a few atomics.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 use trine_endpoint::Permit;
 use trine_platform::Clock;
 use trine_protocol::{Epoch, Moment};
+
+/// The states of the clients' admission. They follow each other in this order. The node of a cluster is
+/// always in the second one.
+const AWAITED: u8 = 0;
+const ADMITTED: u8 = 1;
+const DISMISSED: u8 = 2;
 
 /// The epoch that this node serves, if any, and its lease. The lease, the fence, the reconciler and the
 /// endpoints share it.
@@ -18,11 +24,43 @@ pub(crate) struct Serving {
     lease_until: AtomicU64,
     /// The epoch for which the database is a primary, or may be one. 0: none.
     epoch: watch::Sender<Epoch>,
+    admission: AtomicU8,
 }
 
 impl Serving {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, lease_until: AtomicU64::new(0), epoch: watch::channel(Epoch::ZERO).0 }
+        let (epoch, admission) = (watch::channel(Epoch::ZERO).0, AtomicU8::new(ADMITTED));
+        Self { clock, lease_until: AtomicU64::new(0), epoch, admission }
+    }
+
+    /// Like [`new`](Self::new), but no client is served before [`admit`](Self::admit).
+    pub(crate) fn without_clients(clock: Arc<dyn Clock>) -> Self {
+        Self { admission: AtomicU8::new(AWAITED), ..Self::new(clock) }
+    }
+
+    /// Whether clients have not been admitted yet.
+    pub(crate) fn awaits_admission(&self) -> bool {
+        self.admission.load(Ordering::SeqCst) == AWAITED
+    }
+
+    /// Whether clients are served while there is a lease.
+    pub(crate) fn admits_clients(&self) -> bool {
+        self.admission.load(Ordering::SeqCst) == ADMITTED
+    }
+
+    /// Admits the clients, unless they were dismissed.
+    pub(crate) fn admit(&self) {
+        self.epoch.send_modify(|_| {
+            self.admission.fetch_max(ADMITTED, Ordering::SeqCst);
+        });
+    }
+
+    /// From this moment, no byte from the database reaches a client, although the database goes on. Returns
+    /// whether clients were admitted until now.
+    pub(crate) fn dismiss(&self) -> bool {
+        let before = self.admission.swap(DISMISSED, Ordering::SeqCst);
+        self.epoch.send_modify(|_| {});
+        before == ADMITTED
     }
 
     /// The epoch for which the database is a primary, or may be one.
@@ -30,7 +68,7 @@ impl Serving {
         Some(*self.epoch.borrow()).filter(|e| *e != Epoch::ZERO)
     }
 
-    /// Notifies the receiver when the served epoch changes.
+    /// Notifies the receiver when the served epoch or the admission changes.
     pub(crate) fn changes(&self) -> watch::Receiver<Epoch> {
         self.epoch.subscribe()
     }
@@ -66,7 +104,7 @@ impl Serving {
 
 impl Permit for Serving {
     fn valid(&self) -> bool {
-        self.clock.now().as_nanos() < self.lease_until.load(Ordering::SeqCst)
+        self.admits_clients() && self.clock.now().as_nanos() < self.lease_until.load(Ordering::SeqCst)
     }
 }
 
@@ -87,6 +125,17 @@ mod tests {
         fn wall(&self) -> Duration {
             Duration::ZERO
         }
+    }
+
+    #[test]
+    fn clients_are_served_only_between_their_admission_and_their_dismissal() {
+        let serving = Serving::without_clients(Arc::new(ManualClock::default()));
+        serving.begin(Epoch(3), Moment::from_nanos(40));
+        assert!(!serving.valid());
+        serving.admit();
+        assert!(serving.valid() && serving.dismiss());
+        serving.admit();
+        assert!(!serving.valid() && !serving.dismiss());
     }
 
     #[test]

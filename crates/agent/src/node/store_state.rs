@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
 use trine_engine::{BackupSource, OffsetUnit};
 use trine_protocol::{Epoch, Moment, NodeName};
@@ -35,6 +35,8 @@ pub(crate) struct StoreState {
     pub(crate) requested: watch::Sender<Option<(BackupRequest, BackupStatus)>>,
     /// On the primary: the state of the shipping.
     pub(crate) shipping: watch::Sender<Option<Shipping>>,
+    /// On the primary: sends the next order before the end of the interval.
+    pub(crate) ship_now: Notify,
     /// The present problems, as texts for people, by the task that has found them.
     pub(crate) problems: watch::Sender<BTreeMap<StoreTask, String>>,
 }

@@ -27,13 +27,18 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     // The only alarms of a standby are about its replay.
     let alarm =
         if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };
+    let claim = node.claim.as_ref().and_then(|claim| claim.problem());
+    let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
+        .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
     let all = [
         // This causes many of the others.
         (ProblemKind::Disk, disk.as_ref()),
+        (ProblemKind::Store, claim.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
         (ProblemKind::NotReady, seen.not_ready.as_ref()),
+        (ProblemKind::NotReady, admission.as_ref()),
         (ProblemKind::Unwell, seen.unwell.as_ref()),
         (ProblemKind::DiskSpace, space.as_ref()),
     ];

@@ -163,6 +163,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     let database = database_state_from(node, &seen, &reconciler);
     let since = time_since_streaming(node);
     let readable = has_readable_standbys(node) && may_serve_reads(&seen, &reconciler, &database, since);
+    let used_elsewhere = node.claim.as_ref().map(|claim| claim.first_epoch().0.saturating_sub(1));
     let report = NodeReport {
         promised: node.voter.promised(),
         seen: led,
@@ -175,7 +176,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         }),
         data: seen.copy,
         database,
-        floor: seen.timeline.map(Epoch).unwrap_or_default(),
+        floor: seen.timeline.max(used_elsewhere).map(Epoch).unwrap_or_default(),
         position: seen.position,
         replay_lag: seen.received.zip(seen.replayed).map_or(0, |(got, done)| got.saturating_sub(done)),
         failed: reconciler

@@ -74,6 +74,11 @@ pub(super) async fn promote(node: &Arc<Node>, epoch: Epoch, sync: &SyncSetting) 
         give_up(node, epoch, &format!("the sync rule can't be set: {}", error.chain()));
         return false;
     }
+    if let Some(claim) = &node.claim {
+        // A promotion needs a seal, and a seal has a position.
+        let position = node.reconciler.borrow().sealed.and_then(|(_, position)| position);
+        claim.allow_promotion(epoch, position.unwrap_or_default()).await;
+    }
     // The lease comes last: while the rule was set, an earlier lease may have run out.
     let mut leases = node.lease.subscribe();
     let until = loop {

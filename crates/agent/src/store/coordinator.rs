@@ -151,7 +151,10 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         let problem = log_problem(cx, &takeover, &answers).or_else(|| backup_problem(cx, &order, had_backup));
         cx.node.store.set_problem(StoreTask::Coordinator, problem);
         if is_done {
-            ticks.tick().await;
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = cx.node.store.ship_now.notified() => {}
+            }
         } else {
             sleep(RETRY_INTERVAL.min(cx.config.interval)).await;
         }

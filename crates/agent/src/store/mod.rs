@@ -7,7 +7,9 @@
 //!
 //! Nothing here is in consensus, and nothing needs a fence: two shippers write the same bytes, and the store
 //! never restores what a stale primary has written. No commit and no failover waits for these tasks.
+//! Only in a group of one, the start and the clean stop do (`admission.rs`).
 
+mod admission;
 mod backup;
 mod connection;
 mod coordinator;
@@ -29,6 +31,7 @@ use trine_protocol::ClusterState;
 use crate::config::StoreConfig;
 use crate::node::Node;
 
+pub(crate) use admission::{fence_when_lost, ship_rest};
 pub(crate) use coordinator::next_sample;
 pub(crate) use schedule::request_backup;
 pub(crate) use shipper::accept_order;
@@ -61,6 +64,7 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
                 shipper::keep_log(&cx),
                 schedule::make_backups(&cx),
                 verifier::verify_backups(&cx),
+                admission::admit_clients(&cx),
             );
         };
         if let Err(error) = threads.run(Box::pin(tasks)).await {

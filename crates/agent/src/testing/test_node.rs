@@ -97,6 +97,7 @@ impl TestNode {
             verify_now: Notify::new(),
             low_disk_space: watch::Sender::default(),
             store: crate::node::StoreState::default(),
+            claim: None,
             dns_problem: watch::Sender::default(),
             restart: watch::Sender::default(),
             inspect_now: Notify::new(),

@@ -7,7 +7,7 @@ use clap::Args;
 /// Which cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClusterArgs {
-    /// A local cluster's folder
+    /// A local cluster's folder, or that of a group of one
     #[arg(long, conflicts_with_all = ["api", "token_file", "ca"])]
     pub(crate) dir: Option<PathBuf>,
     /// The API of a node; may be repeated

@@ -6,6 +6,8 @@ use clap::Args;
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
+use super::solo::SoloArgs;
+
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
     /// The cluster's name
@@ -49,12 +51,14 @@ pub(crate) struct CertArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
-    /// The node's configuration
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: PathBuf,
+    /// The node's configuration. With --solo: settings to merge into it
+    #[arg(long, value_name = "FILE", required_unless_present = "solo")]
+    pub(crate) config: Option<PathBuf>,
     /// Leave the terminal's session (for local clusters)
     #[arg(long, hide = true)]
     pub(crate) session: bool,
+    #[command(flatten)]
+    pub(crate) instance: SoloArgs,
 }
 
 #[derive(Debug, Args)]

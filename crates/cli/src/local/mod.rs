@@ -11,6 +11,7 @@ mod ports;
 mod processes;
 mod up;
 
+pub(crate) use access::check as check_access;
 pub(crate) use cluster::LocalCluster;
 pub(crate) use down::{down, running_process, stop_all};
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::sleep;
-use trine_protocol::Position;
+use trine_protocol::{Epoch, Position};
 use trine_store::{CHUNK_BYTES, FileChunk, LogHistory, LogReader};
 use trine_volume::{SnapshotChunk, Volume, VolumeSnapshot};
 
@@ -127,6 +127,17 @@ impl BackupSource for VolumeBackups {
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
         self.0.recover(folder, log, progress).await
+    }
+
+    async fn take_over(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        _epoch: Epoch,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        self.0.recover(folder, log, progress).await?;
+        self.0.adopt(folder).map(drop)
     }
 }
 

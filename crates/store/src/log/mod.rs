@@ -118,6 +118,15 @@ impl Store {
         decoded.filter(is_whole).ok_or_else(|| self.undecodable(&name))
     }
 
+    /// The history of the newest epoch. `None`: the store has no log.
+    ///
+    /// # Errors
+    /// The history is damaged, or the storage fails.
+    pub async fn newest_history(&self) -> Result<Option<LogHistory>, StoreError> {
+        let Some(epoch) = self.newest_epoch().await? else { return Ok(None) };
+        self.read_history(epoch).await.map(Some)
+    }
+
     /// The newest epoch with a history.
     pub(crate) async fn newest_epoch(&self) -> Result<Option<Epoch>, StoreError> {
         let objects = self.list(EPOCHS, "").await?;

@@ -31,14 +31,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::timeout;
-use trine_protocol::Position;
+use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
 use super::dialect::{Dialect, GtidSet};
 use super::log_end;
+use super::paths::own;
 use super::session::MysqlSession;
 use super::state::Mysql;
-use crate::common::files::remove_tree;
+use crate::common::files::{remove_file, remove_tree};
 use crate::guard::blocking;
 use crate::{BackupSource, EngineError, LogRead, Snapshot};
 use log_file::LogFormat;
@@ -208,7 +209,20 @@ impl BackupSource for MysqlBackups {
         log: LogReader,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
-        self.mysql.recover(folder, log, progress).await
+        self.mysql.recover(folder, log, progress).await?;
+        // A new cluster begins a new log.
+        remove_file(&folder.join(own::COPIED_TO))
+    }
+
+    async fn take_over(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        _epoch: Epoch,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        self.mysql.recover(folder, log, progress).await?;
+        self.mysql.install_recovered(folder).await
     }
 
     async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError> {

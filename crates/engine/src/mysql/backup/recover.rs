@@ -15,7 +15,8 @@ use trine_store::LogReader;
 
 use super::relay_writer::{RelayWriter, describe, file_name};
 use crate::EngineError;
-use crate::common::files::{give_tree, remove_file};
+use crate::common::adoption::Adoption;
+use crate::common::files::{give_tree, remove_file, sync_all};
 use crate::common::{safe_fs, startup};
 use crate::mysql::dialect::Dialect;
 use crate::mysql::dialect::mariadb::last_in_list;
@@ -110,9 +111,19 @@ impl Mysql {
         startup::stop_private_run(&mut server, Signal::TERM, &private_log).await?;
         remove_file(&socket)?;
         remove_relay_logs(data)?;
-        remove_file(&data.join(own::COPIED_TO))?;
         // Only the copy of a cluster is adopted with its database `trine`.
         self.account.write(&data.join(own::IDENTITY), format!("{}\n", self.config.identity).as_bytes())
+    }
+
+    /// Makes the result of [`recover`](Self::recover) this node's copy. Like a copy from another node, it has
+    /// its position and its epochs, and no binary log.
+    pub(super) async fn install_recovered(&self, data: &Path) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        sync_all(data).await?;
+        Adoption::resume(data, &self.paths.adopting, (self.copy_state(), &self.paths.data))?;
+        let adoption = Adoption::begin(&self.account, data, &self.paths.adopting, &self.paths.fresh)?;
+        self.forget_epochs()?;
+        self.paths.identity.replace(self.config.identity, || adoption.complete(&self.paths.data))
     }
 
     fn applier(&self) -> &'static Applier {

@@ -171,7 +171,20 @@ impl BackupSource for PostgresBackups {
         log: LogReader,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
-        self.postgres.recover(folder, log, progress).await
+        let timeline = log.history.epoch.next();
+        self.postgres.recover(folder, log, timeline, progress).await
+    }
+
+    async fn take_over(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        epoch: Epoch,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        // An instance that was replaced may still ship log under any lower number.
+        self.postgres.recover(folder, log, Epoch(epoch.0.saturating_sub(1)), progress).await?;
+        self.postgres.install_recovered(folder).await
     }
 
     async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError> {

@@ -9,10 +9,12 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use trine_protocol::Epoch;
 use trine_store::LogReader;
 
 use super::wal::{WalLayout, to_index};
 use crate::EngineError;
+use crate::common::adoption::Adoption;
 use crate::common::files::give_tree;
 use crate::common::safe_fs;
 use crate::postgres::Postgres;
@@ -23,10 +25,12 @@ use crate::postgres::private_run::PrivateRun;
 use crate::postgres::timeline;
 
 impl Postgres {
+    /// Replays `log` onto the files in `data`. The copy ends on the new timeline `next`.
     pub(super) async fn recover(
         &self,
         data: &Path,
         mut log: LogReader,
+        next: Epoch,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
         let binaries = PgBinaries::find(self.config.bin_dir.as_deref(), data_major(data))?;
@@ -46,6 +50,12 @@ impl Postgres {
             let text = lines.collect::<Vec<_>>().concat();
             self.account.write(&wal.join(timeline::file_name(log.history.epoch.0)), text.as_bytes())?;
         }
+        timeline::create_history_files(
+            &wal,
+            &self.account,
+            log.history.epoch.0 + 1,
+            next.0.saturating_sub(1),
+        )?;
         // PostgreSQL removes the files after the end of the replay.
         let starts =
             (layout.segment_start(log.from)..log.to).step_by(to_index(layout.segment).unwrap_or(usize::MAX));
@@ -62,8 +72,22 @@ impl Postgres {
         recovered?;
         remove_tree(&private.folder)?;
         let timeline = ControlData::read(&binaries, &self.account, data).await?.timeline;
+        if timeline != next.0 {
+            let why = format!("PostgreSQL has begun the timeline {timeline} instead of {next}");
+            return Err(EngineError::RestoreFailed(why));
+        }
         check_end(&wal, layout, &log, timeline, &first_lengths)?;
         sync_all(data).await
+    }
+
+    /// Makes the result of [`recover`](Self::recover) this node's copy, and changes nothing in it.
+    pub(super) async fn install_recovered(&self, data: &Path) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        let binaries = PgBinaries::find(self.config.bin_dir.as_deref(), data_major(data))?;
+        let identity = ControlData::read(&binaries, &self.account, data).await?.identity;
+        Adoption::resume(data, &self.paths.adopting, (self.copy_state(), &self.paths.data))?;
+        let adoption = Adoption::begin(&self.account, data, &self.paths.adopting, &self.paths.fresh)?;
+        self.paths.identity.replace(identity, || adoption.complete(&self.paths.data))
     }
 
     /// Writes the log into WAL files. The rest of the last file is zero.

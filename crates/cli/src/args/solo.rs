@@ -1,0 +1,53 @@
+//! The arguments of a group of one.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use trine_platform::HostAddress;
+
+pub(super) const AGENT_HELP: &str = "\
+Run this machine's node.
+
+A node of a cluster:
+  trine agent --config DIR/trine.toml
+
+A group of one: a single instance, whose only other copy is the store. The instance restores the database \
+from the store, or creates it. A second instance waits, and takes over when the first one has stopped or is \
+lost. The commits of about the last second are lost with a machine.
+  trine agent --solo --store URL --key-file store.key";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "A group of one")]
+pub(crate) struct SoloArgs {
+    /// Run a single instance that is claimed in the store, and restored from it
+    #[arg(long, requires_all = ["store", "key_file"])]
+    pub(crate) solo: bool,
+    /// The store, such as s3://BUCKET/PREFIX or file:///PATH
+    #[arg(long, value_name = "URL", requires = "solo")]
+    pub(crate) store: Option<String>,
+    /// The store's key, from `trine store create-key`
+    #[arg(long, value_name = "FILE", requires = "solo")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// The instance's folder
+    #[arg(long, default_value = "/var/lib/trine", requires = "solo")]
+    pub(crate) dir: PathBuf,
+    /// The database's name in the store; instances with the same name replace each other
+    #[arg(long, value_name = "NAME", default_value = "main", requires = "solo")]
+    pub(crate) cluster: String,
+    /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
+    #[arg(long, default_value = "postgres", requires = "solo")]
+    pub(crate) engine: String,
+    /// The address at which clients reach this instance [default: that of the default route]
+    #[arg(long, requires = "solo")]
+    pub(crate) address: Option<HostAddress>,
+    /// How long the instance serves without an answer of the store, and how long the next one waits for it
+    #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1000..=600_000))]
+    pub(crate) lease_ms: u64,
+    /// One setting of trine.toml, such as store.interval_ms=500; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "solo")]
+    pub(crate) set: Vec<String>,
+    /// Start although the store has lost a part of its log
+    #[arg(long, requires = "solo")]
+    pub(crate) accept_data_loss: bool,
+}

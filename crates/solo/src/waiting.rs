@@ -1,0 +1,106 @@
+//! Waits until the claim is free, and takes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use trine_platform::{Clock, error_chain};
+use trine_protocol::Epoch;
+use trine_store::{Store, StoreError};
+
+use crate::folder::SoloFolder;
+use crate::record::ClaimRecord;
+use crate::rules::{ClaimHolder, ClaimWatcher, first_epoch_after};
+
+/// How often a waiting instance looks at the store during one lease.
+const POLLS_PER_LEASE: u32 = 10;
+/// How long one look and the claim may take.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An instance without the claim.
+#[derive(Debug)]
+pub(crate) struct WaitingInstance {
+    store: Store,
+    clock: Arc<dyn Clock>,
+    folder: Arc<SoloFolder>,
+    /// The claim to write, without what it takes over from the newest record.
+    own: ClaimRecord,
+    watcher: ClaimWatcher,
+    /// The newest record, and its number.
+    newest: Option<(u64, ClaimRecord)>,
+}
+
+impl WaitingInstance {
+    /// `address` and `lease` are what the claim will say.
+    pub(crate) fn new(
+        store: Store,
+        clock: Arc<dyn Clock>,
+        folder: Arc<SoloFolder>,
+        (address, lease): (String, Duration),
+    ) -> Self {
+        let holder = uuid::Uuid::new_v4().to_string();
+        let own = ClaimRecord { holder, address, epoch: Epoch::ZERO, lease, served: None };
+        Self { store, clock, folder, own, watcher: ClaimWatcher::default(), newest: None }
+    }
+
+    /// Returns when this instance has the claim.
+    ///
+    /// # Errors
+    /// The newest record is damaged, or has an unknown key. Other failures of the store are waited out.
+    pub(crate) async fn claim(mut self) -> Result<(ClaimHolder, ClaimRecord), StoreError> {
+        loop {
+            let failure = match timeout(ATTEMPT_TIMEOUT, self.attempt()).await {
+                Ok(Ok(Some(claimed))) => return Ok(claimed),
+                Ok(Ok(None)) => None,
+                Ok(Err(error @ (StoreError::Damaged { .. } | StoreError::WrongKey { .. }))) => {
+                    return Err(error);
+                }
+                Ok(Err(error)) => Some(error_chain(&error)),
+                Err(_) => Some("it does not answer".to_owned()),
+            };
+            if let Some(why) = failure {
+                self.folder.set_phase(Some(&format!("it waits for the store: {why}")));
+                // The holder may not have reached the store either. It loses no commit if it goes on.
+                self.watcher = ClaimWatcher::default();
+            }
+            let poll = self.own.lease / POLLS_PER_LEASE;
+            let left = self.watcher.time_left(self.clock.now()).filter(|left| !left.is_zero());
+            sleep(left.map_or(poll, |left| left.min(poll))).await;
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<Option<(ClaimHolder, ClaimRecord)>, StoreError> {
+        let asked = self.clock.now();
+        let known = self.newest.as_ref().map_or(0, |(number, _)| *number);
+        if let Some(number) = self.store.newest_claim(known).await? {
+            let Some(record) = self.store.read_claim(number).await? else { return Ok(None) };
+            self.newest = Some((number, record));
+        }
+        // The same holds for an outage that has only delayed the answer.
+        if self.clock.now().since(asked) > self.own.lease / 2 && known > 0 {
+            self.watcher = ClaimWatcher::default();
+        }
+        let (newest, record) = self.newest.as_ref().map_or((0, None), |(n, record)| (*n, Some(record)));
+        self.watcher.observe(newest, record.map_or(Duration::ZERO, |record| record.lease), self.clock.now());
+        let Some(number) = self.watcher.number_to_claim(self.clock.now()) else {
+            if let Some(ClaimRecord { address, lease, .. }) = record {
+                let seconds = lease.as_secs_f64();
+                let text =
+                    format!("it waits until the instance at {address} stops, or is silent for {seconds} s");
+                self.folder.set_phase(Some(&text));
+            }
+            return Ok(None);
+        };
+        // A copy of a store has the log, but no claims.
+        let logged = self.store.newest_history().await?.map(|history| history.epoch);
+        let used = logged.max(record.map(|record| record.epoch)).unwrap_or(Epoch::ZERO);
+        let served = record.and_then(|record| record.served.clone());
+        let claim = ClaimRecord { epoch: first_epoch_after(used), served, ..self.own.clone() };
+        let sent = self.clock.now();
+        if !self.store.create_claim(number, &claim).await? {
+            return Ok(None);
+        }
+        let highest = self.store.newest_claim(newest).await?.unwrap_or(0);
+        Ok(ClaimHolder::conclude(number, sent, claim.lease, highest).map(|holder| (holder, claim)))
+    }
+}

@@ -1,0 +1,82 @@
+//! The objects of a group of one: its numbered claims, and its secrets. Their content is the caller's.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{Store, StoreError};
+
+pub(crate) const CLAIMS: &str = "claims";
+const SECRETS: &str = "secrets/solo";
+
+impl Store {
+    /// Creates the claim with this number. `true`: the store has exactly `claim` under this number, perhaps
+    /// from an earlier call. `false`: the number belongs to somebody else.
+    ///
+    /// # Errors
+    /// The storage fails. The claim may or may not exist then.
+    pub async fn create_claim(&self, number: u64, claim: &impl Serialize) -> Result<bool, StoreError> {
+        match self.create_json(&claim_name(number), claim).await {
+            Ok(()) => Ok(true),
+            // The other writer may have a newer key.
+            Err(StoreError::Conflict(_) | StoreError::WrongKey { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The highest number of a claim, if it is above `after`.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn newest_claim(&self, after: u64) -> Result<Option<u64>, StoreError> {
+        let objects = self.list(CLAIMS, &format!("{after:020}")).await?;
+        Ok(objects.iter().filter_map(|object| object.name.parse().ok()).max().filter(|last| *last > after))
+    }
+
+    /// Reads a claim. `None`: it was deleted.
+    ///
+    /// # Errors
+    /// The claim is damaged or has an unknown key, or the storage fails.
+    pub async fn read_claim<T: DeserializeOwned>(&self, number: u64) -> Result<Option<T>, StoreError> {
+        match self.read_json(&claim_name(number)).await {
+            Err(error) if error.is_missing() => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Deletes a claim. Succeeds if there is none.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn delete_claim(&self, number: u64) -> Result<(), StoreError> {
+        self.delete(&claim_name(number)).await
+    }
+
+    /// Reads the secrets of a group of one. `None`: the store has none.
+    ///
+    /// # Errors
+    /// The object is damaged, or the storage fails.
+    pub async fn read_secrets<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
+        match self.read_json(SECRETS).await {
+            Err(error) if error.is_missing() => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Stores `secrets`, unless the store has some. Returns those that the store has afterwards.
+    ///
+    /// # Errors
+    /// The object is damaged, or the storage fails.
+    pub async fn create_secrets<T: Serialize + DeserializeOwned>(
+        &self,
+        secrets: &T,
+    ) -> Result<T, StoreError> {
+        match self.create_json(SECRETS, secrets).await {
+            Ok(()) | Err(StoreError::Conflict(_)) => self.read_json(SECRETS).await,
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn claim_name(number: u64) -> String {
+    format!("{CLAIMS}/{number:020}")
+}
