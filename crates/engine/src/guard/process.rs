@@ -23,7 +23,7 @@ use rustix::time::{
 
 use super::container::ContainerProcesses;
 use super::messages::{DatabaseExit, GuardEvent, GuardRequest, LaunchSpec};
-use super::process_tree::{kill_all, kill_and_reap_all, pid};
+use super::process_tree::{kill_all, kill_and_free, kill_and_reap_all, pid};
 
 /// The maximum number of messages that are kept for later.
 const MAX_PENDING_MESSAGES: usize = 20;
@@ -158,6 +158,8 @@ impl Guard {
                 }
                 if late {
                     self.abort_volume();
+                } else if !ended {
+                    kill_and_free(self.database);
                 }
                 let status = kill_and_reap_all(self.database).or(status);
                 self.terminate_container();

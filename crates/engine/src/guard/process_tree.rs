@@ -33,6 +33,17 @@ pub(super) fn kill_and_reap_all(first: Pid) -> Option<WaitStatus> {
     }
 }
 
+/// Sends SIGKILL to all descendants, and helps to free the memory of `first`. Blocks no longer than a wait
+/// for the end of `first` would.
+pub(super) fn kill_and_free(first: Pid) {
+    // The descriptor is opened first, because the kernel accepts help only for a short time after the signal.
+    let fd = pidfd_open(first, PidfdFlags::empty());
+    kill_all(first);
+    if let Ok(fd) = fd {
+        trine_platform::free_memory_of_killed(fd);
+    }
+}
+
 /// Sends SIGKILL to all descendants, without waiting.
 pub(super) fn kill_all(first: Pid) {
     let first = first.as_raw_nonzero().get().unsigned_abs();

@@ -1,5 +1,5 @@
-//! The maintenance that a primary's agent does at once and then regularly: of the cluster's accounts and
-//! tables, and of the users' scheduled events.
+//! The maintenance that a primary's agent does after its promotion and then regularly: of the cluster's
+//! accounts and tables, and of the users' scheduled events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between two checks until the epoch's first transaction is there.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The pause before the first check. Clients wait for the barrier in this time, and the logins of a check
+/// would compete with it.
+const FIRST_PAUSE: Duration = Duration::from_millis(150);
+
 /// The state of the maintenance in one epoch.
 #[derive(Debug, Default)]
 struct Maintenance {
@@ -35,7 +39,13 @@ impl Mysql {
     pub(in crate::mysql) fn start_maintenance(this: &Arc<Self>, epoch: Epoch) {
         let engine = Arc::downgrade(this);
         this.threads.spawn(async move {
-            let mut maintenance = Maintenance::default();
+            // The connection is taken at once, because a new one may be refused.
+            let session = match engine.upgrade() {
+                Some(engine) => engine.session().await.ok(),
+                None => return,
+            };
+            let mut maintenance = Maintenance { session, ..Maintenance::default() };
+            sleep(FIRST_PAUSE).await;
             loop {
                 let Some(engine) = engine.upgrade().filter(|e| e.leading() == Some(epoch)) else { return };
                 let pause = match maintenance.run_once(&engine, epoch).await {
