@@ -104,7 +104,9 @@ impl From<StoreError> for Failure {
             StoreError::NoSuchHold(_) | StoreError::HoldExists(_) | StoreError::InvalidHoldName(_) => {
                 Self::wrong_use(message)
             }
-            StoreError::Held { .. } => Self::not_safe(message),
+            StoreError::Held { .. } | StoreError::NoDescriptor(_) | StoreError::CopyInUse(_) => {
+                Self::not_safe(message)
+            }
             _ => Self::failed(message),
         }
     }

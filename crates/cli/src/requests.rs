@@ -69,11 +69,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         None => print::note(format!("The possible data loss is not known. {}", estimate.message)),
     }
     if let Some(end) = in_store.filter(|_| !args.ignore_store) {
-        return Err(Failure::not_safe(format!(
-            "the store has log up to {end}, which this failover would lose"
-        ))
-        .hint("nothing was changed; to keep this log: trine restore --in-place --to latest")
-        .add_hint("to go on without it, add --ignore-store"));
+        return Err(store_has_more(&end));
     }
     let request = Request::AcceptDataLoss { node: node.clone(), confirm: true };
     if let Some(consequence) = request.consequence(&before).filter(|_| !args.yes) {
@@ -94,6 +90,24 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let status =
         wait::until_done(itself.as_ref().unwrap_or(&client), &accepted, is_done, None, timeout).await?;
     print_primary(&args.options, &status)
+}
+
+/// The refusal of a failover with data loss. `end` is the end of the store's log, or the folder of a later
+/// incarnation, with `/` at its end.
+fn store_has_more(end: &str) -> Failure {
+    if end.ends_with('/') {
+        return Failure::not_safe(format!(
+            "the cluster was restored in place without this node, and has written to {end} in the store"
+        ))
+        .hint("nothing was changed; let this node reach the restored nodes, and it joins them by itself")
+        .add_hint(format!("if they are lost for ever, restore in place with --to latest --cluster {end}"))
+        .add_hint("--ignore-store goes on with the old data: if they still run, there are two primaries");
+    }
+    Failure::not_safe(format!("the store has log up to {end}, which this failover would lose"))
+        .hint("nothing was changed; a restore in place keeps this log, but needs a second node")
+        .add_hint("before you stop the agent, run: trine restore --in-place --to latest --dry-run")
+        .add_hint("after a restart of the agent, this failover may no longer be possible")
+        .add_hint("to go on without this log, add --ignore-store")
 }
 
 /// The size of the known loss in an estimate. Of two estimates, the one with the larger loss is based on more

@@ -80,7 +80,9 @@ fn failure(error: SoloError) -> Failure {
         SoloError::Store(error) => error.into(),
         SoloError::Config(error) => error.into(),
         SoloError::Agent(error) => daemon::failure(error),
-        SoloError::OtherDatabase { .. } | SoloError::FolderInUse(_) => Failure::wrong_use(error.to_string()),
+        SoloError::OtherDatabase { .. } | SoloError::FolderInUse(_) | SoloError::ForeignFolder(_) => {
+            Failure::wrong_use(error.to_string())
+        }
         error if error.is_refusal() => Failure::not_safe(error_chain(&error)),
         error => Failure::failed(error_chain(&error)),
     }

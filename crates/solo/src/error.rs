@@ -43,6 +43,13 @@ pub enum SoloError {
     /// Another process has the folder's lock.
     #[error("another instance runs in {}: stop it, or use another --dir", .0.display())]
     FolderInUse(PathBuf),
+    /// Another user could put links into the folder.
+    #[error(
+        "another user owns {} or can write to it: change its owner and run `chmod go-w`, or use \
+         another --dir",
+        .0.display()
+    )]
+    ForeignFolder(PathBuf),
     /// The configuration lacks `[store]`, or its engine has no backups.
     #[error("a group of one needs a store, and a database with backups")]
     NoStore,
@@ -81,10 +88,16 @@ pub enum SoloError {
          instance that has the disk. To begin anew, use another --cluster"
     )]
     NothingRestorable,
-    /// The instance has stopped without shipping its whole log.
+    /// The store has a database, but not its secrets.
     #[error(
-        "the instance has stopped, but the store may lack its last commits: start it again with the folder \
-         {} before another instance takes over",
+        "the store has a database, but lacks its passwords: put the object secrets/solo back, or make a new \
+         cluster with `trine restore`"
+    )]
+    NoSecrets,
+    /// The instance has stopped, and the store is not known to restore its whole log.
+    #[error(
+        "the instance has stopped, but the store may be unable to restore its last commits: start it again \
+         with the folder {} before another instance takes over",
         .0.display()
     )]
     NotShipped(PathBuf),
@@ -102,7 +115,11 @@ impl SoloError {
     pub const fn is_refusal(&self) -> bool {
         matches!(
             self,
-            Self::Unconditional | Self::OtherStore(_) | Self::Incomplete(_) | Self::NothingRestorable
+            Self::Unconditional
+                | Self::OtherStore(_)
+                | Self::Incomplete(_)
+                | Self::NothingRestorable
+                | Self::NoSecrets
         )
     }
 }

@@ -9,12 +9,12 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
-use rustix::process::{Flock, FlockType, fcntl_getlk};
+use rustix::process::{Flock, FlockType, fcntl_getlk, geteuid};
 use serde::{Deserialize, Serialize};
 use trine_platform::{Disk, FileDisk};
 use trine_protocol::Epoch;
@@ -73,9 +73,14 @@ impl SoloFolder {
     /// Creates the folder if it is missing, and locks it.
     ///
     /// # Errors
-    /// [`SoloError::FolderInUse`], or the folder can't be written.
+    /// [`SoloError::FolderInUse`], [`SoloError::ForeignFolder`], or the folder can't be written.
     pub fn lock(dir: &Path) -> Result<Self, SoloError> {
         create_folder(dir)?;
+        // The instance may run as root, and follows the links in this folder.
+        let found = fs::metadata(dir).map_err(SoloError::file("read", dir))?;
+        if found.uid() != geteuid().as_raw() || found.mode() & 0o022 != 0 {
+            return Err(SoloError::ForeignFolder(dir.to_owned()));
+        }
         let path = dir.join(LOCK);
         let lock = File::create(&path).map_err(SoloError::file("create", &path))?;
         match fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive) {
@@ -172,7 +177,7 @@ mod tests {
     #[test]
     fn only_data_that_no_client_has_used_is_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = SoloFolder::lock(dir.path()).unwrap();
+        let folder = SoloFolder::lock(&dir.path().join("solo")).unwrap();
         fs::create_dir_all(folder.node().join("unknown")).unwrap();
         assert!(folder.renew_node("s", Epoch(2)).unwrap().unwrap().join("unknown").exists());
         fs::create_dir(folder.node().join("half-restored")).unwrap();
@@ -181,5 +186,15 @@ mod tests {
         folder.change_record(|record| record.epochs.push(Epoch(4))).unwrap();
         let kept = folder.renew_node("s", Epoch(8)).unwrap().unwrap();
         assert!(kept.ends_with("kept-before-epoch-8") && kept.join("solo/disk.json").exists());
+    }
+
+    #[test]
+    fn a_folder_that_others_can_write_to_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        for mode in [0o775, 0o1757] {
+            fs::set_permissions(dir.path(), Permissions::from_mode(mode)).unwrap();
+            assert!(matches!(SoloFolder::lock(dir.path()), Err(SoloError::ForeignFolder(_))));
+        }
+        assert!(!dir.path().join(LOCK).exists());
     }
 }

@@ -14,10 +14,10 @@ use trine_agent::{AgentError, Config, StoreClaim, VolumeSection, load_store_keys
 use trine_engine::OffsetUnit;
 use trine_platform::{Clock, error_chain};
 use trine_protocol::Position;
-use trine_store::{BucketError, NewSeries, Store, StoreError};
+use trine_store::{BucketError, Descriptor, NewSeries, Store, StoreError};
 
 use crate::keeper::{ClaimKeeper, PromotionRequest};
-use crate::origin::{DataOrigin, OriginFacts, is_behind_store};
+use crate::origin::{DataOrigin, OriginFacts, has_inherited_commits, is_behind_store};
 use crate::restore::{end_database, restore};
 use crate::waiting::WaitingInstance;
 use crate::{SoloError, SoloFolder, SoloSecrets};
@@ -62,7 +62,7 @@ pub struct SoloRuntimes {
 /// How an instance has ended. Its database has ended, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SoloEnding {
-    /// It was asked to stop. Unless it was replaced before, the store has each acknowledged commit.
+    /// It was asked to stop. If it had the claim, the store has each commit that it has acknowledged.
     Stopped,
     /// It was replaced, or its disk is outdated. It should begin again, in a new process.
     Restart,
@@ -101,7 +101,9 @@ impl SoloInstance {
         if !shutdown.is_cancelled() {
             return Ok(SoloEnding::Restart);
         }
-        if keeper.has_unshipped_commits() && !keeper.is_lost() {
+        let has_unshipped = keeper.has_unshipped_commits()
+            || has_inherited_commits(self.folder.record()?.as_ref(), keeper.served().as_ref());
+        if has_unshipped && !keeper.is_lost() {
             return Err(SoloError::NotShipped(self.folder.path().to_owned()));
         }
         Ok(SoloEnding::Stopped)
@@ -148,6 +150,7 @@ impl SoloInstance {
         let wanted = describe(&new.engine, &new.preset);
         let settings = config.store.as_ref().ok_or(SoloError::NoStore)?;
         let (bucket, keys) = (settings.url.bucket()?, load_store_keys(&settings.key_file)?);
+        Descriptor::check_not_missing(&*bucket, &new.series).await?;
         let (store, features) = match Store::open_or_create(bucket, new, keys, false).await {
             Err(StoreError::Unconditional) => return Err(SoloError::Unconditional),
             opened => opened?,
@@ -191,7 +194,9 @@ impl SoloInstance {
         let origin = facts.choose(&store).await?;
         let secrets = match store.read_secrets().await? {
             Some(secrets) => secrets,
-            None => store.create_secrets(&self.new_secrets).await?,
+            None if matches!(origin, DataOrigin::Nowhere) => store.create_secrets(&self.new_secrets).await?,
+            // New passwords would not open the database, and would replace the last copy of the real ones.
+            None => return Err(SoloError::NoSecrets),
         };
         let engine = || trine_agent::engine(config, &secrets.secrets, self.clock.clone());
         if let DataOrigin::Disk = origin {
@@ -213,8 +218,8 @@ impl SoloInstance {
             let (point, unit) = (planned.1.point, OffsetUnit::of_store(store.descriptor()));
             let phase = format!("it restores the database up to position {}", unit.format(point.position));
             self.folder.set_phase(Some(&phase));
+            text = facts.describe_restore(point, unit, |position| planned.0.contains(position));
             restore(&*engine()?, &config.dir, &store, *planned, epoch).await?;
-            text = facts.describe_restore(point, unit);
         }
         if let Some(kept) = kept {
             text = format!("{text}; this disk's earlier data is kept in {}", kept.display());

@@ -2,7 +2,7 @@
 
 use trine_engine::OffsetUnit;
 use trine_protocol::{Epoch, Position};
-use trine_store::{Catalog, RestorePlan, RestorePoint, RestoreTarget, Store, StoreError};
+use trine_store::{Catalog, LogHistory, RestorePlan, RestorePoint, RestoreTarget, Store, StoreError};
 
 use crate::SoloError;
 use crate::folder::DiskRecord;
@@ -37,10 +37,14 @@ impl OriginFacts<'_> {
     }
 
     /// The position that the store has had, if a restore up to `end` lacks it.
-    fn missing(&self, newest: Epoch, end: Position) -> Option<Position> {
-        // A later epoch may have cut an incomplete record off the end.
-        let restored = Position { epoch: newest, offset: end.offset };
-        self.served.map(|served| served.stored).filter(|stored| restored < *stored)
+    fn missing(&self, newest: &LogHistory, end: Position) -> Option<Position> {
+        let stored = self.served?.stored;
+        // A later epoch may have cut off an incomplete record, or log whose loss a person has accepted.
+        let is_missing = match newest.shared_with(stored.epoch) {
+            Some(shared) => end.offset < stored.offset.min(shared),
+            None => newest.epoch < stored.epoch,
+        };
+        is_missing.then_some(stored)
     }
 
     /// Chooses the origin. Changes nothing.
@@ -48,8 +52,8 @@ impl OriginFacts<'_> {
     /// # Errors
     /// [`SoloError::Incomplete`], [`SoloError::NothingRestorable`], or the store fails.
     pub(crate) async fn choose(&self, store: &Store) -> Result<DataOrigin, SoloError> {
-        let newest = store.newest_history().await?.map(|history| history.epoch);
-        if self.allows_disk(newest.unwrap_or(Epoch::ZERO)) {
+        let newest = store.newest_history().await?;
+        if self.allows_disk(newest.as_ref().map_or(Epoch::ZERO, |history| history.epoch)) {
             return Ok(DataOrigin::Disk);
         }
         let Some(newest) = newest else { return self.begin_anew(store).await };
@@ -73,7 +77,7 @@ impl OriginFacts<'_> {
             }
             plan => plan?,
         };
-        if let Some(had) = self.missing(newest, plan.point.position).filter(|_| !self.accepts_loss) {
+        if let Some(had) = self.missing(&newest, plan.point.position).filter(|_| !self.accepts_loss) {
             let had = unit.format(had);
             return Err(SoloError::Incomplete(format!(
                 "the log in the store ends at {end}, but has reached {had}"
@@ -91,11 +95,17 @@ impl OriginFacts<'_> {
     }
 
     /// Says for people what a restore up to `point` loses. All times are from the clock of the instance that
-    /// has written the log.
-    pub(crate) fn describe_restore(&self, point: RestorePoint, unit: OffsetUnit) -> String {
+    /// has written the log. `is_in_history` says whether a position is a part of the newest history.
+    pub(crate) fn describe_restore(
+        &self,
+        point: RestorePoint,
+        unit: OffsetUnit,
+        is_in_history: impl Fn(Position) -> bool,
+    ) -> String {
+        let is_restored = |stored: Position| is_in_history(stored) && point.position.offset >= stored.offset;
         let time = point.time_ms.map_or_else(|| "an unknown time".to_owned(), format_time);
         let loss = match self.served {
-            Some(ServedLog { address, stored, is_complete: true, .. }) if point.position >= *stored => {
+            Some(ServedLog { address, stored, is_complete: true, .. }) if is_restored(*stored) => {
                 format!("no commit is lost: the instance at {address} has stopped cleanly")
             }
             Some(ServedLog { address, until_ms, .. }) => format!(
@@ -109,6 +119,13 @@ impl OriginFacts<'_> {
             unit.format(point.position)
         )
     }
+}
+
+/// Whether the disk may have commits of an earlier process that the store lacks.
+pub(crate) fn has_inherited_commits(disk: Option<&DiskRecord>, served: Option<&ServedLog>) -> bool {
+    disk.zip(served).is_some_and(|(disk, served)| {
+        !served.is_complete && !disk.is_outdated && disk.epochs.contains(&served.stored.epoch)
+    })
 }
 
 /// Whether the store has log after `position`, the end of the disk's log. The disk may be an old snapshot.
@@ -163,9 +180,13 @@ mod tests {
     fn log_that_the_store_has_had_is_missed() {
         let served = served(at(4, 100), false);
         let facts = OriginFacts { disk: None, served: Some(&served), accepts_loss: false };
-        let misses = |newest, end| facts.missing(Epoch(newest), end).is_some();
-        assert!(misses(4, at(4, 99)) && misses(2, at(2, 500)));
-        assert!(!misses(4, at(4, 100)) && !misses(6, at(4, 99)));
+        let misses = |earlier: &[Position], newest, end| {
+            facts.missing(&LogHistory { earlier: earlier.to_vec(), epoch: Epoch(newest) }, end).is_some()
+        };
+        assert!(misses(&[], 4, at(4, 99)) && misses(&[], 2, at(2, 500)) && !misses(&[], 4, at(4, 100)));
+        assert!(misses(&[at(4, 99)], 6, at(4, 98)) && !misses(&[at(4, 99)], 6, at(4, 99)));
+        assert!(misses(&[at(4, 120)], 6, at(4, 99)) && !misses(&[at(4, 120)], 6, at(4, 100)));
+        assert!(!misses(&[at(2, 50)], 6, at(2, 50)), "a person has accepted the loss of epoch 4");
     }
 
     #[test]
@@ -176,6 +197,7 @@ mod tests {
             facts.describe_restore(
                 RestorePoint { position: at(4, offset), time_ms: Some(1500) },
                 OffsetUnit::Bytes,
+                |_| true,
             )
         };
         assert!(text(true, 100).contains("no commit is lost"));
@@ -183,5 +205,25 @@ mod tests {
         let crash = text(false, 100);
         assert!(crash.contains("0/00000064, as of 1970-01-01T00:00:01.500Z; later"), "{crash}");
         assert!(crash.ends_with("until 1970-01-01T00:00:07.000Z"), "{crash}");
+    }
+
+    #[test]
+    fn a_clean_stop_that_a_later_epoch_has_cut_off_is_a_loss() {
+        let served = served(at(4, 100), true);
+        let facts = OriginFacts { disk: None, served: Some(&served), accepts_loss: false };
+        let point = RestorePoint { position: at(6, 200), time_ms: None };
+        assert!(
+            facts.describe_restore(point, OffsetUnit::Bytes, |_| false).contains("later commits are lost")
+        );
+    }
+
+    #[test]
+    fn only_the_disk_of_an_instance_that_has_crashed_has_its_commits() {
+        let has = |epoch, is_outdated, is_complete| {
+            let disk = DiskRecord { store: "s".into(), epochs: vec![Epoch(epoch)], is_outdated };
+            has_inherited_commits(Some(&disk), Some(&served(at(4, 100), is_complete)))
+        };
+        assert!(has(4, false, false));
+        assert!(!has(4, false, true) && !has(4, true, false) && !has(6, false, false));
     }
 }

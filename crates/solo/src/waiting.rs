@@ -69,6 +69,16 @@ impl WaitingInstance {
         }
     }
 
+    /// Reads the records after the newest known one. A listing may be old. An instance that fell behind the
+    /// holder would claim a number that the holder has deleted.
+    async fn follow_chain(&mut self) -> Result<(), StoreError> {
+        loop {
+            let next = self.newest.as_ref().map_or(1, |(number, _)| number.saturating_add(1));
+            let Some(record) = self.store.read_claim(next).await? else { return Ok(()) };
+            self.newest = Some((next, record));
+        }
+    }
+
     async fn attempt(&mut self) -> Result<Option<(ClaimHolder, ClaimRecord)>, StoreError> {
         let asked = self.clock.now();
         let known = self.newest.as_ref().map_or(0, |(number, _)| *number);
@@ -76,6 +86,7 @@ impl WaitingInstance {
             let Some(record) = self.store.read_claim(number).await? else { return Ok(None) };
             self.newest = Some((number, record));
         }
+        self.follow_chain().await?;
         // The same holds for an outage that has only delayed the answer.
         if self.clock.now().since(asked) > self.own.lease / 2 && known > 0 {
             self.watcher = ClaimWatcher::default();
@@ -98,9 +109,76 @@ impl WaitingInstance {
         let claim = ClaimRecord { epoch: first_epoch_after(used), served, ..self.own.clone() };
         let sent = self.clock.now();
         if !self.store.create_claim(number, &claim).await? {
+            return self.follow_chain().await.map(|()| None);
+        }
+        let created = self.clock.now();
+        let highest = self.store.newest_claim(newest).await?.unwrap_or(0);
+        // A slow listing may miss all renewals of a holder, who deletes the old ones meanwhile.
+        if self.clock.now().since(created) > claim.lease {
             return Ok(None);
         }
-        let highest = self.store.newest_claim(newest).await?.unwrap_or(0);
         Ok(ClaimHolder::conclude(number, sent, claim.lease, highest).map(|holder| (holder, claim)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use trine_protocol::Moment;
+    use trine_store::{Keyring, NewSeries, StoreUrl};
+
+    use super::*;
+
+    /// Goes on by one second whenever it is read.
+    #[derive(Debug, Default)]
+    struct SteppingClock(AtomicU64);
+
+    impl Clock for SteppingClock {
+        fn now(&self) -> Moment {
+            Moment::ZERO + Duration::from_secs(self.0.fetch_add(1, Ordering::Relaxed))
+        }
+
+        fn wall(&self) -> Duration {
+            Duration::ZERO
+        }
+    }
+
+    async fn instance(dir: &Path, lease: Duration) -> WaitingInstance {
+        let url: StoreUrl = dir.to_str().unwrap().parse().unwrap();
+        let new = NewSeries {
+            series: "s".into(),
+            cluster: "c".into(),
+            engine: "postgres".into(),
+            preset: None,
+            is_customized: false,
+            created_ms: 0,
+        };
+        let (bucket, keys) = (url.bucket().unwrap(), Keyring::generate().unwrap());
+        let (store, _) = Store::open_or_create(bucket, new, keys, false).await.unwrap();
+        let folder = Arc::new(SoloFolder::lock(&dir.join("solo")).unwrap());
+        WaitingInstance::new(store, Arc::new(SteppingClock::default()), folder, ("a".to_owned(), lease))
+    }
+
+    #[tokio::test]
+    async fn the_newest_record_is_found_without_a_listing() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut waiting = instance(dir.path(), Duration::from_secs(5)).await;
+        for number in 1..=3 {
+            assert!(waiting.store.create_claim(number, &waiting.own).await.unwrap());
+        }
+        waiting.follow_chain().await.unwrap();
+        assert_eq!(waiting.newest.map(|(number, _)| number), Some(3));
+    }
+
+    #[tokio::test]
+    async fn a_claim_counts_only_if_its_listing_takes_at_most_a_lease() {
+        for (lease_ms, counts) in [(5000, true), (500, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut waiting = instance(dir.path(), Duration::from_millis(lease_ms)).await;
+            assert_eq!(waiting.attempt().await.unwrap().is_some(), counts);
+            assert_eq!(waiting.store.newest_claim(0).await.unwrap(), Some(1));
+        }
     }
 }

@@ -35,7 +35,8 @@ impl<'a> StoreCopy<'a> {
     /// Tests the target, and compares it with the source.
     ///
     /// # Errors
-    /// [`StoreError::OtherCopy`]: the target has other content under one of the names. Or a storage fails.
+    /// [`StoreError::OtherCopy`]: the target has other content under one of the names.
+    /// [`StoreError::CopyInUse`], or a storage fails.
     pub async fn plan(source: &'a Store, target: &'a dyn Bucket) -> Result<Self, StoreError> {
         let series = &source.descriptor().series;
         if Descriptor::read(target, series).await?.is_some_and(|found| found != *source.descriptor()) {
@@ -43,6 +44,11 @@ impl<'a> StoreCopy<'a> {
         }
         BucketFeatures::probe(target, &source.full_name(PROBES)).await?;
         let listed = target.list(series, "").await.map_err(StoreError::bucket("list", series))?;
+        // Claims are not copied. So these are from an instance that has chosen its epochs in the target.
+        let claims = format!("{}/", source.full_name(CLAIMS));
+        if listed.iter().any(|object| object.name.starts_with(&claims)) {
+            return Err(StoreError::CopyInUse(series.clone()));
+        }
         let sizes: HashMap<String, u64> = listed.into_iter().map(|o| (o.name, o.size)).collect();
         let mut this = Self { source, target, missing: Vec::new(), present: 0 };
         for folder in LATE_FOLDERS.into_iter().rev() {

@@ -4,6 +4,7 @@ use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::keyring::random_hex;
+use crate::store::PROBES;
 use crate::{Bucket, BucketError, Keyring, StoreError};
 
 /// The name of the descriptor, below the folder of its series.
@@ -69,14 +70,36 @@ impl Descriptor {
     /// The storage fails.
     pub async fn list(bucket: &dyn Bucket) -> Result<Vec<Self>, StoreError> {
         let folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the folders"))?;
-        let read = async |series: &String| match Self::read(bucket, series).await {
-            Err(StoreError::Damaged { .. }) => Ok(None),
-            other => other,
-        };
-        let mut all: Vec<Self> =
-            try_join_all(folders.iter().map(read)).await?.into_iter().flatten().collect();
+        let reads: Vec<_> = folders.iter().map(|series| Self::read_if_intact(bucket, series)).collect();
+        let mut all: Vec<Self> = try_join_all(reads).await?.into_iter().flatten().collect();
         all.sort_by_key(|descriptor| descriptor.created_ms);
         Ok(all)
+    }
+
+    async fn read_if_intact(bucket: &dyn Bucket, series: &str) -> Result<Option<Self>, StoreError> {
+        match Self::read(bucket, series).await {
+            Err(StoreError::Damaged { .. }) => Ok(None),
+            other => other,
+        }
+    }
+
+    /// Checks that the folder of a series has a descriptor, or is unused. An interrupted first copy is
+    /// neither, and a new descriptor would hide this.
+    ///
+    /// # Errors
+    /// [`StoreError::NoDescriptor`], or the storage fails.
+    pub async fn check_not_missing(bucket: &dyn Bucket, series: &str) -> Result<(), StoreError> {
+        if Self::read(bucket, series).await?.is_some() {
+            return Ok(());
+        }
+        let listed = bucket.list(series, "").await.map_err(StoreError::bucket("list", series))?;
+        let probes = format!("{series}/{PROBES}/");
+        let is_unused = listed.iter().all(|object| object.name.starts_with(&probes));
+        // Another node may have begun the series meanwhile.
+        if is_unused || Self::read(bucket, series).await?.is_some() {
+            return Ok(());
+        }
+        Err(StoreError::NoDescriptor(series.to_owned()))
     }
 
     pub(crate) async fn read(bucket: &dyn Bucket, series: &str) -> Result<Option<Self>, StoreError> {

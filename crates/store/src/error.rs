@@ -44,6 +44,12 @@ pub enum StoreError {
          another store.url"
     )]
     NoSeries(String),
+    /// A folder has objects of a series, but no descriptor.
+    #[error(
+        "the folder {0} in the store has objects, but no store.json: complete `trine store copy`, or put \
+         this file back"
+    )]
+    NoDescriptor(String),
     /// A newer version has written the store.
     #[error("a newer version of trine has written this store (format {0}): use that version")]
     NewerFormat(u32),
@@ -106,6 +112,9 @@ pub enum StoreError {
     /// The target of a copy has other content under a name.
     #[error("the target already has {0} with other content: delete this object, or use another target")]
     OtherCopy(String),
+    /// The target of a copy has claims, so it may have epochs of its own.
+    #[error("an instance has run on {0} in the target, so a copy would mix two logs: use another target")]
+    CopyInUse(String),
     /// The target of a copy has refused a request, or has not answered.
     #[error("can't write {name} into the copy")]
     Copy {

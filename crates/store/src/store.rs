@@ -98,6 +98,14 @@ impl Store {
         &self.descriptor
     }
 
+    /// Describes all series in the same storage, oldest first.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn all_series(&self) -> Result<Vec<Descriptor>, StoreError> {
+        Descriptor::list(&*self.bucket).await
+    }
+
     /// Checks that the storage still has this series. A directory may be unmounted, and a bucket emptied.
     ///
     /// # Errors

@@ -209,7 +209,9 @@ fn in_place_keeps_what_a_failover_with_data_loss_would_lose() -> Result<()> {
             let asked = cluster.trine(&["failover", "--accept-data-loss"])?;
             Ok(expect(&asked, 3, "--ignore-store").is_ok())
         })?;
-        expect(&cluster.trine(&["failover", "--accept-data-loss", "--yes"])?, 3, "--in-place --to latest")?;
+        let refused = cluster.trine(&["failover", "--accept-data-loss", "--yes"])?;
+        expect(&refused, 3, "keeps this log, but needs a second node")?;
+        expect(&refused, 3, "--in-place --to latest --dry-run")?;
         cluster.kill_node(&standbys[0])?;
 
         // A new cluster goes on after a piece of the log was out of reach, too.

@@ -184,7 +184,12 @@ fn a_frozen_instance_is_fenced_and_comes_back_without_its_own_rows() {
             .and_then(|(_, rest)| rest.split('"').next())
             .context("no path")?;
         ensure!(fs::exists(format!("{kept}/data/PG_VERSION"))?, "{event}");
-        group.stop(&mut first)
+
+        // This looks like a tablespace, which no backup can restore.
+        fs::create_dir(group.dir("n1").join("node/data/pg_tblspc/1"))?;
+        ensure!(group.stop(&mut first).is_err(), "the stop has not reported what the store lacks");
+        ensure!(group.log("n1").contains("the store can't restore this database"), "no reason is logged");
+        Ok(())
     });
 }
 
@@ -250,6 +255,11 @@ fn a_start_that_would_lose_data_is_refused_and_a_late_piece_does_not_count() {
         refuses("n1", &["--cluster", "typo"], 3, "a database that this store does not have")?;
 
         let series = group.store.objects().join("solo-main");
+        for (name, words) in [("store.json", "but no store.json"), ("secrets", "lacks its passwords")] {
+            fs::rename(series.join(name), series.join("away"))?;
+            refuses("n2", &[], 3, words)?;
+            fs::rename(series.join("away"), series.join(name))?;
+        }
         let newest = fs::read_dir(series.join("log"))?.flatten().map(|piece| piece.path()).max();
         let (newest, late) = (newest.context("no log")?, series.join("late"));
         fs::rename(&newest, &late)?;

@@ -5,6 +5,8 @@
 use std::fs;
 use std::io::ErrorKind;
 
+use trine_store::Descriptor;
+
 use super::{Config, ConfigError};
 
 impl Config {
@@ -43,5 +45,11 @@ impl Config {
             Some(rest) => rest.split('.').next()?.parse().ok(),
             None => (rest.is_empty() || rest.starts_with('.')).then_some(0),
         }
+    }
+
+    /// Of `all` series, those that this cluster has written in a higher incarnation than `incarnation`.
+    #[must_use]
+    pub fn later_series<'a>(&self, incarnation: u64, all: &'a [Descriptor]) -> Vec<&'a Descriptor> {
+        all.iter().filter(|other| self.incarnation_of(&other.series) > Some(incarnation)).collect()
     }
 }

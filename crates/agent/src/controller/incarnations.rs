@@ -3,7 +3,7 @@
 //! # Invariants
 //! - Nodes of different incarnations can't call each other, so no vote, no lease and no data passes.
 //! - A restored cluster is created only after a majority of the voters has left the older incarnations. So no
-//!   older incarnation has a majority from then on.
+//!   older incarnation has a majority from then on, unless a person reforms it with `--accept-data-loss`.
 //! - A node leaves its incarnation by itself only for a higher one whose cluster is created. So a restore
 //!   that was given up takes no node from the cluster.
 
@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
+use crate::incarnation::{IncarnationSwitch, SwitchError};
 use crate::node::Node;
 use crate::restart::RestartReason;
 
@@ -55,8 +56,7 @@ impl IncarnationCheck {
         let theirs = node.peers.greet::<Greeting>(other).await.ok().filter(|g| g.incarnation != own)?;
         let incarnation = theirs.incarnation;
         let text = if theirs.replaces(own) {
-            node.restart.send_replace(Some(RestartReason::Restored { incarnation }));
-            format!("the cluster was restored in place: this node joins the incarnation {incarnation}")
+            join(node, incarnation)
         } else if incarnation > own {
             format!(
                 "{other} waits with a restore in place. To go on with it, stop the agent of {}, and run \
@@ -74,6 +74,21 @@ impl IncarnationCheck {
         }
         Some(text)
     }
+}
+
+/// Requests the restart that joins `incarnation`, if the node's folders can be moved. Returns a text for
+/// people.
+fn join(node: &Node, incarnation: u64) -> String {
+    if let Err(SwitchError::MountPoint(path)) = IncarnationSwitch::check(&node.config) {
+        return format!(
+            "the cluster was restored in place, but {} can't move the mount point {} aside. Stop its agent, \
+             unmount this folder for good, and run `trine restore --in-place --join {incarnation}` there",
+            node.me(),
+            path.display()
+        );
+    }
+    node.restart.send_replace(Some(RestartReason::Restored { incarnation }));
+    format!("the cluster was restored in place: this node joins the incarnation {incarnation}")
 }
 
 /// Waits until a majority of the voters has this node's incarnation. Only such nodes answer a call.
@@ -109,6 +124,13 @@ mod tests {
         assert!(Greeting { incarnation: 8, is_created: true }.replaces(7));
         assert!(!Greeting { incarnation: 8, is_created: false }.replaces(7));
         assert!(!Greeting { incarnation: 6, is_created: true }.replaces(7));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_a_mount_point_restarts_to_join() {
+        let t = TestNode::new("n1").await;
+        assert!(join(&t.node, 97).contains("joins the incarnation 97"));
+        assert!(matches!(*t.node.restart.borrow(), Some(RestartReason::Restored { incarnation: 97 })));
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use trine_protocol::Position;
+use trine_store::Descriptor;
 
 use super::*;
 use crate::config::Config;
@@ -91,4 +92,23 @@ fn each_series_of_the_cluster_has_an_incarnation() {
     let found =
         ["c", "c.1-99", "c.r7", "c.r7.1-99", "cd", "other.r8"].map(|name| config.incarnation_of(name));
     assert_eq!(found, [Some(0), Some(0), Some(7), Some(7), None, None]);
+}
+
+#[test]
+fn only_a_higher_incarnation_of_the_same_cluster_is_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = node(folder.path());
+    let all = ["c", "c.r100", "c.r100.1-99", "c.r200", "other.r300"].map(|series| Descriptor {
+        format: 1,
+        series: series.to_owned(),
+        cluster: "demo".to_owned(),
+        engine: "postgres".to_owned(),
+        preset: None,
+        is_customized: false,
+        created_ms: 0,
+        key_id: String::new(),
+        instance: String::new(),
+    });
+    assert_eq!(config.later_series(100, &all), [&all[3]]);
+    assert!(config.later_series(200, &all).is_empty());
 }

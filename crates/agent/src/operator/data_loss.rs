@@ -8,6 +8,7 @@ use std::time::Duration;
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine::OffsetUnit;
 use trine_protocol::{Actor, EpochState, Moment, NodeName, OperatorRequest, Position};
+use trine_store::Store;
 
 use super::request::{propose, read_state};
 use super::status::status;
@@ -62,6 +63,13 @@ pub(crate) async fn accept(
         let _ = tokio::time::timeout(RESPONSE_TIMEOUT, leader.wait_for(Option::is_none)).await;
     }
     if node.consensus.leader().borrow().is_none() {
+        if node.claim.is_some() {
+            // A new group writes a new series, which the claim does not cover and no successor reads.
+            return Err(ApiError::not_safe(
+                "a solo instance can't continue in a new consensus group: restart it. If the start is \
+                 refused, see `trine agent --solo --accept-data-loss`",
+            ));
+        }
         // Without a majority, no decision by consensus is possible: this node continues without the others.
         if winner != *node.me() {
             return Err(ApiError::wrong_use(format!(
@@ -83,28 +91,58 @@ pub(crate) async fn accept(
     Ok(Accepted { request: Some(number), message: "accepted".to_owned(), estimate: Some(estimate) })
 }
 
-/// Adds to an estimate whether the store has log after `position`.
+/// Adds to an estimate whether the store has log after `position`, or a later incarnation of the cluster.
 async fn compare_with_store(node: &Node, position: Position, estimate: &mut LossEstimate) {
     if node.config.store.is_none() {
         return;
     }
-    let ask = async {
-        let store = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?.store;
-        store.end_beyond(position).await.ok()
+    let later = async {
+        let all = wait_for_store(node).await?.all_series().await.ok()?;
+        let later = node.config.later_series(node.config.incarnation, &all);
+        Some(later.last().map(|newest| newest.series.clone()))
     };
+    let end = async {
+        let end = wait_for_store(node).await?.end_beyond(position).await.ok()?;
+        Some(end.map(|end| format!("epoch {} at {}", end.epoch, node.engine.offset_unit().format(end))))
+    };
+    let (later, end) = futures::future::join(
+        tokio::time::timeout(STORE_TIMEOUT, later),
+        tokio::time::timeout(STORE_TIMEOUT, end),
+    )
+    .await;
+    add_verdict(estimate, later.ok().flatten(), end.ok().flatten());
+}
+
+/// Waits until the node has opened its store.
+async fn wait_for_store(node: &Node) -> Option<Store> {
+    let open = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
+    Some(open.store)
+}
+
+/// `later` is the series of a later incarnation, and `end` is the end of a log that reaches further than the
+/// node. The outer `None` says that the store has not answered.
+fn add_verdict(estimate: &mut LossEstimate, later: Option<Option<String>>, end: Option<Option<String>>) {
     let name = &estimate.node;
-    let verdict = match tokio::time::timeout(STORE_TIMEOUT, ask).await.ok().flatten() {
-        None => "The store can't be read, and may have more: see `trine backup list`".to_owned(),
-        Some(None) => format!("The store has nothing that {name} lacks"),
-        Some(Some(end)) => {
-            let end = format!("epoch {} at {}", end.epoch, node.engine.offset_unit().format(end));
+    let verdict = match (later, end) {
+        (Some(Some(series)), _) => {
+            // The command line tells a folder from a position by the `/` at its end.
+            estimate.store_position = Some(format!("{series}/"));
+            format!(
+                "The cluster was restored in place without {name}, and has written to {series}/ in the \
+                 store. If the restored nodes still run, this failover makes a second primary"
+            )
+        }
+        (_, Some(Some(end))) => {
             let verdict = format!(
-                "The store reaches further than {name}, to {end}: `trine restore --in-place --to latest` \
-                 keeps these commits"
+                "The store reaches further than {name}, to {end}. A restore in place keeps these commits, \
+                 but needs a second node. Run `trine restore --in-place --to latest --dry-run` before you \
+                 stop the agent of {name}"
             );
             estimate.store_position = Some(end);
             verdict
         }
+        (Some(None), Some(None)) => format!("The store has nothing that {name} lacks"),
+        _ => "The store can't be read, and may have more: see `trine backup list`".to_owned(),
     };
     estimate.text = format!("{}. {verdict}", estimate.text);
 }
@@ -177,6 +215,8 @@ mod tests {
     use trine_protocol::Epoch;
 
     use super::*;
+    use crate::node::StoreClaim;
+    use crate::testing::TestNode;
 
     fn name(i: u8) -> NodeName {
         format!("n{i}").parse().unwrap()
@@ -188,6 +228,62 @@ mod tests {
 
     fn at(seconds: u64) -> Moment {
         Moment::from_nanos(seconds * 1_000_000_000)
+    }
+
+    #[derive(Debug)]
+    struct FakeClaim;
+
+    #[async_trait::async_trait]
+    impl StoreClaim for FakeClaim {
+        fn first_epoch(&self) -> Epoch {
+            Epoch(1)
+        }
+
+        fn deadline(&self) -> Moment {
+            at(0)
+        }
+
+        fn problem(&self) -> Option<String> {
+            None
+        }
+
+        async fn wait_lost(&self) {}
+
+        async fn allow_promotion(&self, _: Epoch, _: Position) {}
+
+        async fn allow_clients(&self, _: Position) -> String {
+            String::new()
+        }
+
+        fn record_stored(&self, _: Position, _: bool) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_solo_instance_begins_no_new_group() {
+        let mut t = TestNode::new("n1").await;
+        Arc::get_mut(&mut t.node).unwrap().claim = Some(Arc::new(FakeClaim));
+        t.consensus.set_leader(None);
+        let refusal = accept(&t.node, None, None, true).await.unwrap_err();
+        assert!(refusal.message.contains("solo instance"), "{refusal}");
+        assert!(t.node.restart.borrow().is_none());
+    }
+
+    #[test]
+    fn a_later_incarnation_in_the_store_comes_before_its_log() {
+        let check = |later: Option<Option<&str>>, end: Option<Option<&str>>, words: &str| {
+            let known = PositionHistory::default();
+            let mut estimate = estimate_loss(&known, OffsetUnit::Bytes, name(3), position(4, 0x100), at(9));
+            let [later, end] = [later, end].map(|answer| answer.map(|text| text.map(str::to_owned)));
+            add_verdict(&mut estimate, later, end);
+            assert!(estimate.text.contains(words), "{}", estimate.text);
+            estimate.store_position
+        };
+        for end in [None, Some(None), Some(Some("end"))] {
+            assert_eq!(check(Some(Some("c.r200")), end, "second primary").as_deref(), Some("c.r200/"));
+        }
+        assert_eq!(check(None, Some(Some("end")), "second node").as_deref(), Some("end"));
+        assert_eq!(check(Some(None), Some(None), "nothing that n3 lacks"), None);
+        assert_eq!(check(None, Some(None), "can't be read"), None);
     }
 
     #[test]

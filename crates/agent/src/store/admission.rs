@@ -33,7 +33,7 @@ pub(super) async fn admit_clients(cx: &Context) {
             claim.record_stored(stored, false);
             continue;
         }
-        match is_restorable(node, &order, stored).await {
+        match is_restorable(node, &order, stored, None).await {
             Ok(true) => {
                 let text = claim.allow_clients(stored).await;
                 node.serving.admit();
@@ -55,10 +55,18 @@ fn stored_in_epoch(order: &ShipOrder) -> Option<Position> {
     order.stored.filter(|stored| *stored > begin).map(|offset| Position { epoch: order.log.epoch, offset })
 }
 
-async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position) -> Result<bool, StoreError> {
+/// Whether the store has a base backup, and its log up to `stored`. A backup that has begun before
+/// `barrier_ms` does not count.
+async fn is_restorable(
+    node: &Node,
+    order: &ShipOrder,
+    stored: Position,
+    barrier_ms: Option<u64>,
+) -> Result<bool, StoreError> {
     let Ok(open) = node.store.store_of(&order.log) else { return Ok(false) };
     let backups = open.store.backups().await?;
-    match backups.iter().rfind(|backup| order.history.contains(backup.end)) {
+    let newest = backups.iter().rfind(|backup| order.history.contains(backup.end));
+    match newest.filter(|backup| Some(backup.started_ms) >= barrier_ms) {
         Some(backup) => open.store.has_log(&order.history, backup.start, stored.offset).await,
         None => Ok(false),
     }
@@ -73,20 +81,48 @@ pub(crate) async fn fence_when_lost(node: Arc<Node>, claim: Arc<dyn StoreClaim>)
     }
 }
 
-/// Ends the clients' sessions, and waits until the store has each commit that a client was told of.
+/// Ends the clients' sessions, and waits until the store can restore each commit that a client was told of.
 pub(crate) async fn ship_rest(node: &Node) {
     let Some(claim) = &node.claim else { return };
     let had_clients = node.serving.dismiss();
     let Some(epoch) = node.serving.epoch().filter(|_| had_clients) else { return };
     let mut serving = node.serving.changes();
+    let complete = async {
+        let end = ship_up_to_barrier(node, epoch).await;
+        if wait_restorable(node, end).await {
+            claim.record_stored(end, true);
+        }
+    };
     let shipped = async {
         tokio::select! {
-            end = ship_up_to_barrier(node, epoch) => claim.record_stored(end, true),
+            () = complete => {}
             _ = serving.wait_for(|now| *now != epoch) => {}
         }
     };
     // The claim's owner reports a log that is not complete.
     let _ = timeout(SHIP_REST_TIMEOUT, shipped).await;
+}
+
+/// Waits until the store can restore the log up to `end`. After a gap, this takes a new base backup. Returns
+/// `false` if no backup can help.
+async fn wait_restorable(node: &Node, end: Position) -> bool {
+    let Some(source) = &node.store.source else { return false };
+    loop {
+        if let Some(why) = source.restore_blocker().await {
+            tracing::error!(%why, "the store can't restore this database");
+            return false;
+        }
+        // A time in the future would make each backup useless.
+        let barrier_ms = source.last_replay_barrier().await.filter(|ms| *ms <= node.clock.wall_ms());
+        let order = node.store.shipping.borrow().as_ref().map(|now| now.order.clone());
+        let Some(order) = order else { return false };
+        match is_restorable(node, &order, end, barrier_ms).await {
+            Ok(true) => return true,
+            Ok(false) => {}
+            Err(error) => tracing::warn!(error = error_chain(&error), "can't see what the store can restore"),
+        }
+        sleep(RETRY_PAUSE).await;
+    }
 }
 
 async fn ship_up_to_barrier(node: &Node, epoch: Epoch) -> Position {

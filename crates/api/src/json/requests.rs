@@ -145,7 +145,8 @@ pub struct LossEstimate {
     /// may be lost.
     pub lost_seconds: Option<f64>,
     /// The end of the log in the store, if the store reaches further than `node`. `None`: it does not, it
-    /// can't be read, or the cluster has no store.
+    /// can't be read, or the cluster has no store. A text that ends with `/` is the folder of a later restore
+    /// in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_position: Option<String>,
     /// All of this in one sentence.

@@ -32,8 +32,9 @@ On this machine:
 On three machines: run `trine init`, then on the first node, before its agent starts:
   trine restore --from URL --key-file store.key --config DIR/trine.toml
 
-With --in-place, the cluster itself goes back. It keeps its addresses, certificates and passwords, and each \
-node keeps its old data aside. For a local cluster:
+With --in-place, the cluster itself goes back. It keeps its addresses, its certificates, and the passwords \
+of app and of the agents. All other accounts go back to the restored time, with their passwords. Each node \
+keeps its old data aside. For a local cluster:
   trine restore --in-place --to TIME --yes CLUSTER --dir DIR
 
 On three machines: stop the agents. Then run this on one node; it says how the others join:

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trine_store::{Catalog, RestoreTarget, Store, StoreCopy, StoreError};
+use trine_store::{Catalog, Descriptor, RestoreTarget, Store, StoreCopy, StoreError};
 
 use crate::fixture::{Fixture, one_file};
 use crate::memory_bucket::MemoryBucket;
@@ -64,4 +64,25 @@ async fn another_series_with_the_same_name_is_left_alone() {
     let (f, other) = (old_store().await, Fixture::new().await);
     other.bucket.state().writes_left = Some(0);
     assert!(matches!(copy(&f, &other.bucket).await, Err(StoreError::OtherCopy(_))));
+}
+
+#[tokio::test]
+async fn a_copy_without_its_descriptor_is_not_an_unused_folder() {
+    let (f, target) = (old_store().await, MemoryBucket::default());
+    target.state().objects.insert("c1/probes/left".into(), (vec![0_u8].into(), 0));
+    Descriptor::check_not_missing(&target, "c1").await.unwrap();
+    copy(&f, &target).await.unwrap();
+    Descriptor::check_not_missing(&target, "c1").await.unwrap();
+    target.state().objects.remove("c1/store.json");
+    assert!(matches!(Descriptor::check_not_missing(&target, "c1").await, Err(StoreError::NoDescriptor(_))));
+}
+
+#[tokio::test]
+async fn claims_are_not_copied_and_a_target_with_claims_is_refused() {
+    let (f, target) = (old_store().await, Arc::new(MemoryBucket::default()));
+    assert!(f.store.create_claim(1, &"original").await.unwrap());
+    copy(&f, &target).await.unwrap();
+    assert_eq!(copy(&f, &target).await.unwrap(), 0);
+    assert!(open(&f, &target).await.unwrap().store.create_claim(1, &"copy").await.unwrap());
+    assert!(matches!(copy(&f, &target).await, Err(StoreError::CopyInUse(_))));
 }

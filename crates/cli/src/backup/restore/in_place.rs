@@ -6,7 +6,8 @@
 use serde_json::json;
 use trine_agent::{Config, IncarnationSwitch, RestoreOrigin, StoreConfig};
 use trine_platform::{BootClock, Clock};
-use trine_store::{Descriptor, RestoreTarget};
+use trine_protocol::Position;
+use trine_store::{RestoreTarget, Store};
 
 use super::event;
 use super::job::RestoreJob;
@@ -15,10 +16,16 @@ use crate::args::RestoreArgs;
 use crate::backup::open::{describe, open_url};
 use crate::failure::{CliResult, Failure};
 use crate::restore_folder::RestoreFolder;
-use crate::{local, print};
+use crate::{local, local_time, print};
 
 /// Each incarnation is a multiple of this prime, so that `--join` notices a wrong digit.
 const CHECK_FACTOR: u64 = 97;
+
+/// How far a time may be after the end of the store, in milliseconds. The store is always a little behind.
+const END_TOLERANCE_MS: u64 = 10_000;
+
+/// The hint for a failure after the nodes were stopped.
+const UNCHANGED_HINT: &str = "the old data is unchanged, and can be started again";
 
 /// `trine restore --in-place`.
 pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
@@ -85,7 +92,19 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
         (None, None) => nodes.event_folders(),
     };
     let target = event::resolve(to, &events)?;
-    let mut all = Descriptor::list(&*url.bucket()?).await?;
+    let mut all = store.all_series().await?;
+    let chosen = &store.descriptor().series;
+    let later = seed.later_series(seed.incarnation_of(chosen).unwrap_or(seed.incarnation), &all);
+    if args.cluster.is_none() && !later.is_empty() {
+        // The new incarnation would be the highest, and would replace the later history on all nodes.
+        return Err(Failure::not_safe(format!(
+            "{} would restore {chosen}/, but the cluster was restored in place since then:{}",
+            seed.node,
+            describe(later)
+        ))
+        .hint("nothing was changed; if the restored cluster runs, start this node's agent, and it joins")
+        .add_hint("to restore again, choose the history with --cluster FOLDER/"));
+    }
     let in_store = all.iter().filter_map(|series| seed.incarnation_of(&series.series));
     let newest = in_store.chain(nodes.all().map(|node| node.incarnation)).max().unwrap_or(0);
     all.retain(|other| other != store.descriptor() && seed.incarnation_of(&other.series).is_some());
@@ -95,7 +114,29 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
             failure.add_hint(format!("for another history, add --cluster FOLDER/:{}", describe(others)))
         }
     })?;
+    check_time(&job.target, job.end_ms())?;
     Ok((job, newest))
+}
+
+/// Refuses a time well after the end of the store. The cluster would go back further than the person expects.
+fn check_time(target: &RestoreTarget, end_ms: Option<u64>) -> CliResult {
+    match (target, end_ms) {
+        (RestoreTarget::Time(time_ms), Some(end_ms)) if time_ms.saturating_sub(end_ms) > END_TOLERANCE_MS => {
+            let (end, time) = (local_time::with_zone(end_ms), local_time::with_zone(*time_ms));
+            Err(Failure::not_safe(format!("the store ends at {end}, so it can't restore {time}"))
+                .hint("nothing was changed; to go back to the end of the store, use --to latest"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a restore of the store's end if the log no longer ends at `restored`.
+async fn check_end(store: Store, restored: Position) -> CliResult {
+    if RestoreJob::new(store, RestoreTarget::Latest).await?.plan.point.position == restored {
+        return Ok(());
+    }
+    Err(Failure::not_safe("the store has got more log during the restore, and its commits would be lost")
+        .hint("stop the agents on all nodes, and run the command again: it goes on with what is fetched"))
 }
 
 /// Replaces the data of the nodes. `newest` is the highest known incarnation.
@@ -115,10 +156,14 @@ async fn replace(args: &RestoreArgs, nodes: &Nodes, mut job: RestoreJob, newest:
         job.make_room(&folder, nodes.all().count() as u64)?;
     }
     let locks = nodes.stop().await?;
-    if nodes.local.is_some() && job.target == RestoreTarget::Latest {
+    let unchanged = |failure: Failure| failure.add_hint(UNCHANGED_HINT);
+    if nodes.local.is_some() {
         // The cluster has shipped its log until now.
-        job = RestoreJob::new(job.store, RestoreTarget::Latest).await?;
-        print::note(job.describe());
+        let planned = job.plan.point;
+        job = RestoreJob::new(job.store, job.target).await.map_err(unchanged)?;
+        if job.plan.point != planned {
+            print::note(job.describe());
+        }
     }
     let (is_restored, origin) = (is_restored(&job), origin(&job));
     let incarnation = if is_restored { newest } else { next_incarnation(newest, BootClock.wall_ms()) };
@@ -129,8 +174,12 @@ async fn replace(args: &RestoreArgs, nodes: &Nodes, mut job: RestoreJob, newest:
         print::note(format!("{} has this state already", seed.node));
     } else {
         let restored = Config { incarnation, ..seed.clone() };
-        let made = job.make_copy(&restored, &folder, &[seed.copy_dir()]).await;
-        made.map_err(|failure| failure.add_hint("the old data is unchanged, and can be started again"))?;
+        let (store, is_latest) = (job.store.clone(), job.target == RestoreTarget::Latest);
+        job.make_copy(&restored, &folder, &[seed.copy_dir()]).await.map_err(unchanged)?;
+        if is_latest {
+            // The agents of other machines may still run.
+            check_end(store, origin.position).await.map_err(unchanged)?;
+        }
         IncarnationSwitch { incarnation, origin: Some(origin.clone()) }.run(seed)?;
     }
     for node in nodes.others.iter().filter(|node| node.incarnation != incarnation) {
@@ -148,7 +197,8 @@ async fn replace(args: &RestoreArgs, nodes: &Nodes, mut job: RestoreJob, newest:
         return local::start_restored(&cluster.dir, args.json).await;
     }
     print::note(format!(
-        "Next, stop the agent on each other node, and run there:\n  \
+        "The other agents must be stopped by now: the restored cluster has none of their later commits.\n\
+         Next, run this on each other node:\n  \
          trine restore --in-place --join {incarnation} --yes {} --config {}\n\
          Then start all agents. The cluster begins when a majority has joined.",
         seed.cluster,
@@ -199,6 +249,16 @@ fn next_incarnation(newest: u64, now_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_well_after_the_end_of_the_store_is_refused() {
+        let end = 1_800_000_000_000;
+        for target in [RestoreTarget::Latest, RestoreTarget::Time(5), RestoreTarget::Time(end + 2000)] {
+            assert!(check_time(&target, Some(end)).is_ok(), "{target:?}");
+        }
+        let refusal = check_time(&RestoreTarget::Time(end + 60_000), Some(end)).unwrap_err();
+        assert!(refusal.hint.unwrap().contains("--to latest"));
+    }
 
     #[test]
     fn incarnations_grow_whatever_the_clock_says() {

@@ -34,6 +34,11 @@ impl RestoreJob {
         Ok(Self { store, catalog, target, plan })
     }
 
+    /// The last time that the store can restore, in milliseconds since the Unix epoch.
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        self.catalog.windows().last().and_then(|window| window.to.time_ms).max(self.plan.point.time_ms)
+    }
+
     /// The plan, for programs. `more` are further fields.
     pub(super) fn summary(&self, more: Value) -> Value {
         let (descriptor, plan) = (self.store.descriptor(), &self.plan);

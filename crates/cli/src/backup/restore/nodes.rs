@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use trine_agent::{Config, IncarnationSwitch, NodeLock};
+use trine_solo::SoloFolder;
 
 use crate::args::RestoreArgs;
 use crate::failure::{CliResult, Failure};
@@ -27,8 +28,11 @@ impl Nodes {
             let path = args.config.as_ref().ok_or_else(|| {
                 Failure::wrong_use("--in-place needs a local cluster's --dir, or a node's --config")
             })?;
-            return Ok(Self { local: None, seed: Config::load(path)?, others: Vec::new() });
+            let seed = Config::load(path)?;
+            seed.dir.parent().map_or(Ok(()), check_not_solo)?;
+            return Ok(Self { local: None, seed, others: Vec::new() });
         };
+        check_not_solo(dir)?;
         let cluster = LocalCluster::open(dir)?;
         let mut others = cluster.nodes.iter().map(|node| node.config()).collect::<CliResult<Vec<_>>>()?;
         let first = others.iter().position(may_lead);
@@ -106,4 +110,28 @@ impl Nodes {
 /// Whether a node can have the first copy of a cluster.
 pub(super) fn may_lead(node: &Config) -> bool {
     node.me.voter && node.me.priority > 0
+}
+
+/// Refuses the folder of a solo instance. A new incarnation has a new series, which no other instance reads.
+fn check_not_solo(dir: &Path) -> CliResult {
+    if !SoloFolder::is_at(dir) {
+        return Ok(());
+    }
+    Err(Failure::wrong_use(format!("{} is a solo instance, which can't be restored in place", dir.display()))
+        .hint("restore into a new cluster with --from URL --key-file FILE --dir DIR, and copy the data back"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_folder_of_a_solo_instance_is_refused() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("solo");
+        assert!(check_not_solo(&dir).is_ok());
+        let _folder = SoloFolder::lock(&dir).unwrap();
+        fs::write(dir.join("phase"), "").unwrap();
+        assert!(check_not_solo(&dir).unwrap_err().message.contains("solo instance"));
+    }
 }
