@@ -9,7 +9,11 @@ use std::os::fd::{AsFd, AsRawFd};
 ///
 /// The kernel refuses the call if the process was not killed, has come too far, or if Linux is older than
 /// 5.15. The process then ends as it would anyway.
+///
+/// The calling thread loses its real-time priority: a large database takes seconds, and the kernel ends a
+/// real-time thread that computes for so long.
 pub fn free_memory_of_killed(pidfd: impl AsFd) {
+    crate::priority::leave_real_time();
     // SAFETY: the call takes two numbers, and touches no memory of this process.
     #[allow(unsafe_code)]
     unsafe {

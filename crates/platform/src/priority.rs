@@ -64,7 +64,7 @@ pub fn set_thread_priority(priority: ThreadPriority) -> GrantedPriority {
         }
     };
     limit_real_time();
-    if set_round_robin(real_time) {
+    if set_scheduler(libc::SCHED_RR, real_time) {
         GrantedPriority::RealTime
     } else if setpriority_process(None, nice).is_ok() {
         GrantedPriority::Nice
@@ -79,12 +79,17 @@ fn limit_real_time() {
     let _ = setrlimit(Resource::Rttime, Rlimit { current: Some(current), maximum: limit.maximum });
 }
 
+/// Lets the calling thread compute for longer than [`REAL_TIME_LIMIT_US`].
+pub(crate) fn leave_real_time() {
+    set_scheduler(libc::SCHED_OTHER, 0);
+}
+
 #[allow(unsafe_code)]
-fn set_round_robin(priority: i32) -> bool {
+fn set_scheduler(policy: i32, priority: i32) -> bool {
     // SAFETY: a `sched_param` of zero bytes is valid.
     let mut wanted: libc::sched_param = unsafe { std::mem::zeroed() };
     wanted.sched_priority = priority;
-    let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
+    let policy = policy | libc::SCHED_RESET_ON_FORK;
     // This calls the system call directly, because musl's function of the same name always fails.
     // SAFETY: the call reads `wanted` and keeps no reference. 0 means the calling thread.
     unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, std::ptr::from_ref(&wanted)) == 0 }
@@ -114,6 +119,16 @@ mod tests {
         if heartbeat.0 == GrantedPriority::RealTime {
             assert!(heartbeat.1 > control.1, "{heartbeat:?}, {control:?}");
         }
+    }
+
+    #[test]
+    fn memory_is_freed_without_real_time_priority() {
+        let free = || {
+            set_thread_priority(ThreadPriority::Guard);
+            crate::free_memory_of_killed(std::io::stdin());
+            shown().0
+        };
+        assert_eq!(std::thread::spawn(free).join().unwrap(), libc::SCHED_OTHER.to_string());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal};
+use trine_platform::{ThreadPriority, free_memory_of_killed, set_thread_priority};
 
 /// Sends a signal to a process for which `is_it` holds. Another process may have got the number since `/proc`
 /// was read. `is_it` is therefore called after a descriptor was opened, because the descriptor stays with its
@@ -40,7 +41,8 @@ pub(super) fn kill_and_free(first: Pid) {
     let fd = pidfd_open(first, PidfdFlags::empty());
     kill_all(first);
     if let Ok(fd) = fd {
-        trine_platform::free_memory_of_killed(fd);
+        free_memory_of_killed(fd);
+        set_thread_priority(ThreadPriority::Guard);
     }
 }
 
