@@ -15,22 +15,14 @@ use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_prio
 use crate::args;
 use crate::create::{self, io_failure};
 use crate::failure::{CliResult, Exit, Failure, error_chain};
-use crate::{log, print, solo};
+use crate::{log, print};
 
 /// After this time without running a new task, the threads of a runtime count as hung. It is much longer than
 /// the pauses of a busy machine.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs the agent until a signal stops it. The agent then stops its database too.
-pub(crate) fn agent(args: &args::AgentArgs) -> CliResult {
-    if args.session {
-        // This fails only if the process is already the leader of a process group. Then it does not need a
-        // new session.
-        let _ = rustix::process::setsid();
-    }
-    let Some(path) = args.config.as_deref().filter(|_| !args.instance.solo) else {
-        return solo::run(&args.instance, args.config.as_deref());
-    };
+pub(crate) fn agent(path: &Path) -> CliResult {
     let config = Config::load(path)?;
     start_log()?;
     // On a busy machine, the lease of a healthy primary could run out because it is renewed too late.

@@ -61,7 +61,17 @@ fn main() -> ExitCode {
 
 fn run(command: CliCommand) -> CliResult {
     match command {
-        CliCommand::Agent(args) => daemon::agent(&args),
+        CliCommand::Agent(args) => {
+            if args.session {
+                // This fails only if the process is already the leader of a process group. Then it does not
+                // need a new session.
+                let _ = rustix::process::setsid();
+            }
+            match args.config.as_deref() {
+                Some(path) if !args.instance.solo => daemon::agent(path),
+                settings => solo::run(&args.instance, settings),
+            }
+        }
         CliCommand::Init(args) => create::init(&args),
         CliCommand::Cert(args) => create::cert(&args),
         CliCommand::Guard { .. } => Err(Failure::wrong_use("the guard is started by the agent")),

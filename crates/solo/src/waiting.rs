@@ -115,6 +115,7 @@ impl WaitingInstance {
         let highest = self.store.newest_claim(newest).await?.unwrap_or(0);
         // A slow listing may miss all renewals of a holder, who deletes the old ones meanwhile.
         if self.clock.now().since(created) > claim.lease {
+            tracing::warn!("a listing of the store takes longer than the lease: raise --lease-ms");
             return Ok(None);
         }
         Ok(ClaimHolder::conclude(number, sent, claim.lease, highest).map(|holder| (holder, claim)))

@@ -113,7 +113,10 @@ pub enum StoreError {
     #[error("the target already has {0} with other content: delete this object, or use another target")]
     OtherCopy(String),
     /// The target of a copy has claims, so it may have epochs of its own.
-    #[error("an instance has run on {0} in the target, so a copy would mix two logs: use another target")]
+    #[error(
+        "an instance has started on {0} in the target, so a copy would mix two logs: use another target. If \
+         each start there was refused, delete the target's claims/ instead"
+    )]
     CopyInUse(String),
     /// The target of a copy has refused a request, or has not answered.
     #[error("can't write {name} into the copy")]

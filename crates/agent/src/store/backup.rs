@@ -81,7 +81,7 @@ pub(super) async fn make_backup(
     Ok(made)
 }
 
-pub(super) fn present_store(node: &Node) -> Result<Store, BackupError> {
+fn present_store(node: &Node) -> Result<Store, BackupError> {
     let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
     Ok(node.store.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
 }

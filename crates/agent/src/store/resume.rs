@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use trine_protocol::Moment;
 use trine_store::{BaseWriter, Store};
 
-use super::backup::present_store;
 use crate::node::Node;
 
 /// The pause before each attempt to resume a backup.
@@ -50,7 +49,8 @@ impl<'a> ResumeWait<'a> {
                 break "this node is the primary now";
             }
             let (shipped_before, mut is_readable) = (shipped(), false);
-            if let Ok(store) = present_store(node) {
+            let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
+            if let Some(store) = log.and_then(|log| node.store.store_of(&log).ok()).map(|open| open.store) {
                 match writer.resume(&store, node.clock.wall_ms()).await {
                     Ok(true) => return Some(store),
                     Ok(false) => {

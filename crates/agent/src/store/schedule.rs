@@ -74,8 +74,11 @@ pub(super) async fn make_backups(cx: &Context) {
             order.shipper == *cx.node.me() && order.backup_on.as_ref().is_none_or(|node| node == cx.node.me())
         };
         if let Some((request, _)) = requested {
-            make_requested(cx, request).await;
-            (schedule.checked, schedule.is_unfinished) = (None, false);
+            let is_named = request.name.is_some();
+            if make_requested(cx, request).await && !is_named {
+                schedule.is_unfinished = false;
+            }
+            schedule.checked = None;
         } else if let Some(order) = order.filter(is_mine) {
             schedule.run(cx, &order).await;
         } else {
@@ -92,7 +95,8 @@ pub(super) async fn make_backups(cx: &Context) {
     }
 }
 
-async fn make_requested(cx: &Context, request: BackupRequest) {
+/// Returns whether the backup is complete.
+async fn make_requested(cx: &Context, request: BackupRequest) -> bool {
     let requested = &cx.node.store.requested;
     let update = |change: &dyn Fn(&mut BackupStatus)| {
         requested.send_modify(|requested| requested.iter_mut().for_each(|(_, status)| change(status)));
@@ -104,8 +108,12 @@ async fn make_requested(cx: &Context, request: BackupRequest) {
                 status.stored_bytes = made.stored_bytes;
             });
             expire(cx).await;
+            true
         }
-        Err(error) => update(&|status| status.problem = Some(error_chain(&error))),
+        Err(error) => {
+            update(&|status| status.problem = Some(error_chain(&error)));
+            false
+        }
     }
 }
 

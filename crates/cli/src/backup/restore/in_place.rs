@@ -7,7 +7,7 @@ use serde_json::json;
 use trine_agent::{Config, IncarnationSwitch, RestoreOrigin, StoreConfig};
 use trine_platform::{BootClock, Clock};
 use trine_protocol::Position;
-use trine_store::{RestoreTarget, Store};
+use trine_store::{Descriptor, RestoreTarget, Store};
 
 use super::event;
 use super::job::RestoreJob;
@@ -84,16 +84,8 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     // A restored cluster has no series before it is created.
     let waiting = IncarnationSwitch::waiting_origin(seed).map(|origin| format!("{}/", origin.series));
     let cluster = args.cluster.clone().or(waiting).unwrap_or_else(|| seed.incarnation_id());
-    let store = open_url(&url, &key_file, Some(&cluster)).await?;
-    let events = match (&args.events_in, &args.cluster) {
-        (Some(folder), _) => vec![folder.clone()],
-        // The nodes' events may be those of another series.
-        (None, Some(_)) => Vec::new(),
-        (None, None) => nodes.event_folders(),
-    };
-    let target = event::resolve(to, &events)?;
-    let mut all = store.all_series().await?;
-    let chosen = &store.descriptor().series;
+    let mut all = Descriptor::list(&*url.bucket()?).await?;
+    let chosen = cluster.trim_end_matches('/');
     let later = seed.later_series(seed.incarnation_of(chosen).unwrap_or(seed.incarnation), &all);
     if args.cluster.is_none() && !later.is_empty() {
         // The new incarnation would be the highest, and would replace the later history on all nodes.
@@ -105,6 +97,14 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
         .hint("nothing was changed; if the restored cluster runs, start this node's agent, and it joins")
         .add_hint("to restore again, choose the history with --cluster FOLDER/"));
     }
+    let store = open_url(&url, &key_file, Some(&cluster)).await?;
+    let events = match (&args.events_in, &args.cluster) {
+        (Some(folder), _) => vec![folder.clone()],
+        // The nodes' events may be those of another series.
+        (None, Some(_)) => Vec::new(),
+        (None, None) => nodes.event_folders(),
+    };
+    let target = event::resolve(to, &events)?;
     let in_store = all.iter().filter_map(|series| seed.incarnation_of(&series.series));
     let newest = in_store.chain(nodes.all().map(|node| node.incarnation)).max().unwrap_or(0);
     all.retain(|other| other != store.descriptor() && seed.incarnation_of(&other.series).is_some());
