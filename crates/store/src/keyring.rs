@@ -17,7 +17,7 @@ const ID_BYTES: usize = 4;
 const SALT_BYTES: usize = 24;
 const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
 /// The level of zstd. Level 1 compresses about 1 GB a second on one core.
-const COMPRESSION_LEVEL: i32 = 1;
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 
 const KEY_FILE_HEADER: &str = "\
 # The keys of a trine store. Without this file, no backup can be restored.
@@ -119,13 +119,23 @@ impl Keyring {
 
     /// Compresses and encrypts the content of an object. The result can be decrypted only under this name.
     pub(crate) fn encrypt(&self, name: &str, content: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let failed = || StoreError::Encode(name.to_owned());
-        let mut body = zstd::bulk::compress(content, COMPRESSION_LEVEL).map_err(|_| failed())?;
+        let compressed = zstd::bulk::compress(content, COMPRESSION_LEVEL);
+        let mut object = compressed.map_err(|_| StoreError::Encode(name.to_owned()))?;
+        self.encrypt_compressed(name, &mut object)?;
+        // The caller may keep the object for long, and zstd has reserved space for the worst case.
+        object.shrink_to_fit();
+        Ok(object)
+    }
+
+    /// Turns one frame of zstd into an encrypted object, in place.
+    pub(crate) fn encrypt_compressed(&self, name: &str, body: &mut Vec<u8>) -> Result<(), StoreError> {
+        let failed = |_| StoreError::Encode(name.to_owned());
         let mut salt = [0; SALT_BYTES];
         fill_random(&mut salt)?;
-        let key = self.current.for_object(&salt).map_err(|_| failed())?;
-        let tag = key.seal_in_place_separate_tag(only_nonce(), Aad::from(name), &mut body);
-        Ok([MAGIC.as_slice(), &self.current.id(), &salt, &body, tag.map_err(|_| failed())?.as_ref()].concat())
+        let key = self.current.for_object(&salt).map_err(failed)?;
+        key.seal_in_place_append_tag(only_nonce(), Aad::from(name), body).map_err(failed)?;
+        body.splice(..0, [MAGIC.as_slice(), &self.current.id(), &salt].concat());
+        Ok(())
     }
 
     /// Undoes [`encrypt`](Self::encrypt).

@@ -129,6 +129,11 @@ impl Store {
         self.keys.encrypt(&self.full_name(name), content)
     }
 
+    /// Turns one frame of zstd into an encrypted object, in place.
+    pub(crate) fn encrypt_compressed(&self, name: &str, body: &mut Vec<u8>) -> Result<(), StoreError> {
+        self.keys.encrypt_compressed(&self.full_name(name), body)
+    }
+
     /// Undoes [`encrypt`](Self::encrypt). This blocks.
     pub(crate) fn decrypt(&self, name: &str, object: &[u8]) -> Result<Vec<u8>, StoreError> {
         self.keys.decrypt(&self.full_name(name), object)

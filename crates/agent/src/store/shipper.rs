@@ -131,8 +131,9 @@ async fn carry_out(
         let epoch = order.log.epoch;
         from = match read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).await {
             Ok(LogRead::Bytes(bytes)) => {
-                store.write_log(epoch, from, &bytes, &order.marks).await?;
-                from + bytes.len() as u64
+                let to = from + bytes.len() as u64;
+                store.write_log(epoch, from, bytes, &order.marks).await?;
+                to
             }
             Ok(LogRead::Transactions(batch)) => {
                 store.write_transactions(epoch, from, batch, &order.marks).await?

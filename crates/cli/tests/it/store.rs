@@ -35,7 +35,7 @@ async fn create_stores(dir: &Path) {
     };
     let (store, _) = Store::open_or_create(bucket, new, keys, false).await.unwrap();
     store.write_history(&LogHistory { earlier: Vec::new(), epoch: Epoch(1) }).await.unwrap();
-    store.write_log(Epoch(1), 0, &[7; 100], &Marks::default()).await.unwrap();
+    store.write_log(Epoch(1), 0, vec![7; 100], &Marks::default()).await.unwrap();
     let new = NewBackup { name: Some("kept".into()), node: "n1".into(), started_ms: 1, parent: None };
     let writer = BaseWriter::begin(&store, new).await.unwrap();
     writer.finish(0, Position { epoch: Epoch(1), offset: 10 }, 2).await.unwrap();

@@ -5,6 +5,7 @@
 //! blocks, so a restore reads one index, however long the chain is. No backup refers to another chain.
 
 mod delta;
+mod frame;
 mod index;
 mod manifest;
 mod packer;

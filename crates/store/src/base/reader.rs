@@ -2,17 +2,22 @@
 
 use std::fs::{DirBuilder, File};
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use rustix::fs::{Advice, fadvise};
 
 use super::Manifest;
 use super::index::{Block, FrameLocation, IndexPart, hash_block};
 use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
+
+/// A shorter run waits for the final flush, which can join it with its neighbours. In bytes.
+const EARLY_WRITEBACK_BYTES: usize = 512 << 10;
 
 /// Blocks that follow each other both in a frame and in a file.
 pub(super) struct BlockRun {
@@ -29,7 +34,14 @@ impl BlockRun {
     pub(super) fn write(&self, folder: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         let path = folder.join(&*self.path);
         let file = File::options().write(true).open(&path);
-        file.and_then(|file| file.write_all_at(bytes, self.offset)).map_err(write_error(path))
+        let written = file.and_then(|file| file.write_all_at(bytes, self.offset).map(|()| file));
+        let file = written.map_err(write_error(path))?;
+        if bytes.len() >= EARLY_WRITEBACK_BYTES {
+            // With this advice, Linux begins to write the pages to the disk, and does not wait. So the disk
+            // works while the next frames are fetched, and the final flush has little left to do.
+            let _ = fadvise(&file, self.offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
+        }
+        Ok(())
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use trine_protocol::Position;
 
+use super::frame::{FRAME_BYTES, Frame};
 use super::index::{BLOCK_BYTES, Block, Extent, FrameLocation, IndexPart, hash_block};
 use super::packer::Packer;
 use super::parent::ParentIndex;
@@ -14,8 +15,8 @@ use crate::{Store, StoreError};
 /// The size of a [`FileChunk`] in bytes, except the last chunk of a file.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
-/// A frame is compressed when it has this many bytes.
-const FRAME_BYTES: usize = 1 << 20;
+/// This many frames are compressed while the next one is filled. Each takes a thread and up to 3 MiB.
+const FRAMES_IN_BACKGROUND: usize = 2;
 
 /// A part of the index is stored when it has this many blocks and extents: 256 MiB of files, and about 1 MiB
 /// of memory.
@@ -69,7 +70,7 @@ pub struct BaseWriter {
     /// The stored frames that `part` refers to, with their indexes in `part.frames`.
     inherited: HashMap<FrameLocation, usize>,
     /// The frame that is being filled: its index in `part.frames`, and its blocks.
-    open_frame: Option<(usize, Vec<u8>)>,
+    open_frame: Option<(usize, Frame)>,
 }
 
 impl BaseWriter {
@@ -201,8 +202,8 @@ impl BaseWriter {
         self.part.extents.push(Extent { path, is_folder: bytes.is_none(), offset, blocks });
         if self.part_entries >= PART_ENTRIES {
             self.write_part().await?;
-        } else if self.open_frame.as_ref().is_some_and(|(_, frame)| frame.len() >= FRAME_BYTES) {
-            self.close_frame().await?;
+        } else if self.open_frame.as_ref().is_some_and(|(_, frame)| frame.content.len() >= FRAME_BYTES) {
+            self.close_frame(FRAMES_IN_BACKGROUND).await?;
         }
         Ok(())
     }
@@ -269,27 +270,26 @@ impl BaseWriter {
 
     /// Adds a block to the open frame.
     fn append(&mut self, block: &[u8], hash: [u8; 16]) -> Block {
-        let (frame, content) = self.open_frame.get_or_insert_with(|| {
+        let (frame, Frame { content, .. }) = self.open_frame.get_or_insert_with(|| {
             // The location is known when the frame is closed.
             self.part.frames.push(FrameLocation::default());
-            (self.part.frames.len() - 1, Vec::with_capacity(FRAME_BYTES))
+            (self.part.frames.len() - 1, self.packer.empty_frame())
         });
         let at = content.len();
         content.extend_from_slice(block);
         Block { hash, frame: *frame, at, length: block.len() }
     }
 
-    async fn close_frame(&mut self) -> Result<(), StoreError> {
-        let Some((index, content)) = self.open_frame.take() else { return Ok(()) };
-        let location = self.packer.add(content).await?;
-        if let Some(placeholder) = self.part.frames.get_mut(index) {
-            *placeholder = location;
+    /// Returns when all frames have their locations, except the newest `keep`.
+    async fn close_frame(&mut self, keep: usize) -> Result<(), StoreError> {
+        if let Some((index, frame)) = self.open_frame.take() {
+            self.packer.add(index, frame);
         }
-        Ok(())
+        self.packer.pack_frames(keep, &mut self.part.frames).await
     }
 
     async fn write_part(&mut self) -> Result<(), StoreError> {
-        self.close_frame().await?;
+        self.close_frame(0).await?;
         let numbers = self.manifest.index_parts.numbers();
         let name = self.manifest.index_name(numbers.end);
         // The part stays until it is stored: a repeated request must have the same content.

@@ -42,14 +42,17 @@ impl Store {
         &self,
         epoch: Epoch,
         from: u64,
-        bytes: &[u8],
+        bytes: Vec<u8>,
         marks: &Marks,
     ) -> Result<(), StoreError> {
         let to = from + bytes.len() as u64;
         let marks = marks.between(from, to);
         let name = PieceName::new(epoch, from, to, marks).path();
         let fits = (1..=MAX_PIECE_BYTES).contains(&bytes.len());
-        let content = Piece::encode(marks, bytes).filter(|_| fits).ok_or(StoreError::Encode(name.clone()))?;
+        let content =
+            Piece::encode(marks, &bytes).filter(|_| fits).ok_or(StoreError::Encode(name.clone()))?;
+        // Otherwise the log would be in memory three times while it is compressed.
+        drop(bytes);
         self.create(&name, content, Piece::have_same_log).await
     }
 

@@ -63,7 +63,7 @@ impl Fixture {
         let mut marks = Marks::default();
         (0..=range.end).step_by(10).for_each(|offset| marks.add(Mark { time_ms: offset * 1000, offset }));
         self.store.write_history(history).await.unwrap();
-        self.store.write_log(history.epoch, range.start, &log_bytes(history, range), &marks).await.unwrap();
+        self.store.write_log(history.epoch, range.start, log_bytes(history, range), &marks).await.unwrap();
     }
 
     /// Makes a backup at the bucket's present time.

@@ -80,7 +80,7 @@ async fn a_clock_that_was_set_back_stays_visible() {
     f.store.write_history(&history(&[], 1)).await.unwrap();
     for (second, offset) in [10, 20, 40, 80, 15, 25, 50, 90].into_iter().zip((10..).step_by(10)) {
         marks.add(Mark { time_ms: second * 1000, offset });
-        f.store.write_log(Epoch(1), offset - 10, &[0; 10], &marks).await.unwrap();
+        f.store.write_log(Epoch(1), offset - 10, vec![0; 10], &marks).await.unwrap();
     }
     f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
     let expected = answers(&f).await;

@@ -35,7 +35,8 @@ async fn two_shippers_write_the_same_log_and_two_clusters_do_not() {
     }
     f.back_up(&one_file(1), (1, 5..10), None, None).await.unwrap();
     assert_eq!(f.restore(RestoreTarget::Latest).await.unwrap().2, log_bytes(&line, 5..100));
-    let write = async |bytes: &[u8]| f.store.write_log(Epoch(1), 100, bytes, &Marks::default()).await;
+    let write =
+        async |bytes: &[u8]| f.store.write_log(Epoch(1), 100, bytes.to_vec(), &Marks::default()).await;
     write(b"one").await.unwrap();
     assert!(matches!(write(b"two").await, Err(StoreError::Conflict(_))));
     assert!(matches!(f.store.write_history(&history(&[(0, 5)], 1)).await, Err(StoreError::Conflict(_))));
@@ -73,7 +74,7 @@ async fn a_time_that_the_log_has_twice_is_refused() {
     // The clock is set back by 25 s after the third piece.
     for (second, offset) in [(10, 10), (20, 20), (40, 30), (15, 40), (25, 50), (50, 60)] {
         marks.add(Mark { time_ms: second * 1000, offset });
-        f.store.write_log(Epoch(1), offset - 10, &[0; 10], &marks).await.unwrap();
+        f.store.write_log(Epoch(1), offset - 10, vec![0; 10], &marks).await.unwrap();
     }
     f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
     assert_eq!(f.end_of(RestoreTarget::Time(12_000)).await, Some(10));

@@ -53,7 +53,7 @@ async fn no_fault_of_nfs_loses_an_object_or_restores_a_wrong_state() {
     let mut restores = 0;
     for step in 0..60 {
         let (bytes, marks) = (log_bytes(&line, step * 10..step * 10 + 10), Marks::default());
-        persist(|| f.store.write_log(Epoch(1), step * 10, &bytes, &marks)).await;
+        persist(|| f.store.write_log(Epoch(1), step * 10, bytes.clone(), &marks)).await;
         if step % 10 == 0 {
             let files = files_at(step);
             persist(|| back_up(&f.store, &files, step)).await;

@@ -23,7 +23,7 @@ pub(crate) async fn pass_day(f: &Fixture, day: u64, parent: &mut Option<Manifest
     for range in [start..start + 50, start + 50..start + 100] {
         let mut marks = Marks::default();
         marks.add(Mark { time_ms: day * DAY_MS, offset: range.end });
-        f.store.write_log(Epoch(1), range.start, &log_bytes(&line, range), &marks).await.unwrap();
+        f.store.write_log(Epoch(1), range.start, log_bytes(&line, range), &marks).await.unwrap();
     }
     let previous = parent.take().filter(|_| !day.is_multiple_of(3));
     *parent = Some(f.back_up(&one_file(day), (1, start..start + 10), None, previous.as_ref()).await.unwrap());

@@ -117,7 +117,7 @@ async fn round_trip(url: &StoreUrl, allow_unconditional: bool) -> Result<BucketF
     store.write_history(&line).await?;
     let far = 1 << 30;
     for range in [0..50, 0..50, 40..100, far..far + 10] {
-        store.write_log(Epoch(1), range.start, &log_bytes(&line, range), &Marks::default()).await?;
+        store.write_log(Epoch(1), range.start, log_bytes(&line, range), &Marks::default()).await?;
     }
     assert_eq!(store.log_end(&line, far).await?, Some(far + 10));
     let new = NewBackup { name: Some("a".into()), node: "n1".into(), started_ms: 1, parent: None };

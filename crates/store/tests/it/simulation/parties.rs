@@ -22,7 +22,7 @@ async fn ship(party: &Party, line: &LogHistory, from: u64, to: u64) -> Result<()
         let time_ms = START_MS + offset * BYTE_MS - (line.epoch_before(offset).0 - 1) * HOUR_MS;
         marks.add(Mark { time_ms, offset });
     }
-    party.store.write_log(line.epoch, from, &log_bytes(line, from..to), &marks).await
+    party.store.write_log(line.epoch, from, log_bytes(line, from..to), &marks).await
 }
 
 /// Ships the log in pieces of at most `piece_bytes`. Two shippers cut the same log in different ways.
