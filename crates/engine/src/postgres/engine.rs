@@ -71,6 +71,7 @@ impl PostgresEngine {
             name_suffix,
             unauthorized: Mutex::default(),
             replay_monitor: Mutex::new(ReplayMonitor::new(inspect::STALL_TIMEOUT)),
+            backlog: Mutex::default(),
             notices: Mutex::default(),
             was_primary: AtomicBool::new(false),
             has_store: AtomicBool::new(false),

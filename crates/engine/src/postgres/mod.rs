@@ -114,6 +114,7 @@ struct Postgres {
     name_suffix: StandbyNameSuffix,
     unauthorized: Mutex<UnauthorizedReceivers>,
     replay_monitor: Mutex<ReplayMonitor>,
+    backlog: Mutex<observe::stalled_commit::Backlog>,
     notices: Mutex<RecentMessages>,
     /// Whether the copy was a primary before the last start of the database.
     was_primary: AtomicBool,

@@ -165,7 +165,8 @@ impl Postgres {
                 offset(1).zip(seen.timeline).map(|(offset, epoch)| Position { epoch: Epoch(epoch), offset });
             seen.rewind_ready = timeline(state.get(5)) == seen.timeline;
             seen.standbys = self.standbys(client, &standbys).await;
-            seen.alarm = senders::alarm(&self.unauthorized_receivers());
+            let stalled = self.stalled_commit(client, offset(1).unwrap_or(0), &seen.standbys).await;
+            seen.alarm = senders::alarm(&self.unauthorized_receivers()).or(stalled);
         }
         self.inspections.return_session(database, prepared);
         Ok(())

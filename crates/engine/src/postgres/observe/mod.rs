@@ -5,4 +5,5 @@ pub(super) mod diagnose;
 pub(super) mod inspect;
 pub(super) mod measure;
 pub(super) mod senders;
+pub(super) mod stalled_commit;
 pub(super) mod writer_probe;

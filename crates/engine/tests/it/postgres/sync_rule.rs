@@ -42,6 +42,43 @@ async fn a_barrier_waits_for_a_standby_and_nothing_else() {
     n1.engine.barrier(Epoch(2)).await.unwrap();
 }
 
+/// The stream of the log is frozen, as if the standby needed a long time for a row of some hundred megabytes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_write_that_all_commits_wait_for_is_named() {
+    let cluster = Cluster::new();
+    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    n2.clone_of(&n1).await;
+    n2.follow(&n1).await;
+    n1.engine.set_sync(&any(1, &[&n2])).await.unwrap();
+    let connect = || async { n1.connect("app", "app-secret").await.unwrap() };
+    let (forgotten, large, small) = (connect().await, connect().await, connect().await);
+    large.batch_execute("create table t (v text); alter table t alter v set storage external").await.unwrap();
+    let pid: i32 = large.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
+    // This transaction is older, but writes nothing any more.
+    forgotten.batch_execute("begin; insert into t values ('forgotten')").await.unwrap();
+    // Both ends are frozen, so that neither gives up the connection.
+    let stream = [processes_titled(&n1, "walsender")[0], processes_titled(&n2, "walreceiver")[0]];
+    for process in stream {
+        signal(process, Signal::STOP);
+    }
+    let row = "insert into t values (repeat('x', 8 << 20))";
+    let large = tokio::spawn(async move { large.batch_execute(row).await });
+    let waits = format!("{WAITING} and pid = {pid}");
+    wait_until("the large row waits", || async { n1.sql(&waits).await.unwrap() == "1" }).await;
+    let small = tokio::spawn(async move { small.batch_execute("insert into t values ('small')").await });
+    wait_until("the alarm", || async { n1.inspect().await.alarm.is_some() }).await;
+    let alarm = n1.inspect().await.alarm.unwrap();
+    let is_named = alarm.contains(&format!("process {pid} (role \"app\", database \"app\""));
+    assert!(alarm.starts_with("all commits wait") && is_named, "{alarm}");
+    for process in stream {
+        signal(process, Signal::CONT);
+    }
+    for commit in [large, small] {
+        commit.await.unwrap().unwrap();
+    }
+    wait_until("it is over", || async { n1.inspect().await.alarm.is_none() }).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_barrier_from_before_a_change_of_the_rule_is_not_joined() {
     let cluster = Cluster::new();
