@@ -165,14 +165,24 @@ async fn acknowledged_writes_that_were_given_up_are_kept() {
     }
 }
 
-/// A file system of its own, in memory, for a node's folder.
+fn run(command: &mut Command) {
+    assert!(command.status().unwrap().success(), "{command:?} fails: this test needs root");
+}
+
+/// A file system of its own for a node's folder.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
+    /// Mounts a file system in memory.
     fn mount(at: &Path, mib: u32) -> Self {
         let size = format!("size={mib}m,mode=0755");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).status();
-        assert!(mounted.unwrap().success(), "can't mount a file system in memory: this test needs root");
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at));
+        Self(at.to_owned())
+    }
+
+    /// Mounts the file system in an image file.
+    fn mount_image(at: &Path, image: &Path) -> Self {
+        run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(at));
         Self(at.to_owned())
     }
 
@@ -222,6 +232,45 @@ async fn a_full_disk_is_not_filled_further_and_the_old_copy_stays() {
     assert_eq!(kept.len(), 1, "{kept:?}");
     assert!(fs::read(kept[0].join("changed/orders")).unwrap() == content, "the content differs");
     assert!(!kept[0].join("data").exists(), "a rewind keeps the copy itself");
+}
+
+/// The most memory that this process has used, in bytes.
+fn peak_memory() -> usize {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+    peak.trim().parse::<usize>().unwrap() << 10
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_log_is_kept_with_little_memory_and_survives_a_power_loss() {
+    let (node, images) = (shell("sleep 60", ""), tempfile::tempdir().unwrap());
+    let [image, after_loss, mounted] = ["disk", "after-loss", "mounted"].map(|n| images.path().join(n));
+    File::create(&image).unwrap().set_len(1 << 30).unwrap();
+    run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
+    let _disk = SmallDisk::mount_image(node.dir.path(), &image);
+    let content = vec![7; 48 * MIB];
+    let old = primary(&node.dir.path().join("volume"), Epoch(2), &SyncSetting::Wait, "orders", &content);
+    old.close_and_wait("the node is lost");
+    let n1 = Returned::start(node).await;
+
+    // This sets the peak back to the memory that is in use now (proc(5)).
+    fs::write("/proc/self/clear_refs", "5").unwrap();
+    let before = peak_memory();
+    n1.rejoin().await.unwrap();
+    let used = peak_memory().saturating_sub(before);
+    // Only nextest gives each test a process of its own.
+    if std::env::var_os("NEXTEST").is_some() {
+        assert!(used < content.len() / 2, "the rewind has used {} MiB", used / MIB);
+    }
+
+    // The log is cut off now. The image has only what has reached the disk.
+    n1.engine.stop().await.unwrap();
+    run(Command::new("cp").arg(&image).arg(&after_loss));
+    fs::create_dir(&mounted).unwrap();
+    let _after_loss = SmallDisk::mount_image(&mounted, &after_loss);
+    let kept = mounted.join("kept").join(n1.kept()[0].file_name().unwrap());
+    assert!(fs::read(kept.join("changed/orders")).unwrap() == content, "the content is lost");
+    assert!(kept.join("note.json").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
