@@ -8,6 +8,7 @@
 
 mod any_database;
 mod containers;
+mod logs;
 mod mysql;
 mod planted_links;
 mod postgres;

@@ -13,6 +13,7 @@ mod measurements;
 pub(crate) mod node;
 mod readers;
 mod settings;
+mod unreadable_logs;
 
 /// Makes two tests of each function: one on MariaDB and one on MySQL. Each test gets a cluster. If the
 /// database is not installed, the test prints a message and does nothing.

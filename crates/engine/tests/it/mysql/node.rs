@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,15 +16,33 @@ use trine_engine::{
     CopyId, Engine, FollowOutcome, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped,
     SyncSetting, Upstream,
 };
-use trine_platform::{BootClock, BoxStream};
-use trine_protocol::{Epoch, NodeName};
+use trine_platform::{BootClock, BoxStream, Clock};
+use trine_protocol::{Epoch, Moment, NodeName};
 
 pub(crate) use crate::wait::wait_until;
 
 pub(crate) const PASSWORD: &str = "super'secret";
 pub(crate) const APP_PASSWORD: &str = "app-secret";
 
-static LOGS: OnceLock<()> = OnceLock::new();
+/// The machine's clock, which a test can set forward.
+#[derive(Debug, Default)]
+pub(crate) struct TestClock(Mutex<Duration>);
+
+impl TestClock {
+    pub(crate) fn skip(&self, time: Duration) {
+        *self.0.lock().unwrap() += time;
+    }
+}
+
+impl Clock for TestClock {
+    fn now(&self) -> Moment {
+        BootClock.now() + *self.0.lock().unwrap()
+    }
+
+    fn wall(&self) -> Duration {
+        BootClock.wall()
+    }
+}
 
 /// The engines by the names of their nodes.
 #[derive(Debug, Default)]
@@ -59,15 +77,13 @@ pub(crate) struct Cluster {
 pub(crate) struct Node {
     pub(crate) engine: MysqlEngine,
     pub(crate) config: MysqlConfig,
+    pub(crate) clock: Arc<TestClock>,
 }
 
 impl Cluster {
     /// `None`: the database is not installed here.
     pub(crate) fn new(dialect: Dialect) -> Option<Self> {
-        LOGS.get_or_init(|| {
-            let filter = tracing_subscriber::EnvFilter::from_default_env();
-            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
-        });
+        crate::logs::start();
         let server = match dialect {
             Dialect::MariaDb => PathBuf::from("/usr/sbin/mariadbd"),
             Dialect::MySql => mysql_folder().join("mysqld"),
@@ -103,13 +119,14 @@ impl Cluster {
     }
 
     pub(crate) fn open(&self, config: MysqlConfig) -> Node {
-        let engine = MysqlEngine::open(config.clone(), Arc::new(BootClock)).unwrap();
+        let clock = Arc::new(TestClock::default());
+        let engine = MysqlEngine::open(config.clone(), clock.clone()).unwrap();
         engine.set_peers(Arc::new(PeerConnections {
             from: config.me.clone(),
             engines: Arc::clone(&self.engines),
         }));
         self.engines.0.lock().unwrap().insert(config.me.clone(), engine.clone());
-        Node { engine, config }
+        Node { engine, config, clock }
     }
 
     /// A primary of epoch 2 whose commits do not wait for standbys.

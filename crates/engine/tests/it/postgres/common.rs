@@ -5,8 +5,8 @@ use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -43,7 +43,6 @@ pub(crate) fn bin_dir() -> PathBuf {
     numbered.filter(|(_, bin)| bin.join("postgres").is_file()).max().expect("PostgreSQL is not installed").1
 }
 
-static LOGS: Once = Once::new();
 static PORT: AtomicU16 = AtomicU16::new(0);
 
 /// A bootstrapped copy with which all tests begin. It is kept in the target folder until the test program is
@@ -94,10 +93,7 @@ fn free_port() -> u16 {
 
 impl Cluster {
     pub(crate) fn new() -> Self {
-        LOGS.call_once(|| {
-            let filter = tracing_subscriber::EnvFilter::from_default_env();
-            tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
-        });
+        crate::logs::start();
         let dir = tempfile::Builder::new().prefix("trine-e-").tempdir_in("/tmp").unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
         let mut params = CertificateParams::new([]).unwrap();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::common::{Cluster, any, hangs, list, processes_titled, signal, timed, wait_until};
+use crate::logs::assert_warned;
 use rustix::process::Signal;
 use trine_engine::{Engine, SyncSetting};
 use trine_protocol::Epoch;
@@ -111,13 +112,14 @@ async fn readers_that_the_replay_already_waits_for_are_ended() {
             async move { n2.sql(&asked).await.unwrap() == "1" }
         })
     };
-    for (change, kind) in [
-        ("delete from t; vacuum t", "wait_event like 'RecoveryConflict%'"),
-        ("truncate t", "wait_event_type = 'Lock'"),
+    for (name, change, kind) in [
+        ("old_snapshot", "delete from t; vacuum t", "wait_event like 'RecoveryConflict%'"),
+        ("table_lock", "truncate t", "wait_event_type = 'Lock'"),
     ] {
         n2.follow(&n1).await;
         n2.catch_up(&n1).await;
         let reader = n2.connect("trine", &n2.config.superuser_password).await.unwrap();
+        reader.batch_execute(&format!("set application_name = {name}")).await.unwrap();
         reader.batch_execute("begin isolation level repeatable read; select * from t").await.unwrap();
         let idle = n2.connect("app", "app-secret").await.unwrap();
         for statement in change.split("; ") {
@@ -130,6 +132,7 @@ async fn readers_that_the_replay_already_waits_for_are_ended() {
                 .await;
         assert!(sealed.expect("the seal waits for the reader").unwrap().position().offset >= written);
         assert!(reader.simple_query("select 1").await.is_err(), "it was in the way");
+        assert_warned(&["ended a reader", "role=trine", "database=postgres", &format!("application={name}")]);
         idle.simple_query("select 1").await.expect("it was in nobody's way");
     }
 
