@@ -33,6 +33,7 @@ mod semisync;
 mod semisync_adopt;
 mod semisync_agents;
 mod semisync_repairs;
+mod service;
 mod solo;
 mod store;
 mod store_mysql;
