@@ -61,4 +61,4 @@ pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
 pub use node::StoreClaim;
 pub use restart::RestartReason;
-pub use store::{VERIFIER_VERSION, VerifyFolder};
+pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder};

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use trine_protocol::Actor;
 
 use crate::{
-    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, EventView, Findings,
-    FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest, Preview, Request,
-    Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, DrillStatus,
+    EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
+    Preview, Request, RestorePreview, RestoreQuery, Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -14,7 +14,8 @@ use crate::{
 /// Many clients may call these methods at the same time. The methods answer from what the agent already
 /// knows, and must not wait for a disk, a database or another node. Exceptions are [`Control::request`],
 /// [`Control::preview`], [`Control::events`], [`Control::new_events`], [`Control::examine`],
-/// [`Control::drills`], [`Control::test_notifications`], and [`Control::availability`] for earlier months.
+/// [`Control::drills`], [`Control::test_notifications`], [`Control::backups`], [`Control::preview_restore`],
+/// and [`Control::availability`] for earlier months.
 #[async_trait]
 pub trait Control: NodeHealth {
     /// Returns the status of the whole cluster, as this node sees it.
@@ -70,6 +71,28 @@ pub trait Control: NodeHealth {
     /// store.
     async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
         let _ = request;
+        Err(ApiError::wrong_use("this node has no store"))
+    }
+
+    /// Returns the content of the store. All callers share one reading of the store, so the answer may be
+    /// some minutes old. `since_ms` (in milliseconds since the Unix epoch) asks for a reading that began no
+    /// earlier; the node still pauses between two readings. Only for callers with the token.
+    ///
+    /// # Errors
+    /// [`ApiError`]: `wrong_use` without a store, which is the default; `failed` if the store can't be read;
+    /// `unknown` while the first reading is under way.
+    async fn backups(&self, since_ms: u64) -> Result<BackupCatalog, ApiError> {
+        let _ = since_ms;
+        Err(ApiError::wrong_use("this node has no store"))
+    }
+
+    /// Says what a restore would read, or why the state can't be restored. Changes nothing. Only for callers
+    /// with the token.
+    ///
+    /// # Errors
+    /// Those of [`Control::backups`]. Or the position is not valid, or the time is in the future.
+    async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError> {
+        let _ = target;
         Err(ApiError::wrong_use("this node has no store"))
     }
 

@@ -11,9 +11,9 @@ use trine_platform::{BootClock, PendingConnections};
 use trine_protocol::{Actor, NodeName};
 
 use crate::{
-    Accepted, ApiError, ApiServer, AvailabilityReport, Control, DrillStatus, EventView, Findings,
-    HealthServer, HealthView, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
-    PatroniDocument, Preview, Request, ServerConfig, Status, Uris,
+    Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
+    Findings, HealthServer, HealthView, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
+    PatroniDocument, Preview, Request, RestorePreview, RestoreQuery, ServerConfig, Status, Uris,
 };
 
 const TOKEN: &str = "token";
@@ -75,6 +75,14 @@ impl Control for PermissionCheck {
     async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError> {
         self.require_read_access();
         Ok(Vec::new())
+    }
+
+    async fn backups(&self, _since_ms: u64) -> Result<BackupCatalog, ApiError> {
+        self.require_token()
+    }
+
+    async fn preview_restore(&self, _target: RestoreQuery) -> Result<RestorePreview, ApiError> {
+        self.require_token()
     }
 
     async fn preview(&self, _request: Request) -> Result<Preview, ApiError> {

@@ -17,6 +17,8 @@
 //! | `GET /v1/endpoints` | callers with the token, because the answer contains passwords |
 //! | `GET /v1/doctor` | callers with the token, because it queries the databases and names tables |
 //! | `POST /v1/notify/test?target=NAME` | callers with the token |
+//! | `GET /v1/backups?since=MS` | callers with the token, because it sends requests to the store |
+//! | `GET /v1/backups/plan?time=MS`, `?position=…`, `?backup=…` | the same. Says what a restore would read |
 //! | `POST /v1/backup` | callers with the token. This node makes a base backup |
 //! | `POST /v1/request` | callers with the token |
 //! | `POST /v1/preview` | callers with the token. Says what a request would do |
@@ -57,6 +59,10 @@ pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
 pub use health_server::HealthServer;
+pub use json::backups::{
+    BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
+    RestoreQuery, RestoreSummary, TestRestoreView,
+};
 pub use json::drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
 pub use json::events::{EventView, Events};
 pub use json::findings::{ClusterFinding, FindingSeverity, Findings};

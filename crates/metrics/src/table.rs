@@ -110,7 +110,7 @@ metrics! {
              or with the start of the switchover";
     }
     "The store" {
-        store_behind_seconds: Gauge[] (if "the cluster has a store and a primary")
+        store_behind_seconds: Gauge[] kept (if "the cluster has a store and a primary")
             "The age of the oldest log that the store lacks: what would be lost with all nodes";
         store_behind_bytes: Gauge[] (if "the cluster has a store and a primary")
             "The log that the store lacks";

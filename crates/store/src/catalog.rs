@@ -5,7 +5,7 @@ use trine_protocol::Position;
 
 use crate::inventory::Inventory;
 use crate::log::{Cover, PieceName, PieceSpan};
-use crate::{BackupVerification, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
+use crate::{BackupVerification, Descriptor, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
 
 /// The content of a store at one time, without what has expired.
 #[derive(Debug)]
@@ -20,6 +20,8 @@ pub struct Catalog {
     pub(crate) inventory: Inventory,
     /// The errors of the manifests, holds, verifications and boundaries that can't be read.
     pub damaged: Vec<StoreError>,
+    /// The size of all pieces in the storage, in bytes. Pieces count until they are deleted.
+    pub log_stored_bytes: u64,
 }
 
 /// A state of the database.
@@ -71,8 +73,9 @@ impl Catalog {
     /// [`StoreError::NothingRestorable`]: the store has no log. Or the storage fails.
     pub async fn read(store: &Store) -> Result<Self, StoreError> {
         let (inventory, damaged) = Inventory::read(store).await?;
-        let catalog = Self::new(store, inventory, store.list_pieces(0).await?).await?;
-        Ok(Self { damaged: damaged.others.into_iter().chain(damaged.boundaries).collect(), ..catalog })
+        let (pieces, log_stored_bytes) = store.list_pieces_with_size(0).await?;
+        let damaged = damaged.others.into_iter().chain(damaged.boundaries).collect();
+        Ok(Self { damaged, log_stored_bytes, ..Self::new(store, inventory, pieces).await? })
     }
 
     /// Completes a catalog whose `pieces` were listed after the `inventory`.
@@ -91,7 +94,22 @@ impl Catalog {
         let history = store.read_history(epoch.ok_or(StoreError::NothingRestorable)?).await?;
         inventory.retain_pieces(&mut pieces);
         let (cover, backups) = (Cover::new(&history, &pieces), inventory.backups());
-        Ok(Self { store: store.clone(), history, pieces, cover, backups, inventory, damaged: Vec::new() })
+        Ok(Self {
+            store: store.clone(),
+            history,
+            pieces,
+            cover,
+            backups,
+            inventory,
+            damaged: Vec::new(),
+            log_stored_bytes: 0,
+        })
+    }
+
+    /// Describes the series.
+    #[must_use]
+    pub fn descriptor(&self) -> &Descriptor {
+        self.store.descriptor()
     }
 
     /// The holds, sorted by name. A hold that has ended is here until a janitor deletes it.
@@ -224,7 +242,9 @@ impl Catalog {
         Ok(None)
     }
 
-    fn point(&self, offset: u64, time_ms: Option<u64>) -> RestorePoint {
+    /// The state at an offset of the newest history.
+    #[must_use]
+    pub fn point(&self, offset: u64, time_ms: Option<u64>) -> RestorePoint {
         RestorePoint { position: Position { epoch: self.history.epoch_before(offset), offset }, time_ms }
     }
 }

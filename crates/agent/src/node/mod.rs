@@ -1,6 +1,7 @@
 //! The state that the tasks of one agent share.
 
 mod availability;
+mod catalog_cache;
 mod cluster_view;
 mod drill_queue;
 mod drill_store;
@@ -41,6 +42,7 @@ use crate::config::{Config, Secrets};
 use crate::restart::RestartReason;
 
 pub(crate) use availability::{Availability, ProbeFailures};
+pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;

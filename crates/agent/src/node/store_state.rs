@@ -11,6 +11,8 @@ use trine_engine::{BackupSource, OffsetUnit};
 use trine_protocol::{Epoch, Moment, NodeName};
 use trine_store::{LogHistory, Mark, Marks, Store};
 
+use super::catalog_cache::CatalogCache;
+
 /// A sample of the log's end that is older than this says nothing about the present.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(1);
 
@@ -21,6 +23,8 @@ pub(crate) struct StoreState {
     pub(crate) source: Option<Arc<dyn BackupSource>>,
     /// The store, once it is open.
     pub(crate) open: watch::Sender<Option<OpenStore>>,
+    /// What the store contains, for the API.
+    pub(crate) catalog: CatalogCache,
     /// The latest order of the newest primary.
     pub(crate) order: watch::Sender<Option<ShipOrder>>,
     /// What this node has shipped.

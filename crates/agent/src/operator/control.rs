@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_api::{
-    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, Control, DrillStatus, EventView,
-    Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview, Request, Status,
-    Uris,
+    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, Control, DrillStatus,
+    EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview,
+    Request, RestorePreview, RestoreQuery, Status, Uris,
 };
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
@@ -110,6 +110,14 @@ impl Control for NodeControl {
 
     async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
         crate::store::request_backup(&self.0, request)
+    }
+
+    async fn backups(&self, since_ms: u64) -> Result<BackupCatalog, ApiError> {
+        crate::store::list_backups(&self.0, since_ms).await
+    }
+
+    async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError> {
+        crate::store::preview_restore(&self.0, target).await
     }
 
     async fn availability(&self, month: Option<Month>) -> Result<AvailabilityReport, ApiError> {

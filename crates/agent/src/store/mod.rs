@@ -11,8 +11,10 @@
 
 mod admission;
 mod backup;
+mod catalog_view;
 mod connection;
 mod coordinator;
+mod queries;
 mod resume;
 mod schedule;
 mod shipper;
@@ -32,7 +34,9 @@ use crate::config::StoreConfig;
 use crate::node::Node;
 
 pub(crate) use admission::{fence_when_lost, ship_rest};
+pub use catalog_view::CatalogView;
 pub(crate) use coordinator::next_sample;
+pub(crate) use queries::{list_backups, preview_restore};
 pub(crate) use schedule::request_backup;
 pub(crate) use shipper::accept_order;
 pub use verifier::VERIFIER_VERSION;

@@ -9,6 +9,7 @@ use trine_store::{Manifest, Store, StoreError};
 
 use super::Context;
 use super::backup::{BackupError, make_backup};
+use super::queries::store_config;
 use crate::node::{BackupSurvey, Node, ShipOrder, StoreTask};
 
 /// The pause after a failed automatic backup doubles from the first of these times to the second.
@@ -40,11 +41,7 @@ struct CheckedLog {
 
 /// Accepts a person's request. The backup begins when no other backup runs on this node.
 pub(crate) fn request_backup(node: &Node, request: BackupRequest) -> Result<BackupStatus, ApiError> {
-    if node.config.store.is_none() {
-        return Err(ApiError::wrong_use(
-            "this cluster has no store: set store.url in trine.toml on every node",
-        ));
-    }
+    store_config(node)?;
     if let Some(flaw) = request.flaw() {
         return Err(ApiError::wrong_use(flaw));
     }

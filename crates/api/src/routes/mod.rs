@@ -55,6 +55,8 @@ pub(crate) fn router(state: Arc<ServerState>) -> Router {
         .route("/v1/doctor", get(cluster::doctor))
         .route("/v1/notify/test", post(notifications::test))
         .route("/v1/backup", post(backups::start))
+        .route("/v1/backups", get(backups::catalog))
+        .route("/v1/backups/plan", get(backups::plan))
         .route("/v1/request", post(requests::request))
         .route("/v1/preview", post(requests::preview))
         .route("/v1/login", post(login::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))

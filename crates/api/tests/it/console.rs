@@ -21,9 +21,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trine_api::{
-    Accepted, ApiError, ApiServer, AvailabilityReport, Control, DrillStatus, EventView, Findings, HealthView,
-    MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview, Request, ServerConfig,
-    ServingRole, Status, Uris,
+    Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
+    Findings, HealthView, MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview,
+    Request, RestorePreview, RestoreQuery, ServerConfig, ServingRole, Status, Uris,
 };
 use trine_platform::{Clock, Network, RelayThreads, TcpNetwork};
 use trine_protocol::{Actor, Moment};
@@ -105,6 +105,14 @@ impl Control for Cluster {
 
     async fn availability(&self, _month: Option<Month>) -> Result<AvailabilityReport, ApiError> {
         Ok(AvailabilityReport::default())
+    }
+
+    async fn backups(&self, _since_ms: u64) -> Result<BackupCatalog, ApiError> {
+        Ok(BackupCatalog::default())
+    }
+
+    async fn preview_restore(&self, _target: RestoreQuery) -> Result<RestorePreview, ApiError> {
+        Ok(RestorePreview::default())
     }
 
     async fn preview(&self, request: Request) -> Result<Preview, ApiError> {
@@ -215,7 +223,7 @@ enum Allowed {
     Operator,
 }
 
-const ROUTES: [(&str, &str, Allowed); 22] = [
+const ROUTES: [(&str, &str, Allowed); 24] = [
     ("GET /", "", Allowed::Everybody),
     ("GET /healthz", "", Allowed::Everybody),
     ("GET /primary", "", Allowed::Everybody),
@@ -232,6 +240,8 @@ const ROUTES: [(&str, &str, Allowed); 22] = [
     ("GET /v1/drills", "", Allowed::Reader),
     ("GET /v1/endpoints", "", Allowed::Operator),
     ("GET /v1/doctor", "", Allowed::Operator),
+    ("GET /v1/backups", "", Allowed::Operator),
+    ("GET /v1/backups/plan?time=1", "", Allowed::Operator),
     ("POST /v1/notify/test", "", Allowed::Operator),
     ("POST /v1/request", r#"{"do":"resume"}"#, Allowed::Operator),
     ("POST /v1/request", r#"{"do":"switchover","to":"n2"}"#, Allowed::Operator),

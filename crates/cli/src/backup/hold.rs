@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::timeout;
+use trine_agent::CatalogView;
 use trine_platform::{BootClock, Clock};
 use trine_store::{Catalog, Hold, HoldScope, NewHold, RestorePlan, Store, StoreError};
 
@@ -77,8 +78,7 @@ fn describe(hold: &Hold) -> String {
 }
 
 pub(super) fn hold_json(hold: &Hold) -> serde_json::Value {
-    let Hold { name, backup, created_ms, expires_ms, .. } = hold;
-    json!({"name": name, "backup": backup, "created_ms": created_ms, "expires_ms": expires_ms})
+    json!(CatalogView::hold(hold))
 }
 
 /// Keeps what a running restore reads from being deleted.

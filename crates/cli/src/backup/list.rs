@@ -1,9 +1,10 @@
 //! `trine backup list`, `verify` and `delete`.
 
 use serde_json::json;
+use trine_agent::CatalogView;
 use trine_engine::OffsetUnit;
 use trine_platform::{BootClock, Clock};
-use trine_store::{Catalog, Manifest, RecoveryWindow, RestorePoint, RestoreTarget};
+use trine_store::{Catalog, RecoveryWindow, RestorePoint, RestoreTarget};
 
 use super::open::open;
 use crate::args::{DeleteBackupArgs, StoreArgs};
@@ -15,25 +16,12 @@ use crate::{local_time, print};
 pub(super) async fn list(args: &StoreArgs) -> CliResult {
     let store = open(args).await?;
     let catalog = Catalog::read(&store).await?;
-    let (descriptor, windows) = (store.descriptor(), catalog.windows());
-    let unit = OffsetUnit::of_store(descriptor);
-    let damaged: Vec<String> = catalog.damaged.iter().map(|error| error_chain(error)).collect();
     if args.json {
-        let backups: Vec<_> =
-            catalog.backups.iter().map(|backup| backup_json(&catalog, backup, unit)).collect();
-        let window = |window: &RecoveryWindow| {
-            let (from, to) = (point_json(window.from, unit), point_json(window.to, unit));
-            json!({"from": from, "to": to})
-        };
-        print::json(&json!({
-            "cluster": descriptor.cluster,
-            "series": descriptor.series,
-            "restorable": windows.iter().map(window).collect::<Vec<_>>(),
-            "backups": backups,
-            "damaged": damaged,
-        }));
+        print::json(&CatalogView(&catalog).list());
         return Ok(());
     }
+    let (descriptor, windows) = (store.descriptor(), catalog.windows());
+    let unit = OffsetUnit::of_store(descriptor);
     print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
     print::line(describe_windows(&windows, unit));
     if let Some((backup, verification)) = catalog.last_verified() {
@@ -46,7 +34,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
             "{:<21} {:<19} {:<11} {:>9} {:>9}{}",
             backup.name.clone().unwrap_or_else(|| backup.id.to_string()),
             local_time::from_ms(backup.finished_ms),
-            kind(backup),
+            CatalogView::kind(backup),
             print::bytes(backup.size),
             print::bytes(backup.stored_bytes),
             if catalog.is_restorable(backup) { "" } else { " no log" },
@@ -56,7 +44,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
         let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
         print::line(format!("the hold {} keeps {kept}", hold.name));
     }
-    damaged.iter().for_each(|problem| print::line(format!("! {problem}")));
+    catalog.damaged.iter().for_each(|error| print::line(format!("! {}", error_chain(error))));
     Ok(())
 }
 
@@ -81,35 +69,6 @@ pub(super) fn describe_point(point: RestorePoint, unit: OffsetUnit) -> String {
         Some(time_ms) => format!("{}, position {position}", local_time::with_zone(time_ms)),
         None => format!("position {position}"),
     }
-}
-
-pub(super) fn point_json(point: RestorePoint, unit: OffsetUnit) -> serde_json::Value {
-    let position = unit.format(point.position);
-    json!({"time_ms": point.time_ms, "position": position, "epoch": point.position.epoch})
-}
-
-pub(super) fn kind(backup: &Manifest) -> &'static str {
-    match backup {
-        Manifest { name: Some(_), .. } => "named",
-        _ if backup.is_full() => "full",
-        _ => "incremental",
-    }
-}
-
-pub(super) fn backup_json(catalog: &Catalog, backup: &Manifest, unit: OffsetUnit) -> serde_json::Value {
-    json!({
-        "id": backup.id,
-        "name": backup.name,
-        "kind": kind(backup),
-        "node": backup.node,
-        "started_ms": backup.started_ms,
-        "finished_ms": backup.finished_ms,
-        "position": unit.format(backup.end),
-        "size_bytes": backup.size,
-        "stored_bytes": backup.stored_bytes,
-        "has_log": catalog.is_restorable(backup),
-        "verified": catalog.verification(backup),
-    })
 }
 
 /// `trine backup verify`.

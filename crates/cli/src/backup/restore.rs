@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use indicatif::ProgressBar;
 use serde_json::Value;
-use trine_agent::{Config, NodeLock, SECRETS_FILE, Secrets, install_copy};
+use trine_agent::{CatalogView, Config, NodeLock, SECRETS_FILE, Secrets, install_copy};
 use trine_engine::OffsetUnit;
 use trine_platform::BootClock;
 use trine_protocol::Position;
@@ -78,11 +78,7 @@ pub(super) async fn plan(
     unit: OffsetUnit,
 ) -> CliResult<RestorePlan> {
     let other_key = catalog.damaged.iter().find(|error| matches!(error, StoreError::WrongKey { .. }));
-    // The numbers of transactions jump at the beginning of an epoch. No state has a number within the jump.
-    let planned = catalog.plan(target).await.and_then(|plan| {
-        if unit.is_valid(plan.point.position) { Ok(plan) } else { Err(StoreError::OutsideWindows) }
-    });
-    planned.map_err(|error| match error {
+    CatalogView(catalog).plan(target).await.map_err(|error| match error {
         StoreError::OutsideWindows | StoreError::NothingRestorable if other_key.is_some() => {
             Failure::failed("the key file does not open all base backups")
                 .hint("use the cluster's newest store.key")

@@ -1,11 +1,12 @@
 //! `trine backup show`.
 
 use serde_json::json;
+use trine_agent::CatalogView;
 use trine_engine::OffsetUnit;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
 use super::hold::hold_json;
-use super::list::{backup_json, describe_point, kind};
+use super::list::describe_point;
 use super::open::open;
 use crate::args::ShowBackupArgs;
 use crate::failure::{CliResult, Failure};
@@ -21,7 +22,7 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     let holds: Vec<_> = catalog.holds().filter(|hold| hold.keeps(&backup.id)).collect();
     let unit = OffsetUnit::of_store(store.descriptor());
     if args.store.json {
-        let mut value = backup_json(&catalog, backup, unit);
+        let mut value = json!(CatalogView(&catalog).backup(backup));
         if let Some(fields) = value.as_object_mut() {
             fields.insert("chain".to_owned(), json!(backup.chain));
             fields.insert("holds".to_owned(), holds.into_iter().map(hold_json).collect());
@@ -32,7 +33,7 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     let row = |label: &str, value: &str| print::line(format!("{label:<9} {value}"));
     row("backup", &backup.id.to_string());
     backup.name.iter().for_each(|name| row("name", name));
-    row("kind", kind(backup));
+    row("kind", CatalogView::kind(backup));
     if !backup.is_full() {
         row("chain", &backup.chain.to_string());
     }

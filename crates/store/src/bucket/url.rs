@@ -91,11 +91,16 @@ fn bucket_location(url: &Url, provider: &Provider) -> Result<BucketLocation, Inv
     let prefix = object_store::path::Path::from_url_path(url.path()).map_err(|_| FORMS)?;
     let mut location = BucketLocation { bucket, prefix, region: None, account: None, endpoint: None };
     for (key, value) in url.query_pairs() {
-        let is_server = Url::parse(&value).is_ok_and(|server| matches!(server.scheme(), "http" | "https"));
+        let server = Url::parse(&value).ok().filter(|server| matches!(server.scheme(), "http" | "https"));
+        // The status, the API and the log show the address, so the address must have no secret.
+        let has_secret = |s: &Url| !s.username().is_empty() || s.password().is_some() || s.query().is_some();
+        if server.as_ref().is_some_and(has_secret) {
+            return Err(InvalidStoreUrl(provider.credentials));
+        }
         match &*key {
             "region" if url.scheme() == "s3" => location.region = Some(value.into_owned()),
             "account" if url.scheme() == "az" => location.account = Some(value.into_owned()),
-            "endpoint" if is_server => location.endpoint = Some(value.into_owned()),
+            "endpoint" if server.is_some() => location.endpoint = Some(value.into_owned()),
             "endpoint" => return Err(InvalidStoreUrl("use endpoint=https://HOST or endpoint=http://HOST")),
             _ => return Err(InvalidStoreUrl(provider.options)),
         }
@@ -160,6 +165,8 @@ mod tests {
             "s3://k:s@b",
             "s3://h:9000/b",
             "s3://b?endpoint=h",
+            "s3://b?endpoint=https://k:s@h",
+            "az://c?account=a&endpoint=https://h/?sig=s",
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

@@ -100,13 +100,19 @@ impl Store {
     /// Lists at least the pieces that end at or after `from`. Only the piece of an epoch's first transaction
     /// may be missing, if it begins before `from`.
     pub(crate) async fn list_pieces(&self, from: u64) -> Result<Vec<PieceName>, StoreError> {
+        Ok(self.list_pieces_with_size(from).await?.0)
+    }
+
+    /// Like [`list_pieces`](Self::list_pieces), and returns the size of the listed objects in bytes.
+    pub(crate) async fn list_pieces_with_size(&self, from: u64) -> Result<(Vec<PieceName>, u64), StoreError> {
         let max_length = if self.descriptor().counts_transactions() {
             MAX_PIECE_TRANSACTIONS
         } else {
             MAX_PIECE_BYTES as u64
         };
         let objects = self.list(LOG, &PieceName::before_all_that_reach(from, max_length)).await?;
-        Ok(objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect())
+        let size = objects.iter().map(|object| object.size).fold(0, u64::saturating_add);
+        Ok((objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect(), size))
     }
 
     pub(crate) async fn read_piece(&self, piece: PieceName) -> Result<Piece, StoreError> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use trine_agent::{Config, SECRETS_FILE, Secrets};
+use trine_agent::{CatalogView, Config, SECRETS_FILE, Secrets};
 use trine_engine::{Engine, OffsetUnit};
 use trine_platform::BootClock;
 use trine_store::{Catalog, RestorePlan, RestoreTarget, Store};
@@ -12,7 +12,7 @@ use trine_store::{Catalog, RestorePlan, RestoreTarget, Store};
 use super::estimate::ReadEstimate;
 use super::{check_space, fetch_files, free_space, log_bar, log_bytes, plan};
 use crate::backup::hold::RestoreHold;
-use crate::backup::list::{describe_point, point_json};
+use crate::backup::list::describe_point;
 use crate::backup::volume;
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::restore_folder::RestoreFolder;
@@ -41,15 +41,7 @@ impl RestoreJob {
 
     /// The plan, for programs. `more` are further fields.
     pub(super) fn summary(&self, more: Value) -> Value {
-        let (descriptor, plan) = (self.store.descriptor(), &self.plan);
-        let summary = json!({
-            "series": descriptor.series,
-            "point": point_json(plan.point, OffsetUnit::of_store(descriptor)),
-            "backup": plan.backup.id,
-            "backup_bytes": plan.backup.size,
-            "log_bytes": log_bytes(plan),
-            "log_transactions": plan.log.transactions,
-        });
+        let summary = json!(CatalogView(&self.catalog).summary(&self.plan));
         let fields = [summary, more].into_iter().filter_map(|part| part.as_object().cloned());
         Value::Object(fields.flatten().collect())
     }
