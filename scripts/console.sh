@@ -78,7 +78,9 @@ if ! diff -rq "$work/dist" ../dist; then
 fi
 if [ "$1" = --test ]; then
     # With a long lease, a busy machine causes no failover. The console must show only the target's name.
-    start_cluster --set timing.lease_ms=5000 \
+    mkdir "$work/store"
+    start_cluster --set timing.lease_ms=5000 --set "store.url=file://$work/store" \
+        --set store.verify_every_h=0 \
         --set 'notify=[{ name = "pager", kind = "exec", command = ["/bin/true", "a-secret"] }]'
     npm test
 elif [ "$1" = --first-paint ]; then

@@ -16,7 +16,7 @@ const out = process.argv[2] ?? "../dist";
 
 /** The licences of the packages that are in app.js. They ask for their text in each copy. */
 async function licences() {
-    const packages = ["preact", "@preact/signals", "uplot"];
+    const packages = ["preact", "@preact/signals"];
     const texts = await Promise.all(packages.map((name) => readFile(`node_modules/${name}/LICENSE`, "utf8")));
     const holders = texts.map(
         (text, index) => `${packages[index]}: ${/^.*copyright.*$/im.exec(text)[0].trim()}`,
@@ -24,23 +24,6 @@ async function licences() {
     const terms = texts[0].slice(texts[0].indexOf("Permission is hereby"));
     return `/*\nThis file contains:\n${holders.join("\n")}\n\nThe MIT License\n\n${terms.trim()}\n*/`;
 }
-
-/**
- * uPlot offers its helpers and all its ways to draw a line as fields of one object, so that no bundler can
- * leave them out. The console needs only `sync`, and plain lines.
- */
-const smallerPlots = {
-    name: "smaller-plots",
-    setup({ onLoad }) {
-        onLoad({ filter: /uPlot\.esm\.js$/ }, async ({ path }) => {
-            const text = await readFile(path, "utf8");
-            const [from, to] = [text.indexOf("uPlot.assign = "), text.lastIndexOf("export {")];
-            if (from < 0 || to < from)
-                throw new Error("uPlot has changed: look at smallerPlots in build.mjs");
-            return { contents: `${text.slice(0, from)}uPlot.sync = _sync;\n${text.slice(to)}` };
-        });
-    },
-};
 
 await rm(out, { recursive: true, force: true });
 await mkdir(out, { recursive: true });
@@ -53,7 +36,6 @@ await build({
     format: "iife",
     target: ["chrome109", "firefox115", "safari16.4"],
     legalComments: "none",
-    plugins: [smallerPlots],
     footer: { js: await licences() },
     logLevel: "warning",
 });

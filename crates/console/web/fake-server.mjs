@@ -174,6 +174,15 @@ export class FakeServer {
         if (!isSame || !isOwn) throw new Refusal(403, "unauthorized", "the request comes from another page");
     }
 
+    /** The store, for a caller who may use it. */
+    store(request, address) {
+        this.requireChange(request, address);
+        const { store } = this.cluster;
+        if (!store) throw new Refusal(400, "wrong_use", "this cluster has no store");
+        if (store.refusal) throw store.refusal;
+        return store;
+    }
+
     answer(address, request, response, url, body) {
         const { cluster } = this;
         const node = cluster.status.nodes.find((n) => n.address === address)?.name;
@@ -207,6 +216,12 @@ export class FakeServer {
             case "POST /v1/preview":
                 this.requireChange(request, address);
                 return cluster.preview(body);
+            case "GET /v1/backups":
+                return this.store(request, address).catalog();
+            case "GET /v1/backups/plan":
+                return this.store(request, address).plan(query);
+            case "POST /v1/backup":
+                return this.store(request, address).backUp(node, body);
             case "GET /v1/doctor":
                 this.requireChange(request, address);
                 return FINDINGS;

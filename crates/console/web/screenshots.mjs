@@ -16,6 +16,10 @@ const PICTURES = [
     ["timeline", "healthy", "timeline"],
     ["performance", "healthy", "performance"],
     ["nodes", "healthy", "nodes"],
+    ["replicas", "replicas", "nodes"],
+    ["backups", "healthy", "backups", (page) => page.getByRole("slider").press("PageDown")],
+    ["backups-gap", "healthy", `backups?time=${Date.now() - 4.5 * 86_400_000}`],
+    ["backups-no-store", "empty", "backups"],
     ["drills", "healthy", "drills"],
     [
         "settings",
@@ -72,7 +76,7 @@ for (const [name, scenario, place, act] of PICTURES) {
         await page.locator("h1").waitFor();
         await page.waitForTimeout(400);
         await act?.(page);
-        await page.waitForTimeout(250);
+        await page.waitForTimeout(500);
         await page.screenshot({ path: `${folder}/${name}-${look}.png`, fullPage: !place.includes("act=") });
         await context.close();
         server.stop();

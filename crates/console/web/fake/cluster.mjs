@@ -34,6 +34,8 @@ export class FakeCluster {
         this.events = [];
         this.drills = [];
         this.outages = [];
+        /** A `FakeStore`. `null`: the cluster has no store. */
+        this.store = null;
         this.listeners = new Set();
         this.timers = new Set();
         /** Faults of requests, for tests: the refusal of the next request. */

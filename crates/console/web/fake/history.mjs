@@ -48,6 +48,9 @@ const SERIES = {
     'trine_cpu_seconds_total{mode="iowait"}': (t) => 0.12 * load(t) * noise(t / 3000, 16),
     'trine_cpu_seconds_total{mode="steal"}': () => 0.01,
     'trine_cpu_seconds_total{mode="idle"}': (t) => 4 - 2.1 * load(t) - 0.3,
+    // The store was away for some minutes, nine hours ago.
+    trine_store_behind_seconds: (t) =>
+        0.45 + 0.3 * load(t) * noise(t / 90_000, 18) + (Math.abs(Date.now() - t - 3.2e7) < 200_000 ? 3 : 0),
     trine_lease_left_seconds: (t) => 0.899 - 0.004 * noise(t / 1000, 17),
 };
 

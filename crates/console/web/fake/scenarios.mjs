@@ -1,6 +1,7 @@
 // The situations in which an operator opens the console.
 
 import { DAY_MS, FakeCluster, fakeReport } from "./cluster.mjs";
+import { FakeStore } from "./store.mjs";
 
 /** A cluster with a past of some days. */
 function lived() {
@@ -44,7 +45,24 @@ function lived() {
         ),
         report: fakeReport(["database of standby n2 killed", "switchover", "database of primary n2 killed"]),
     });
+    new FakeStore(cluster).fill();
     return cluster;
+}
+
+function replica(name, state, more = {}) {
+    const isServing = state === "serving";
+    return {
+        name,
+        address: `10.0.5.${name.slice(1)}:6434`,
+        state,
+        position: "0/5A0011C8",
+        staleness_seconds: 1.2,
+        connections: isServing ? 31 : 0,
+        cpu_percent: isServing ? 74.2 : 3,
+        weight: isServing ? 0.45 : 0,
+        managed: true,
+        ...more,
+    };
 }
 
 /** Adds a trouble. With `alarm`, it has lasted long enough. */
@@ -237,6 +255,33 @@ export const SCENARIOS = {
         return cluster;
     },
 
+    /** Read replicas in each state. Autoscaling can't start another one. */
+    replicas() {
+        const cluster = lived();
+        cluster.status.replicas = [
+            replica("r1", "serving", { managed: false }),
+            replica("r2", "serving", { staleness_seconds: 2.4, weight: 0.3, connections: 22 }),
+            replica("r3", "stale", {
+                staleness_seconds: 94,
+                position: "0/59F00A10",
+                problem: "can't read the store",
+            }),
+            replica("r4", "starting", { staleness_seconds: null, position: null, cpu_percent: null }),
+            replica("r5", "draining", { connections: 2 }),
+        ];
+        const problem = "the command up has failed: the quota of instances is reached";
+        cluster.status.autoscaling = {
+            metric: "cpu",
+            target: 60,
+            value: 74.2,
+            min: 1,
+            max: 8,
+            desired: 5,
+            problem,
+        };
+        return cluster;
+    },
+
     /** Everything that comes from outside tries to be markup, or too long. */
     hostile() {
         const cluster = lived();
@@ -274,6 +319,21 @@ export const SCENARIOS = {
         });
         cluster.drills[0].steps[0].text = evil;
         cluster.drills[0].problem = evil;
+        const { store } = cluster;
+        store.url = status.store.url = `s3://b/${long}?region='; echo hacked; '${evil}`;
+        store.damaged = [evil, long];
+        Object.assign(store.backups.at(-1), { name: long, node: evil, kind: evil });
+        store.holds[0].name = evil;
+        status.replicas = [replica(long, evil, { address: evil })];
+        status.autoscaling = {
+            metric: evil,
+            target: 1,
+            value: null,
+            min: 0,
+            max: 1,
+            desired: 0,
+            problem: evil,
+        };
         return cluster;
     },
 };

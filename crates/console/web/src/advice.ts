@@ -87,7 +87,7 @@ const ADVICE: Record<string, Advice> = {
     "dns-update-fails": {
         todo: "Check the other DNS server and the key. Until then, clients may not find the primary.",
     },
-    store: { todo: "The backups are at risk. Check the store, and what the text names." },
+    store: { todo: "The backups are at risk. Check what the text names. The page Backups shows more." },
     "notifications-waiting": {
         todo: "Check the target that the text names. The agent tries again by itself.",
         command: "trine notify test",

@@ -34,6 +34,14 @@ export function list(names: string[]): string {
     return names.length < 2 ? last : `${names.slice(0, -1).join(", ")} and ${last}`;
 }
 
+/** A message of the cluster as a sentence. A name at its beginning, such as n1, stays as it is. */
+export function sentence(text: string): string {
+    return text.replace(/^[a-z](?=[a-z']* )/, (first) => first.toUpperCase()).replace(/\.?$/, ".");
+}
+
+/** A text as one word for the shell. */
+export const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+
 const two = (n: number, digits = 2) => String(n).padStart(digits, "0");
 
 /** The time of day in the reader's time zone: 03:12:04. */
@@ -55,10 +63,21 @@ export function day(ms: number): string {
     return dayFormat.format(ms).replace(",", "");
 }
 
+/** The date in the reader's time zone: 21 Dec. A date that is more than 300 days away has its year. */
+export function date(ms: number): string {
+    const isFar = Math.abs(Date.now() - ms) > 300 * 86_400_000;
+    return `${shortDay.format(ms)}${isFar ? ` ${new Date(ms).getFullYear()}` : ""}`;
+}
+
+/** The date and the time to the second: 21 Dec 03:12:04. */
+export function exactTime(ms: number): string {
+    return `${date(ms)} ${clock(ms)}`;
+}
+
 /** The day and the time, as short as possible: 03:12 today, 21 Dec 03:12 otherwise. */
 export function moment(ms: number, now: number): string {
     const time = clock(ms).slice(0, 5);
-    return day(ms) === day(now) ? time : `${shortDay.format(ms)} ${time}`;
+    return day(ms) === day(now) ? time : `${date(ms)} ${time}`;
 }
 
 /** The month of `2026-12` in words. */

@@ -4,6 +4,7 @@ import { effect } from "@preact/signals";
 import { type JSX, render } from "preact";
 
 import { ActionPanel } from "./actions/panel";
+import { BackupsPage } from "./pages/backups";
 import { DrillsPage } from "./pages/drills";
 import { LoginPage } from "./pages/login";
 import { NodesPage } from "./pages/nodes";
@@ -24,6 +25,7 @@ const PAGES: Record<Page, () => JSX.Element | null> = {
     timeline: TimelinePage,
     performance: PerformancePage,
     nodes: NodesPage,
+    backups: BackupsPage,
     drills: DrillsPage,
     settings: SettingsPage,
 };

@@ -18,7 +18,7 @@ export interface Verdict {
 /** After this time without writes, the cluster will hardly recover by itself. */
 const LONG_OUTAGE_MS = 15_000;
 
-const verdict = (tone: Tone, headline: string, todo: string): Verdict => ({ tone, headline, todo });
+export const verdict = (tone: Tone, headline: string, todo: string): Verdict => ({ tone, headline, todo });
 
 /** Whether the trouble has lasted long enough, and is more than good to know. */
 export function needsPerson({ alarm_since_ms, severity }: Trouble): boolean {

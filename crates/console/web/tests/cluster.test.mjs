@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { createHash, createHmac } from "node:crypto";
 import { after, test } from "node:test";
 
-import { consoleOf, read, settled, trine } from "./local-cluster.mjs";
+import { consoleOf, read, settled, shell, trine } from "./local-cluster.mjs";
 import { PAGES, closeBrowser, open, panelOf, visit } from "./target.mjs";
 
 after(closeBrowser);
@@ -189,6 +189,50 @@ test("a drill of the command line is shown without its command", async (t) => {
     assert.deepEqual(problems, []);
 });
 
+test("a backup is made, and the command for a chosen time restores what the page says", async (t) => {
+    const { page, problems } = await openPrimary(t, "backups");
+    await page.getByRole("heading", { level: 1, name: /^Each time since/ }).waitFor();
+    await page.getByLabel(/^Name, to keep/).fill("from-the-page");
+    await page.getByRole("button", { name: "Back up now" }).click();
+    await page.getByText(/is complete: .* read/).waitFor();
+    await page.getByRole("row", { name: /from-the-page.*named/ }).waitFor();
+    await page.getByRole("img", { name: /^How far was the store behind/ }).waitFor();
+
+    const plan = page.locator(".plan");
+    /** Runs both commands of the page as dry runs, and compares their plans with the page's. */
+    const compare = async (to) => {
+        await plan.getByText(to).first().waitFor();
+        const commands = await plan.locator(".command code").allInnerTexts();
+        assert.equal(commands.length, 2);
+        for (const command of commands) {
+            const dry = command.includes("--dry-run") ? command : `${command} --dry-run`;
+            const { point, backup } = JSON.parse(await shell(`${dry} --json`));
+            await plan.getByText(`position ${point.position}`).waitFor();
+            await plan.getByText(new RegExp(`^(${backup}|from-the-page), `)).waitFor();
+        }
+    };
+    await page.getByRole("button", { name: "Choose from-the-page" }).click();
+    await compare("--to name:");
+    await page.getByRole("slider").press("Home");
+    await plan.getByRole("button", { name: "Choose the state after" }).click();
+    await compare(/--to [0-9A-F]+\//);
+
+    // 50 consoles cause one reading of the store, which has what the command line shows.
+    const readings = await page.evaluate(() => {
+        const read = async () => (await fetch(`/v1/backups?since=${Date.now()}`)).json();
+        return Promise.all(Array.from({ length: 50 }, read));
+    });
+    assert.ok(new Set(readings.map(({ read_ms }) => read_ms)).size < 10);
+    const listed = JSON.parse(await trine("backup", "list", "--json")).backups;
+    const named = (backups) => backups.find(({ name }) => name === "from-the-page");
+    assert.deepEqual(named(readings[0].backups), named(listed));
+
+    // The store has the log up to the end of the backup, so the plan for this time no longer changes.
+    await page.evaluate((time) => (location.hash = `#/backups?time=${time}`), named(listed).finished_ms);
+    await compare(/--to \S+Z/);
+    assert.deepEqual(problems, []);
+});
+
 test("each page shows the cluster's own data, without errors", async (t) => {
     const { page, problems } = await openPrimary(t);
     const texts = {
@@ -196,6 +240,7 @@ test("each page shows the cluster's own data, without errors", async (t) => {
         timeline: /Switchover from n\d to n\d/,
         performance: /state\s*[\d.]+ m?s/,
         nodes: /127\.0\.0\.3/,
+        backups: /Ships the log\s*n\d/,
         drills: /acknowledged rows/,
         settings: /Durability\s*strict\s*Lease\s*5 s\s*DNS zone\s*trine\.test\s*Notification targets\s*pager/,
     };

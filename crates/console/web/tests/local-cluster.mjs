@@ -23,6 +23,10 @@ export const consoleOf = (node) => ({ token, url: () => `http://127.0.0.${node.s
 export const trine = async (...args) =>
     (await promisify(execFile)(TRINE_BIN, [...args, "--dir", DIR])).stdout;
 
+/** Runs a command of trine as a person would after copying it, and returns what it prints. */
+export const shell = async (command) =>
+    (await promisify(execFile)("sh", ["-c", command.replace(/^trine/, '"$$TRINE_BIN"')])).stdout;
+
 /** Reads a path of a node's API. */
 export async function read(path, node = "n1") {
     const headers = { connection: "close" };

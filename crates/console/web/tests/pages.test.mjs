@@ -24,7 +24,7 @@ async function barriers(page) {
 }
 
 test("no page has barriers, light and dark", async (t) => {
-    const { page } = await open(t);
+    const { page } = await open(t, { scenario: "replicas" });
     for (const place of PAGES) {
         await visit(page, place);
         for (const colorScheme of ["light", "dark"]) {
@@ -57,6 +57,7 @@ const HEADLINES = {
     alone: "n1 reaches no majority of the nodes.",
     empty: "n2 and n3 get their first copy of the data.",
     slow: "All is well.",
+    replicas: "Writes work. r3 is stale.",
     hostile: "Writes work. One thing needs you.",
 };
 
@@ -89,6 +90,34 @@ test("the disk chart shows the disk of the data, too", async (t) => {
     const { page } = await open(t, { place: "performance" });
     for (const disk of ["data", "state"])
         await page.getByText(new RegExp(`^${disk}\\s*[\\d.]+ ms`)).waitFor();
+});
+
+test("all charts show the values of the time under the pointer", async (t) => {
+    const { page } = await open(t, { place: "performance" });
+    const times = page.locator(".legend li:last-child");
+    await page.locator(".plot .area").first().waitFor();
+    await page.locator(".plot").first().hover();
+    await times
+        .last()
+        .getByText(/\d\d:\d\d:\d\d/)
+        .waitFor();
+    assert.equal(await page.locator(".plot .cursor").count(), await times.count());
+    await page.locator("h1").hover();
+    await times.last().getByText("now").waitFor();
+});
+
+test("read replicas and autoscaling are shown only if the cluster has them", async (t) => {
+    const { page, server } = await open(t, { place: "nodes" });
+    assert.doesNotMatch(await page.locator("main").innerText(), /replica/i);
+    server.play("replicas");
+    await page.getByRole("heading", { level: 1, name: "r3 is stale." }).waitFor();
+    const row = (name) => page.getByRole("row", { name }).innerText();
+    assert.match(await row("r1"), /Serves\s+1\.2 s\s+0\/5A0011C8\s+31\s+74 %\s+0\.45.*a person/s);
+    assert.match(await row("r4"), /Is starting\s+0\s+0\.00.*autoscaling/s);
+    await page.getByText(/aims at 60 % CPU .* is 74 % CPU. It wants 5 replicas/).waitFor();
+    await page.getByText("the quota of instances is reached").waitFor();
+    await visit(page, "overview");
+    await page.getByText("2 of 5 read replicas serve. r3 is stale.").waitFor();
 });
 
 test("each alarm in docs/operations.md has its own advice", () => {

@@ -6,20 +6,21 @@ import { launch } from "./browser.mjs";
 /** How long the page may take to show something. An alarm needs a minute, and the machine may be busy. */
 export const PATIENCE_MS = 180_000;
 
-export const PAGES = ["overview", "timeline", "performance", "nodes", "drills", "settings"];
+export const PAGES = ["overview", "timeline", "performance", "nodes", "backups", "drills", "settings"];
 
 let browser;
 
 /**
  * Opens a place of the console with a new visitor. The page is closed when the test ends. Without `real`,
- * the test gets a fake server of its own.
+ * the test gets a fake server of its own, which `prepare` may change first.
  */
 export async function open(
     t,
-    { scenario = "healthy", place = "overview", login = true, options = {}, real } = {},
+    { scenario = "healthy", place = "overview", login = true, options = {}, real, prepare } = {},
 ) {
     browser ??= await launch();
     const server = real ?? (await new FakeServer({ scenario }).start());
+    prepare?.(server);
     const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options });
     const page = await context.newPage();
     context.setDefaultTimeout(real ? PATIENCE_MS : PATIENCE_MS / 3);

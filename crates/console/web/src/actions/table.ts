@@ -1,6 +1,7 @@
 // What a person can do to the cluster. The panel shows each action with its preview.
 
 import type { Request, Status } from "../api/types";
+import { quoted } from "../format";
 
 export const ACTIONS = [
     "switchover",
@@ -44,7 +45,6 @@ interface Action {
 
 const to = (draft: Draft) => (draft.to ? ` to ${draft.to}` : "");
 const option = (name: string, value: string) => (value ? ` --${name} ${value}` : "");
-const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 export const ACTION_TABLE: Record<ActionName, Action> = {
     switchover: {

@@ -24,6 +24,9 @@ export interface Status {
     agent_version: string;
     troubles?: Trouble[];
     availability?: AvailabilitySummary | null;
+    store?: StoreStatus | null;
+    replicas?: Replica[];
+    autoscaling?: Autoscaling | null;
     settings?: {
         lease_ms: number;
         durability: string;
@@ -61,6 +64,47 @@ export interface NodeStatus {
         from: { address: string; sessions: number }[];
     };
     round_trip_ms?: Record<string, number>;
+    backup?: {
+        requested_ms: number;
+        read_bytes: number;
+        stored_bytes: number;
+        id: string | null;
+        problem: string | null;
+    } | null;
+}
+
+export interface StoreStatus {
+    url: string;
+    shipper: string;
+    behind_seconds: number;
+    behind_bytes: number | null;
+    restorable_to_ms: number | null;
+    last_backup_ms: number | null;
+    last_verified_ms?: number | null;
+    backup_on: string | null;
+}
+
+export interface Replica {
+    name: string;
+    address: string;
+    state: string;
+    position: string | null;
+    staleness_seconds: number | null;
+    connections: number;
+    cpu_percent: number | null;
+    weight: number;
+    managed: boolean;
+    problem?: string | null;
+}
+
+export interface Autoscaling {
+    metric: string;
+    target: number;
+    value: number | null;
+    min: number;
+    max: number;
+    desired: number;
+    problem: string | null;
 }
 
 export interface RequestStatus {

@@ -2,7 +2,7 @@
 
 import { api } from "../api/client";
 import type { History } from "../api/types";
-import { CHARTS, type Series } from "./table";
+import type { Series } from "./table";
 
 export interface Range {
     /** The length of an interval, in seconds. */
@@ -26,8 +26,6 @@ export interface Measured {
 /** How many values become one point of a chart: 10 s of an hour, 150 s of a day. */
 const GROUP = 10;
 
-const WANTED = new Set(CHARTS.flatMap((chart) => chart.metrics));
-
 /** How many series the API gives in one answer. */
 const MAX_SERIES = 32;
 
@@ -43,13 +41,16 @@ export class HistoryReader {
     private names: string[] = [];
     private known: History | null = null;
 
-    constructor(private readonly range: Range) {}
+    constructor(
+        private readonly range: Range,
+        private readonly metrics: string[],
+    ) {}
 
     /** Reads what is new. Throws an `ApiFailure`. */
     async read(nowMs: number): Promise<Measured> {
         // Some series begin later, for example when the node becomes the primary.
         const all = await api<string[]>("/v1/history/series");
-        const names = all.filter((name) => WANTED.has(metricOf(name)));
+        const names = all.filter((name) => this.metrics.includes(metricOf(name)));
         if (names.join() !== this.names.join()) [this.names, this.known] = [names, null];
         const stepMs = this.range.step * 1000;
         const end = this.known

@@ -1,14 +1,16 @@
 // A chart: its lines, its events, and the values under the pointer.
 
-import { useEffect, useRef, useState } from "preact/hooks";
-import uPlot from "uplot";
+import { signal } from "@preact/signals";
+import { useEffect, useMemo, useRef } from "preact/hooks";
 
 import { clock } from "../format";
+import { useWidth } from "../ui/width";
+import { Canvas, DASHES, HEIGHT, Scale } from "./canvas";
 import type { Chart, Line } from "./table";
 
-const HEIGHT = 150;
-const COLOURS = ["--line-1", "--line-2", "--line-3", "--line-4"];
-const DASHES = [[], [6, 3], [2, 3], [8, 3, 2, 3]];
+/** The index of the time under the pointer. All charts of a page have the same times, and follow it. */
+const pointed = signal<number | null>(null);
+const leave = () => void (pointed.value = null);
 
 export interface Mark {
     /** In seconds since the Unix epoch. */
@@ -24,32 +26,15 @@ interface Props {
 
 export function Plot({ chart, times, lines, marks }: Props) {
     const frame = useRef<HTMLDivElement>(null);
-    const plot = useRef<uPlot | null>(null);
-    const latestMarks = useRef(marks);
-    latestMarks.current = marks;
-    const [cursor, setCursor] = useState<number | null>(null);
-    const isDark = useDark();
-    const drawn = chart.stacked ? stack(lines) : lines.map((line) => line.values);
-    const data = [times, ...drawn] as uPlot.AlignedData;
-    const names = lines.map((line) => line.name).join("\n");
-
-    useEffect(() => {
-        const target = frame.current;
-        if (!target) return;
-        const options = optionsOf(chart, lines, target.clientWidth, () => latestMarks.current, setCursor);
-        const made = new uPlot(options, data, target);
-        plot.current = made;
-        const observer = new ResizeObserver(() =>
-            made.setSize({ width: target.clientWidth, height: HEIGHT }),
-        );
-        observer.observe(target);
-        return () => {
-            observer.disconnect();
-            made.destroy();
-        };
-    }, [chart, names, isDark]);
-    useEffect(() => plot.current?.setData(data), [times]);
-
+    const width = useWidth(frame);
+    // A move of the pointer draws no line anew.
+    const [scale, canvas] = useMemo(() => {
+        const scale = new Scale(chart, times, lines, width);
+        const visible = marks.map(({ at }) => at).filter((at) => at >= scale.from && at <= scale.to);
+        return [scale, <Canvas scale={scale} marks={visible} />] as const;
+    }, [chart, times, width, marks.length]);
+    useEffect(() => leave, []);
+    const cursor = pointed.value !== null && pointed.value < times.length ? pointed.value : null;
     const shown = cursor ?? times.length - 1;
     const valueOf = (line: Line) => line.values[shown] ?? null;
     const time = cursor === null ? "now" : clock((times[cursor] ?? 0) * 1000);
@@ -68,7 +53,7 @@ export function Plot({ chart, times, lines, marks }: Props) {
                                 aria-hidden="true"
                                 class={`line-${index % 4}`}
                             >
-                                <path d="M0 3h18" stroke-dasharray={DASHES[index % 4]?.join(" ")} />
+                                <path d="M0 3h18" stroke-dasharray={DASHES[index % 4]} />
                             </svg>
                             {line.name}{" "}
                             <strong class="number">
@@ -79,7 +64,21 @@ export function Plot({ chart, times, lines, marks }: Props) {
                     <li class="quiet number">{time}</li>
                 </ul>
             </figcaption>
-            <div ref={frame} class="plot" role="img" aria-label={summary(chart, lines)} />
+            <div
+                ref={frame}
+                class="plot"
+                role="img"
+                aria-label={summary(chart, lines)}
+                onPointerMove={({ clientX, currentTarget }) => {
+                    pointed.value = scale.indexAt(clientX - currentTarget.getBoundingClientRect().left);
+                }}
+                onPointerLeave={leave}
+            >
+                <svg width="100%" height={HEIGHT}>
+                    {width > 0 && canvas}
+                    {cursor !== null && <Cursor scale={scale} index={cursor} />}
+                </svg>
+            </div>
         </figure>
     );
 }
@@ -99,104 +98,16 @@ function summary(chart: Chart, lines: Line[]): string {
     return `${chart.question} ${parts.join("; ")}`;
 }
 
-/** Puts each line on top of the sum of those before it. */
-function stack(lines: Line[]): (number | null)[][] {
-    let below: (number | null)[] = [];
-    return lines.map((line) => {
-        below = line.values.map((value, index) => (value === null ? null : value + (below[index] ?? 0)));
-        return below;
-    });
-}
-
-function optionsOf(
-    chart: Chart,
-    lines: Line[],
-    width: number,
-    marks: () => Mark[],
-    setCursor: (index: number | null) => void,
-): uPlot.Options {
-    const style = getComputedStyle(document.documentElement);
-    const colour = (name: string) => style.getPropertyValue(name).trim();
-    const axis = {
-        stroke: colour("--ink-2"),
-        font: `11px ${style.fontFamily}`,
-        grid: { stroke: colour("--rule"), width: 1 },
-        ticks: { show: false },
-    };
-    const series = lines.map((line, index) => {
-        const stroke = colour(COLOURS[index % 4] ?? "");
-        const look = chart.stacked
-            ? { fill: `${stroke}55`, width: 1 }
-            : { width: 1.5, dash: DASHES[index % 4] };
-        return { label: line.name, stroke, points: { show: false }, ...look };
-    });
-    // Of stacked lines, the lowest is drawn last, so that it covers the others.
-    const bands = chart.stacked
-        ? series.slice(1).map((_, index): uPlot.Band => ({
-              series: [index + 2, index + 1],
-              fill: `${colour(COLOURS[(index + 1) % 4] ?? "")}55`,
-          }))
-        : [];
-    return {
-        width,
-        height: HEIGHT,
-        legend: { show: false },
-        cursor: {
-            sync: { key: "performance" },
-            y: false,
-            points: { show: !chart.stacked },
-            drag: { x: false, y: false },
-        },
-        scales: { y: { range: (_, __, max) => [0, chart.max ?? Math.max(max * 1.1, 1e-3)] } },
-        axes: [
-            {
-                ...axis,
-                grid: { show: false },
-                size: 24,
-                space: 70,
-                values: (_, splits) => splits.map((s) => clock(s * 1000).slice(0, 5)),
-            },
-            {
-                ...axis,
-                size: 58,
-                space: 34,
-                values: (_, splits) => splits.map((value) => chart.format(value)),
-            },
-        ],
-        series: [{}, ...series],
-        bands,
-        hooks: {
-            setCursor: [(u) => setCursor(u.cursor.idx ?? null)],
-            drawClear: [(u) => drawMarks(u, marks(), colour("--warn"))],
-        },
-    };
-}
-
-/** Draws a line for each event that changed the primary. */
-function drawMarks(u: uPlot, marks: Mark[], colour: string): void {
-    const { ctx, bbox } = u;
-    ctx.save();
-    ctx.strokeStyle = colour;
-    ctx.lineWidth = devicePixelRatio;
-    ctx.setLineDash([3 * devicePixelRatio, 3 * devicePixelRatio]);
-    for (const mark of marks) {
-        const x = Math.round(u.valToPos(mark.at, "x", true));
-        if (x < bbox.left || x > bbox.left + bbox.width) continue;
-        ctx.beginPath();
-        ctx.moveTo(x, bbox.top);
-        ctx.lineTo(x, bbox.top + bbox.height);
-        ctx.stroke();
-    }
-    ctx.restore();
-}
-
-function useDark(): boolean {
-    const query = matchMedia("(prefers-color-scheme: dark)");
-    const [isDark, setDark] = useState(query.matches);
-    useEffect(() => {
-        const change = () => setDark(query.matches);
-        query.addEventListener("change", change);
-        return () => query.removeEventListener("change", change);
-    }, []);
-    return isDark;
+function Cursor({ scale, index }: { scale: Scale; index: number }) {
+    const time = scale.times[index] ?? 0;
+    return (
+        <>
+            <path class="cursor" d={scale.upright(time)} />
+            {scale.heights.map((values, line) => {
+                const value = values[index] ?? null;
+                if (value === null) return null;
+                return <circle class={`line-${line % 4}`} cx={scale.x(time)} cy={scale.y(value)} r="2.5" />;
+            })}
+        </>
+    );
 }

@@ -185,3 +185,12 @@ export const CHARTS: Chart[] = [
             (found["trine_lease_left_seconds"] ?? []).map((one) => ({ name: "left", values: one.values })),
     },
 ];
+
+/** The chart of the page Backups. */
+export const STORE_CHART: Chart = {
+    question: "How far was the store behind?",
+    about: "Each point is an average of 150 s. A restart of this node's agent empties the chart.",
+    metrics: ["trine_store_behind_seconds"],
+    format: seconds,
+    lines: eachOf("trine_store_behind_seconds", "", () => "average"),
+};

@@ -7,10 +7,11 @@ import type { NodeStatus, Status } from "../api/types";
 import { bytes, count, duration, list } from "../format";
 import { status } from "../state/cluster";
 import { consoleOf, visit } from "../state/successor";
-import { Headline, Section } from "../ui/parts";
+import { Bars, Headline, Section } from "../ui/parts";
 import { stateOf } from "../ui/node-state";
 import { Shape } from "../ui/shape";
 import type { Verdict } from "../verdict";
+import { Replicas, judgeReplicas } from "./replicas";
 
 export function NodesPage() {
     const known = status.value;
@@ -23,6 +24,7 @@ export function NodesPage() {
                     <Node key={node.name} node={node} known={known} />
                 ))}
             </div>
+            <Replicas known={known} />
             <RoundTrips known={known} />
         </>
     );
@@ -39,6 +41,8 @@ function judgeNodes(known: Status): Verdict {
             todo: "See whether the machine runs and has a network. Then start its agent.",
         };
     }
+    const ofReplicas = judgeReplicas(known);
+    if (ofReplicas) return ofReplicas;
     if (busy.length > 0) {
         return {
             tone: "busy",
@@ -151,23 +155,15 @@ function lag(node: NodeStatus): string {
 /** The time until another node has answered. Only the primary measures it. */
 function RoundTrips({ known }: { known: Status }) {
     const trips = known.nodes.flatMap((from) =>
-        Object.entries(from.round_trip_ms ?? {}).map(([to, ms]) => ({ name: `${from.name} → ${to}`, ms })),
+        Object.entries(from.round_trip_ms ?? {}).map(([to, ms]): [string, number] => [
+            `${from.name} → ${to}`,
+            ms,
+        ]),
     );
     if (trips.length === 0) return null;
-    const longest = Math.max(...trips.map((trip) => trip.ms), 0.1);
     return (
         <Section title="Round trips">
-            <ul class="bars">
-                {trips.map(({ name, ms }) => (
-                    <li key={name}>
-                        <span>{name}</span>
-                        <span class="track" aria-hidden="true">
-                            <span style={{ width: `${(ms / longest) * 100}%` }} />
-                        </span>
-                        <span class="number">{duration(ms)}</span>
-                    </li>
-                ))}
-            </ul>
+            <Bars rows={trips} format={duration} />
         </Section>
     );
 }

@@ -1,12 +1,11 @@
 // Is it slow, and where? The figures of the node that serves the page.
 
-import { useEffect, useState } from "preact/hooks";
-
-import { ApiFailure, nodeNow } from "../api/client";
-import { HistoryReader, type Measured, RANGES } from "../charts/history";
+import { ApiFailure } from "../api/client";
+import type { Measured } from "../charts/history";
 import { type Mark, Plot } from "../charts/plot";
 import { judgeCommits } from "../charts/slow";
 import { CHARTS } from "../charts/table";
+import { type RangeName, useHistory } from "../charts/use-history";
 import { moment } from "../format";
 import { group, isIncident } from "../incidents";
 import { events, now, servedBy, status } from "../state/cluster";
@@ -15,11 +14,9 @@ import { visit } from "../state/successor";
 import { Choice, Headline } from "../ui/parts";
 import type { Verdict } from "../verdict";
 
-type RangeName = keyof typeof RANGES;
-
 export function PerformancePage() {
     const range: RangeName = place.value.query.get("range") === "day" ? "day" : "hour";
-    const measured = useHistory(range);
+    const measured = useHistory(range, CHARTS);
     const marks = marksOf(measured);
     const primary = status.value?.primary;
     const isElsewhere = primary && primary !== servedBy.value;
@@ -118,33 +115,4 @@ function marksOf(measured: Measured | ApiFailure | null): (Mark & { event: strin
             return { at: at / 1000, event: first ? String(first.number) : "" };
         })
         .filter((mark) => mark.event !== "" && mark.at >= from);
-}
-
-/** Reads the history, and keeps it up to date while the page is visible. */
-function useHistory(name: RangeName): Measured | ApiFailure | null {
-    const [measured, setMeasured] = useState<Measured | ApiFailure | null>(null);
-    useEffect(() => {
-        const range = RANGES[name];
-        const reader = new HistoryReader(range);
-        let isCurrent = true;
-        const read = async () => {
-            if (document.hidden) return;
-            try {
-                const found = await reader.read(nodeNow());
-                if (isCurrent) setMeasured(found);
-            } catch (failure) {
-                if (isCurrent)
-                    setMeasured((old) =>
-                        old === null || old instanceof ApiFailure ? (failure as ApiFailure) : old,
-                    );
-            }
-        };
-        void read();
-        const timer = setInterval(read, Math.max(3, range.step) * 1000);
-        return () => {
-            isCurrent = false;
-            clearInterval(timer);
-        };
-    }, [name]);
-    return measured;
 }

@@ -3,7 +3,15 @@
 
 import { signal } from "@preact/signals";
 
-export const PAGES = ["overview", "timeline", "performance", "nodes", "drills", "settings"] as const;
+export const PAGES = [
+    "overview",
+    "timeline",
+    "performance",
+    "nodes",
+    "backups",
+    "drills",
+    "settings",
+] as const;
 export type Page = (typeof PAGES)[number];
 
 export interface Place {

@@ -15,6 +15,7 @@ const NAMES: Record<Page, string> = {
     timeline: "Timeline",
     performance: "Performance",
     nodes: "Nodes",
+    backups: "Backups",
     drills: "Drills",
     settings: "Settings",
 };

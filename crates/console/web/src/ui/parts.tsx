@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
-import type { Verdict } from "../verdict";
+import type { Tone, Verdict } from "../verdict";
 import { Shape } from "./shape";
 
 /** The first sentence of a page. */
@@ -61,6 +61,59 @@ export function Facts({ rows }: { rows: [string, ComponentChildren][] }) {
                 </div>
             ))}
         </dl>
+    );
+}
+
+/** Something that the reader must not miss. */
+export function Note({ tone, children }: { tone: Tone; children: ComponentChildren }) {
+    return (
+        <div class={`note ${tone}`}>
+            <Shape tone={tone} />
+            <div>{children}</div>
+        </div>
+    );
+}
+
+/** A table. The first cell of a row names the row. */
+export function Table({ columns, rows }: { columns: string[]; rows: [string, ...ComponentChildren[]][] }) {
+    return (
+        <table>
+            <thead>
+                <tr>
+                    {columns.map((column) => (
+                        <th key={column}>{column}</th>
+                    ))}
+                </tr>
+            </thead>
+            <tbody>
+                {rows.map(([name, ...cells]) => (
+                    <tr key={name}>
+                        <th scope="row">{name}</th>
+                        {cells.map((cell, index) => (
+                            <td data-column={columns[index + 1]}>{cell || null}</td>
+                        ))}
+                    </tr>
+                ))}
+            </tbody>
+        </table>
+    );
+}
+
+/** Amounts as bars, beside their names. */
+export function Bars({ rows, format }: { rows: [string, number][]; format: (value: number) => string }) {
+    const longest = Math.max(0.1, ...rows.map(([, value]) => value));
+    return (
+        <ul class="bars">
+            {rows.map(([name, value]) => (
+                <li key={name}>
+                    <span>{name}</span>
+                    <span class="track" aria-hidden="true">
+                        {value > 0 && <span style={{ width: `${(value / longest) * 100}%` }} />}
+                    </span>
+                    <span class="number">{format(value)}</span>
+                </li>
+            ))}
+        </ul>
     );
 }
 

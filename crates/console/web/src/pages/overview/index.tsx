@@ -6,6 +6,7 @@ import { events, now, status } from "../../state/cluster";
 import { OtherNodes } from "../../ui/other-nodes";
 import { Headline } from "../../ui/parts";
 import { alarmsOf, judge, outageSince } from "../../verdict";
+import { ReplicaLine, judgeReplicas } from "../replicas";
 import { Alarm } from "./alarm";
 import { AvailabilityMonth } from "./availability";
 import { Latest } from "./latest";
@@ -15,7 +16,9 @@ import { UnderWay } from "./under-way";
 export function OverviewPage() {
     const known = status.value;
     if (!known) return null;
-    const verdict = judge(known, now.value, outageSince(known, events.value));
+    const ofNodes = judge(known, now.value, outageSince(known, events.value));
+    const ofReplicas = ofNodes.tone === "good" && judgeReplicas(known);
+    const verdict = ofReplicas ? { ...ofReplicas, headline: `Writes work. ${ofReplicas.headline}` } : ofNodes;
     const alarms = alarmsOf(known);
     return (
         <>
@@ -24,6 +27,7 @@ export function OverviewPage() {
                 <Alarm key={alarm.id} alarm={alarm} />
             ))}
             <Topology known={known} />
+            <ReplicaLine known={known} />
             <Controls known={known} />
             <UnderWay known={known} />
             <div class="columns">

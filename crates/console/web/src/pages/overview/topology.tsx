@@ -1,11 +1,12 @@
 // The nodes in their zones, and the flow of the log from the primary to the standbys.
 
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 
 import type { NodeStatus, Status } from "../../api/types";
 import { count, list } from "../../format";
 import { stateOf } from "../../ui/node-state";
 import { Shape } from "../../ui/shape";
+import { useWidth } from "../../ui/width";
 import { Arrows } from "./arrows";
 import { type Flow, flowTo, isSource } from "./flow";
 
@@ -14,13 +15,7 @@ const MIN_COLUMN = 230;
 
 export function Topology({ known }: { known: Status }) {
     const frame = useRef<HTMLDivElement>(null);
-    const [width, setWidth] = useState(0);
-    useLayoutEffect(() => {
-        if (!frame.current) return;
-        const observer = new ResizeObserver(([entry]) => setWidth(Math.floor(entry?.contentRect.width ?? 0)));
-        observer.observe(frame.current);
-        return () => observer.disconnect();
-    }, []);
+    const width = useWidth(frame);
     const source = known.nodes.findIndex((n) => isSource(known, n));
     const isWide = width >= known.nodes.length * MIN_COLUMN;
     const flows = known.nodes.map((n) => flowTo(known, n));

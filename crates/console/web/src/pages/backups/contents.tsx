@@ -1,0 +1,91 @@
+// What the store contains: the sizes, the base backups and the holds.
+
+import { useState } from "preact/hooks";
+
+import { bytes, count, list, moment } from "../../format";
+import { now } from "../../state/cluster";
+import { Bars, Section, Table } from "../../ui/parts";
+import { choose, holdsOf } from "./data";
+import type { Backup, Catalog } from "./types";
+
+/** How many backups the list shows at first. */
+const ROWS = 10;
+
+export function Sizes({ catalog }: { catalog: Catalog }) {
+    const sum = (kind: string) =>
+        catalog.backups.reduce(
+            (total, backup) => total + (backup.kind === kind ? backup.stored_bytes : 0),
+            0,
+        );
+    const sizes: [string, number][] = [
+        ["Full", sum("full")],
+        ["Incremental", sum("incremental")],
+        ["Named", sum("named")],
+        ["Log", catalog.log_stored_bytes],
+    ];
+    const total = sizes.reduce((all, [, size]) => all + size, 0);
+    return (
+        <Section title="Size by kind" aside={<span class="number">{bytes(total)}</span>}>
+            <Bars rows={sizes} format={bytes} />
+            <p class="quiet">
+                Compressed. Backups that have left the list may take space for some days more.
+            </p>
+        </Section>
+    );
+}
+
+export function BackupTable({ catalog }: { catalog: Catalog }) {
+    const [isLong, setLong] = useState(false);
+    const holds = holdsOf(catalog, now.value).map(({ name, backup, expires_ms }) => ({
+        backup,
+        text: expires_ms === null ? name : `${name} (until ${moment(expires_ms, now.value)})`,
+    }));
+    const heldBy = (id: string | null) =>
+        list(holds.filter(({ backup }) => backup === id).map(({ text }) => text));
+    const notes = ({ id, verified, has_log }: Backup) =>
+        [
+            !has_log && "not in the restorable log",
+            verified && `verified ${moment(verified.time_ms, now.value)}`,
+            heldBy(id) && `held by ${heldBy(id)}`,
+        ]
+            .filter(Boolean)
+            .join(", ");
+    const restore = (id: string) => {
+        choose(["backup", id]);
+        document.querySelector<HTMLElement>(".recovery")?.focus({ preventScroll: true });
+        document.getElementById("restore")?.scrollIntoView();
+    };
+    const all = [...catalog.backups].reverse();
+    return (
+        <Section title="Base backups">
+            {heldBy(null) && <p>Nothing expires. Everything is held by {heldBy(null)}.</p>}
+            <Table
+                columns={["Backup", "Ended", "Kind", "Node", "Size", "Stored", "Notes", "Restore"]}
+                rows={all.slice(0, isLong ? undefined : ROWS).map((backup) => [
+                    backup.name ?? backup.id,
+                    moment(backup.finished_ms, now.value),
+                    backup.kind,
+                    backup.node,
+                    bytes(backup.size_bytes),
+                    bytes(backup.stored_bytes),
+                    notes(backup),
+                    <button
+                        type="button"
+                        class="link"
+                        aria-label={`Choose ${backup.name ?? backup.id}`}
+                        onClick={() => restore(backup.id)}
+                    >
+                        Choose
+                    </button>,
+                ])}
+            />
+            {all.length > ROWS && (
+                <p>
+                    <button type="button" class="link" onClick={() => setLong(!isLong)}>
+                        {isLong ? "Show fewer" : `Show all ${count(all.length, "backup")}`}
+                    </button>
+                </p>
+            )}
+        </Section>
+    );
+}
