@@ -6,6 +6,7 @@ mod database;
 mod local;
 mod observe;
 mod operate;
+mod replica;
 mod setup;
 mod solo;
 mod store;
@@ -26,6 +27,7 @@ pub(crate) use observe::{
 pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
 };
+pub(crate) use replica::ReplicaArgs;
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
 pub(crate) use solo::SoloArgs;
 pub(crate) use store::{AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, RemoveHoldArgs, StoreCommand};

@@ -70,18 +70,22 @@ pub(crate) struct AgentRuntimes {
 impl AgentRuntimes {
     /// Prepares the process for an agent, and starts its threads.
     pub(crate) fn start(config: &Config) -> CliResult<Self> {
-        raise_file_limit();
-        if config.store.is_some() {
-            trine_platform::release_large_buffers();
-        }
+        prepare_process(config)?;
         let heartbeat = start_runtime("heartbeat", ThreadPriority::Heartbeat)?;
         let control = start_runtime("control", ThreadPriority::Control)?;
         heartbeat.spawn(abort_if_hung("control", control.handle().clone()));
         control.spawn(abort_if_hung("heartbeat", heartbeat.handle().clone()));
-        start_log_rotation(config.dir.join("log"))
-            .map_err(|e| Failure::with_cause("can't start a thread", &e))?;
         Ok(Self { heartbeat, control })
     }
+}
+
+/// Prepares a process that serves clients and runs a database.
+pub(crate) fn prepare_process(config: &Config) -> CliResult {
+    raise_file_limit();
+    if config.store.is_some() {
+        trine_platform::release_large_buffers();
+    }
+    start_log_rotation(config.dir.join("log")).map_err(|e| Failure::with_cause("can't start a thread", &e))
 }
 
 /// Starts a runtime with threads of this name and priority.

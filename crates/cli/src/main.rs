@@ -21,6 +21,7 @@ mod log;
 mod notify;
 mod print;
 mod progress;
+mod replica;
 mod requests;
 mod restore_folder;
 mod settings;
@@ -68,6 +69,7 @@ fn run(command: CliCommand) -> CliResult {
                 let _ = rustix::process::setsid();
             }
             match args.config.as_deref() {
+                _ if args.replica.replica => replica::run(&args),
                 Some(path) if !args.instance.solo => daemon::agent(path),
                 settings => solo::run(&args.instance, settings),
             }

@@ -88,7 +88,7 @@ fn failure(error: SoloError) -> Failure {
     }
 }
 
-fn absolute(path: &Path) -> CliResult<std::path::PathBuf> {
+pub(crate) fn absolute(path: &Path) -> CliResult<std::path::PathBuf> {
     std::path::absolute(path).map_err(|e| io_failure("use", path, &e))
 }
 
@@ -103,7 +103,8 @@ fn configure(args: &SoloArgs, file: Option<&Path>, dir: &Path) -> CliResult<(Con
     settings::merge(&mut overrides, Table::from_iter([("store".to_owned(), Value::Table(store))]));
     let address = args.address.clone().map_or_else(default_address, Ok)?;
     let node: NodeSpec = format!("{NODE}={address},zone={NODE}").parse().map_err(Failure::wrong_use)?;
-    let (cluster, engine, nodes) = (&*args.cluster, &*args.engine, std::slice::from_ref(&node));
+    let (cluster, engine, nodes) =
+        (args.cluster.as_deref().unwrap_or("main"), &*args.engine, std::slice::from_ref(&node));
     let wanted = ClusterSpec { cluster, engine, nodes, overrides: &overrides, file };
     // Each instance must find the same folder in the store.
     let text = wanted.config_text(&format!("solo-{cluster}"), &node, &SoloFolder::node_dir(dir))?;
@@ -116,7 +117,7 @@ fn configure(args: &SoloArgs, file: Option<&Path>, dir: &Path) -> CliResult<(Con
 }
 
 /// The machine's address on its default route.
-fn default_address() -> CliResult<HostAddress> {
+pub(crate) fn default_address() -> CliResult<HostAddress> {
     // These are addresses for documentation. To connect a UDP socket sends nothing.
     let own = |(any, far): (&str, &str)| {
         let socket = UdpSocket::bind(any).ok()?;

@@ -27,6 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// `trine status`.
 pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
+    if let Some(dir) = args.target.dir.as_deref().filter(|dir| crate::replica::is_alone_in(dir)) {
+        return crate::replica::status(dir, args.target.json);
+    }
     let client = connect::to_cluster(&args.target)?.client;
     if args.watch {
         return tokio::select! {

@@ -25,6 +25,7 @@ pub mod mysql;
 mod offset_unit;
 mod peers;
 pub mod postgres;
+mod replica;
 mod replication_stopped;
 mod sealed;
 mod transaction_number;
@@ -55,6 +56,7 @@ pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
 pub use measurements::{ConnectionCounts, Measurements};
 pub use offset_unit::OffsetUnit;
 pub use peers::{PeerConnector, PeerRequest};
+pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
 pub use replication_stopped::ReplicationStopped;
 pub use sealed::Sealed;
 pub use verification::{Difference, Remedy, Verification};
@@ -86,6 +88,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`attach`](Self::attach). Without this call, the database keeps no log for a store. `None`: this
     /// engine has no backups.
     fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        None
+    }
+
+    /// Uses the engine's folder for a read replica. Called at most once, and instead of all operations of a
+    /// node. The result outlives the engine. `None`: this engine has no read replicas.
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
         None
     }
 

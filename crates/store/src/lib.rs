@@ -50,7 +50,7 @@ pub use descriptor::{Descriptor, NewSeries};
 pub use error::StoreError;
 pub use inventory::{BackupVerification, Hold};
 pub use keyring::{InvalidKeyFile, Keyring};
-pub use log::{LogHistory, LogReader, MAX_PIECE_BYTES, Mark, Marks};
+pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, TailRead};
 pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
 pub use store::Store;

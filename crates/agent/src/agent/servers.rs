@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trine_endpoint::{Endpoint, EndpointKind, EndpointLimits};
+use trine_endpoint::{Endpoint, EndpointKind};
 use trine_platform::{Listener, Network, RelaySlot, RelayThreads};
 use trine_transport::{Identity, PeerServer};
 
@@ -64,14 +64,7 @@ pub(super) fn serve(
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<(), AgentError> {
     let config = &node.config;
-    let limits = EndpointLimits {
-        max_connections: config.endpoint.max_connections,
-        max_logins_per_address: config.endpoint.max_logins_per_address,
-        hold_timeout: config.endpoint.hold,
-        require_tls: config.endpoint.tls == ClientTls::Require,
-        proxies: config.endpoint.proxies.clone(),
-        ..EndpointLimits::default()
-    };
+    let limits = config.endpoint.limits();
     for (kind, port, routes, known_as) in [
         (EndpointKind::Writer, listeners.writer, &node.routes.writer, &node.writer),
         (EndpointKind::Reader, listeners.reader, &node.routes.reader, &node.reader),

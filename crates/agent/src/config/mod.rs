@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use trine_endpoint::{EndpointLimits, WireProtocol};
 use trine_engine::volume::DatabaseDescription;
 use trine_notify::HttpUrl;
 use trine_platform::{HostAddress, HostPort};
@@ -158,6 +159,16 @@ impl EngineKind {
             Self::Volume => "volume",
         }
     }
+
+    /// The protocol of the database's sessions.
+    #[must_use]
+    pub const fn wire(self) -> WireProtocol {
+        match self {
+            Self::Postgres => WireProtocol::Postgres,
+            Self::MariaDb | Self::MySql => WireProtocol::MySql,
+            Self::Volume => WireProtocol::Raw,
+        }
+    }
 }
 
 /// A database without an engine of its own, and the volume that it runs on.
@@ -225,6 +236,21 @@ pub struct EndpointConfig {
     /// The networks whose connections begin with a PROXY header, which contains the client's address. Empty
     /// by default. With `endpoint.proxy_protocol` and without `endpoint.proxy_from`: all networks.
     pub proxies: Vec<IpNet>,
+}
+
+impl EndpointConfig {
+    /// The limits of an endpoint with these settings.
+    #[must_use]
+    pub fn limits(&self) -> EndpointLimits {
+        EndpointLimits {
+            max_connections: self.max_connections,
+            max_logins_per_address: self.max_logins_per_address,
+            hold_timeout: self.hold,
+            require_tls: self.tls == ClientTls::Require,
+            proxies: self.proxies.clone(),
+            ..EndpointLimits::default()
+        }
+    }
 }
 
 /// The settings of the metrics.

@@ -6,6 +6,7 @@ use clap::Args;
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
+use super::replica::ReplicaArgs;
 use super::solo::SoloArgs;
 
 #[derive(Debug, Args)]
@@ -51,14 +52,16 @@ pub(crate) struct CertArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
-    /// The node's configuration. With --solo: settings to merge into it
-    #[arg(long, value_name = "FILE", required_unless_present = "solo")]
+    /// The node's configuration. With --solo or --replica: settings to merge into it
+    #[arg(long, value_name = "FILE", required_unless_present = "from_store")]
     pub(crate) config: Option<PathBuf>,
     /// Leave the terminal's session (for local clusters)
     #[arg(long, hide = true)]
     pub(crate) session: bool,
     #[command(flatten)]
     pub(crate) instance: SoloArgs,
+    #[command(flatten)]
+    pub(crate) replica: ReplicaArgs,
 }
 
 #[derive(Debug, Args)]

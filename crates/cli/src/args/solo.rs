@@ -14,40 +14,45 @@ A node of a cluster:
 A group of one: a single instance, whose only other copy is the store. The instance restores the database \
 from the store, or creates it. A second instance waits, and takes over when the first one has stopped or is \
 lost. The commits of about the last second are lost with a machine.
-  trine agent --solo --store URL --key-file store.key";
+  trine agent --solo --store URL --key-file store.key
+
+A read replica: a read-only copy without a vote, which follows the log in a cluster's store. Clients connect \
+to its port 6433.
+  trine agent --replica --store URL --key-file store.key";
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "A group of one")]
+#[command(next_help_heading = "A group of one, or a read replica")]
 pub(crate) struct SoloArgs {
     /// Run a single instance that is claimed in the store, and restored from it
-    #[arg(long, requires_all = ["store", "key_file"])]
+    #[arg(long, group = "from_store", requires_all = ["store", "key_file"])]
     pub(crate) solo: bool,
     /// The store, such as s3://BUCKET/PREFIX or file:///PATH
-    #[arg(long, value_name = "URL", requires = "solo")]
+    #[arg(long, value_name = "URL", requires = "from_store")]
     pub(crate) store: Option<String>,
     /// The store's key, from `trine store create-key`
-    #[arg(long, value_name = "FILE", requires = "solo")]
+    #[arg(long, value_name = "FILE", requires = "from_store")]
     pub(crate) key_file: Option<PathBuf>,
     /// The instance's folder
-    #[arg(long, default_value = "/var/lib/trine", requires = "solo")]
+    #[arg(long, default_value = "/var/lib/trine", requires = "from_store")]
     pub(crate) dir: PathBuf,
-    /// The database's name in the store; instances with the same name replace each other
-    #[arg(long, value_name = "NAME", default_value = "main", requires = "solo")]
-    pub(crate) cluster: String,
+    /// The database's name in the store. With --solo, instances with the same name replace each other, and
+    /// the default is main
+    #[arg(long, value_name = "NAME", requires = "from_store")]
+    pub(crate) cluster: Option<String>,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
-    #[arg(long, default_value = "postgres", requires = "solo")]
+    #[arg(long, default_value = "postgres", requires = "solo", conflicts_with = "replica")]
     pub(crate) engine: String,
     /// The address at which clients reach this instance [default: that of the default route]
-    #[arg(long, requires = "solo")]
+    #[arg(long, requires = "from_store")]
     pub(crate) address: Option<HostAddress>,
     /// How long the instance serves without an answer of the store, and how long the next one waits for it
-    #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo")]
+    #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo", conflicts_with = "replica")]
     #[arg(value_parser = clap::value_parser!(u64).range(1000..=600_000))]
     pub(crate) lease_ms: u64,
     /// One setting of trine.toml, such as store.interval_ms=500; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", requires = "solo")]
+    #[arg(long, value_name = "KEY=VALUE", requires = "from_store")]
     pub(crate) set: Vec<String>,
     /// Start although the store has lost a part of its log
-    #[arg(long, requires = "solo")]
+    #[arg(long, requires = "solo", conflicts_with = "replica")]
     pub(crate) accept_data_loss: bool,
 }

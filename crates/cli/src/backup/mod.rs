@@ -19,7 +19,9 @@ mod volume;
 use crate::args::{BackupArgs, BackupCommand, HoldCommand, StoreCommand};
 use crate::failure::CliResult;
 
+pub(crate) use open::{only_series, open_all};
 pub(crate) use restore::restore;
+pub(crate) use volume::with_preset;
 
 /// `trine backup` and its subcommands.
 pub(crate) async fn backup(args: &BackupArgs) -> CliResult {

@@ -59,6 +59,15 @@ pub(super) fn node_config(config: Option<&Path>, dir: Option<&Path>) -> CliResul
 /// Opens the one series that the key opens. `cluster` is the name or the id of a cluster, or the name of a
 /// series.
 pub(super) async fn open_url(url: &StoreUrl, key_file: &Path, cluster: Option<&str>) -> CliResult<Store> {
+    only_series(open_all(url, key_file, cluster).await?)
+}
+
+/// Opens each series of `cluster` that the key opens. Fails if there is none.
+pub(crate) async fn open_all(
+    url: &StoreUrl,
+    key_file: &Path,
+    cluster: Option<&str>,
+) -> CliResult<Vec<Store>> {
     let keys = load_store_keys(key_file)?;
     let bucket = url.bucket()?;
     let all = Descriptor::list(&*bucket).await?;
@@ -74,14 +83,21 @@ pub(super) async fn open_url(url: &StoreUrl, key_file: &Path, cluster: Option<&s
             Err(error) => return Err(error.into()),
         }
     }
-    if opened.len() > 1 {
-        let series = describe(opened.iter().map(Store::descriptor));
-        return Err(Failure::wrong_use(format!("the key opens several series of backups:{series}"))
-            .hint("choose one, with its / at the end: --cluster FOLDER/"));
+    if !opened.is_empty() {
+        return Ok(opened);
     }
-    opened.pop().ok_or_else(|| match refusal {
+    Err(match refusal {
         Some(refusal) => refusal.into(),
         None => Failure::wrong_use(format!("{url} has no backups of this cluster, only:{}", describe(&all))),
+    })
+}
+
+/// Refuses to choose among several series.
+pub(crate) fn only_series(opened: Vec<Store>) -> CliResult<Store> {
+    <[Store; 1]>::try_from(opened).map(|[store]| store).map_err(|opened| {
+        let series = describe(opened.iter().map(Store::descriptor));
+        Failure::wrong_use(format!("the key opens several series of backups:{series}"))
+            .hint("choose one, with its / at the end: --cluster FOLDER/")
     })
 }
 

@@ -30,7 +30,8 @@ pub(super) fn local_settings(old: &Descriptor, args: &RestoreArgs) -> CliResult<
     Ok(settings)
 }
 
-fn with_preset(old: &Descriptor, set: &[String]) -> CliResult<Vec<String>> {
+/// Adds the preset of the backups to the settings `set`, unless these describe the database.
+pub(crate) fn with_preset(old: &Descriptor, set: &[String]) -> CliResult<Vec<String>> {
     if old.engine != EngineKind::Volume.as_str() {
         return Ok(set.to_vec());
     }

@@ -15,6 +15,8 @@ pub(super) struct ControlData {
     /// `shut down`, `in production`, …
     pub(super) state: String,
     pub(super) checkpoint: u64,
+    /// The offset at which a replay from the checkpoint begins.
+    pub(super) redo: u64,
     pub(super) timeline: u64,
     /// The offset up to which a standby must replay to be consistent, and its timeline. 0 if the copy was a
     /// primary.
@@ -80,6 +82,7 @@ impl ControlData {
             identity: CopyId(number("Database system identifier")?),
             state: (*lines.get("Database cluster state")?).to_owned(),
             checkpoint: lsn("Latest checkpoint location")?,
+            redo: lsn("Latest checkpoint's REDO location")?,
             timeline: number("Latest checkpoint's TimeLineID")?,
             consistent_at: lsn("Minimum recovery ending location")?,
             consistent_timeline: number("Min recovery ending loc's timeline")?,

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 
-use super::backup::PostgresBackups;
+use super::backup::{PostgresBackups, PostgresReplica};
 use super::binaries::{PgBinaries, data_major};
 use super::commit_times::CommitProbe;
 use super::config::LiveSettings;
@@ -30,7 +30,8 @@ use crate::guard::process_tree::ProcessFilter;
 use crate::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
     FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
+    Versions, WriterProbe,
 };
 
 /// The engine for PostgreSQL on this node.
@@ -120,6 +121,10 @@ impl Engine for PostgresEngine {
     fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
         self.inner.has_store.store(true, Ordering::Relaxed);
         Some(Arc::new(PostgresBackups::new(self.inner())))
+    }
+
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        Some(Arc::new(PostgresReplica::new(self.inner())))
     }
 
     async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {

@@ -11,8 +11,9 @@ use std::io;
 use std::path::Path;
 
 use trine_protocol::Epoch;
+use trine_store::LogHistory;
 
-use super::control_data::{ControlData, parse_lsn};
+use super::control_data::{ControlData, lsn, parse_lsn};
 use crate::common::account::Account;
 use crate::{EngineError, Fork, common::safe_fs};
 
@@ -57,6 +58,12 @@ pub(super) fn parse(text: &str) -> Option<Vec<Fork>> {
             Some(Fork { epoch, end: parse_lsn(words.next()?)? })
         })
         .collect()
+}
+
+/// The text of the history file of a log's newest timeline.
+pub(super) fn render(history: &LogHistory) -> String {
+    let lines = history.earlier.iter().map(|end| format!("{}\t{}\ttrine\n", end.epoch.0, lsn(end.offset)));
+    lines.collect::<Vec<_>>().concat()
 }
 
 /// Reads a timeline and its ancestors. `None`: there is no history file, or it is empty and has no meaning.

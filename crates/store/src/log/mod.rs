@@ -6,6 +6,7 @@ mod join;
 mod marks;
 mod piece;
 mod reader;
+mod tail;
 mod transactions;
 
 use trine_protocol::{Epoch, Position};
@@ -19,6 +20,7 @@ pub use marks::{Mark, Marks};
 pub use piece::MAX_PIECE_BYTES;
 pub(crate) use piece::{Piece, PieceName};
 pub use reader::LogReader;
+pub use tail::{LogTail, TailRead};
 pub use transactions::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 
 pub(crate) const EPOCHS: &str = "epochs";

@@ -6,8 +6,10 @@
 mod check;
 mod files;
 mod recover;
+mod replica;
 mod snapshot;
 mod wal;
+mod wal_feed;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,6 +27,8 @@ use super::session::PgSession;
 use crate::guard::blocking;
 use crate::{BackupSource, EngineError, LogRead, Role, Snapshot};
 use wal::WalLayout;
+
+pub(super) use replica::PostgresReplica;
 
 /// The replication slot that keeps the log for the store, on every node. No node's name begins with `-`, so
 /// no member has this slot.

@@ -42,12 +42,7 @@ impl Postgres {
         let wal = data.join("pg_wal");
         self.write_wal(&wal, layout, &mut log, progress).await?;
         if !log.history.earlier.is_empty() {
-            let lines = log
-                .history
-                .earlier
-                .iter()
-                .map(|end| format!("{}\t{}\ttrine\n", end.epoch.0, lsn(end.offset)));
-            let text = lines.collect::<Vec<_>>().concat();
+            let text = timeline::render(&log.history);
             self.account.write(&wal.join(timeline::file_name(log.history.epoch.0)), text.as_bytes())?;
         }
         timeline::create_history_files(

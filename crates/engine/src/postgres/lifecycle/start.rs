@@ -113,7 +113,7 @@ impl Postgres {
         }
     }
 
-    async fn start_failed(&self) -> EngineError {
+    pub(in crate::postgres) async fn start_failed(&self) -> EngineError {
         let mark = self.log_mark.load(Ordering::Relaxed);
         let new = trine_platform::bytes_added(self.log_length(), mark);
         let FailedStart { text, log, exit, why } = FailedStart::read(&self.guard, &self.paths.log, new).await;
@@ -130,7 +130,7 @@ impl Postgres {
     }
 
     /// Writes everything that a start needs, and returns the launch spec for the guard.
-    async fn prepare(&self, live: &LiveSettings) -> Result<LaunchSpec, EngineError> {
+    pub(in crate::postgres) async fn prepare(&self, live: &LiveSettings) -> Result<LaunchSpec, EngineError> {
         let binaries = self.binaries()?;
         let control = ControlData::read(&binaries, &self.account, &self.paths.data).await?;
         // Nothing in the directory may be written before this check.

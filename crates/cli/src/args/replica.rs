@@ -1,0 +1,33 @@
+//! The arguments of a read replica.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use trine_protocol::NodeName;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "A read replica")]
+pub(crate) struct ReplicaArgs {
+    /// Run a read-only copy that follows the log in the store
+    #[arg(long, group = "from_store", requires_all = ["store", "key_file"])]
+    pub(crate) replica: bool,
+    /// The replica's name [default: from its address]
+    #[arg(long, requires = "replica", conflicts_with = "solo")]
+    pub(crate) name: Option<NodeName>,
+    /// Refuse and end sessions while the data is older than this; 0: never
+    #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "replica", conflicts_with = "solo")]
+    pub(crate) max_staleness_ms: u64,
+    /// How long the replica waits for its sessions when it is stopped
+    #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "replica", conflicts_with = "solo")]
+    pub(crate) drain_ms: u64,
+    /// For a volume: the time after which new sessions see newer data
+    #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "replica", conflicts_with = "solo")]
+    #[arg(value_parser = clap::value_parser!(u64).range(100..=86_400_000))]
+    pub(crate) refresh_ms: u64,
+    /// For a volume: a file with the password of app, or a node's secrets.toml
+    #[arg(long, value_name = "FILE", requires = "replica", conflicts_with = "solo")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// A folder from `trine cert`, for clients that check the certificate
+    #[arg(long, value_name = "DIR", requires = "replica", conflicts_with = "solo")]
+    pub(crate) tls_dir: Option<PathBuf>,
+}

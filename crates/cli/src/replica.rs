@@ -1,0 +1,186 @@
+//! `trine agent --replica`: makes the configuration of a read replica, and runs it.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use toml::{Table, Value};
+use trine_agent::{Config, EngineKind, Secrets};
+use trine_engine::{EngineError, ReplicaOptions};
+use trine_platform::{BootClock, HostAddress, ThreadPriority};
+use trine_replica::{Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, replaces};
+use trine_store::{Descriptor, Store, StoreUrl};
+use trine_transport::{Authority, Identity};
+
+use crate::args::{AgentArgs, NodeSpec, ReplicaArgs};
+use crate::create::{self, ClusterSpec, io_failure};
+use crate::failure::{CliResult, Failure, error_chain};
+use crate::{backup, daemon, local, log, print, settings, solo};
+
+/// Runs a read replica until a signal stops it.
+pub(crate) fn run(args: &AgentArgs) -> CliResult {
+    let runtime = daemon::start_runtime("replica", ThreadPriority::Work)?;
+    let ended = runtime.block_on(async {
+        let settings = prepare(args).await?;
+        daemon::start_log()?;
+        daemon::prepare_process(&settings.config)?;
+        let shutdown = CancellationToken::new();
+        daemon::stop_on_signals(&shutdown)?;
+        let replica = Replica::new(settings).map_err(failure)?;
+        replica.run(&shutdown).await.map_err(failure)
+    });
+    log::finish();
+    // A thread may wait for a store that hangs.
+    runtime.shutdown_background();
+    ended
+}
+
+/// Checks the arguments against the store. Only then is the replica's folder changed.
+async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
+    let (place, own) = (&args.instance, &args.replica);
+    let dir = solo::absolute(&place.dir)?;
+    let url = place.store.as_deref().unwrap_or_default().parse::<StoreUrl>();
+    let url = url.map_err(|why| Failure::wrong_use(format!("--store: {why}")))?;
+    let key_file = solo::absolute(place.key_file.as_deref().unwrap_or(Path::new("")))?;
+    let store = open_store(&url, &key_file, place.cluster.as_deref()).await?;
+    let config = configure(args, store.descriptor(), &key_file, &dir)?;
+    let store_config = config.store.clone().ok_or_else(|| Failure::wrong_use("--store is missing"))?;
+    let secrets = secrets(own, &config)?;
+    local::check_access(&config, &dir)?;
+    let folder = ReplicaFolder::lock(&dir).map_err(failure)?;
+    let identity = Arc::new(create_identity(&config, own.tls_dir.as_deref())?);
+    let engine = trine_agent::engine(&config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    let database = engine.replica(ReplicaOptions { refresh: Duration::from_millis(own.refresh_ms) });
+    let unsupported = || Failure::wrong_use(format!("the engine {} has no read replicas", engine.kind()));
+    Ok(ReplicaSettings {
+        config,
+        store_config,
+        store,
+        folder,
+        database: database.ok_or_else(unsupported)?,
+        identity,
+        max_staleness: Some(Duration::from_millis(own.max_staleness_ms)).filter(|limit| !limit.is_zero()),
+        drain_timeout: Duration::from_millis(own.drain_ms),
+        clock: Arc::new(BootClock),
+    })
+}
+
+/// Opens the series that the cluster writes now.
+async fn open_store(url: &StoreUrl, key_file: &Path, cluster: Option<&str>) -> CliResult<Store> {
+    let mut all = backup::open_all(url, key_file, cluster).await?;
+    let names: Vec<String> = all.iter().map(|store| store.descriptor().series.clone()).collect();
+    all.retain(|store| !names.iter().any(|new| replaces(new, &store.descriptor().series)));
+    backup::only_series(all)
+}
+
+fn configure(args: &AgentArgs, series: &Descriptor, key_file: &Path, dir: &Path) -> CliResult<Config> {
+    let (place, file) = (&args.instance, args.config.as_deref());
+    let given = settings::overrides(file, &place.set)?;
+    // The store knows the preset of a volume. Only the names of the given settings matter for this.
+    let keys: Vec<String> = given.keys().cloned().collect();
+    let mut preset = backup::with_preset(series, &keys)?;
+    preset.truncate(preset.len() - keys.len());
+    let mut overrides = settings::overrides(None, &preset)?;
+    settings::merge(&mut overrides, given);
+    let store = Table::from_iter([
+        ("url".to_owned(), place.store.clone().unwrap_or_default().into()),
+        ("key_file".to_owned(), key_file.to_string_lossy().into_owned().into()),
+    ]);
+    settings::merge(&mut overrides, Table::from_iter([("store".to_owned(), Value::Table(store))]));
+    let address = place.address.clone().map_or_else(solo::default_address, Ok)?;
+    let name = args.replica.name.as_ref().map_or_else(|| default_name(&address), ToString::to_string);
+    let node: NodeSpec = format!("{name}={address},zone=replica").parse().map_err(Failure::wrong_use)?;
+    let (cluster, engine, nodes) = (&*series.cluster, &*series.engine, std::slice::from_ref(&node));
+    let wanted = ClusterSpec { cluster, engine, nodes, overrides: &overrides, file };
+    let text = wanted.config_text(cluster_id_of(&series.series), &node, &ReplicaFolder::path_in(dir))?;
+    let config = settings::check_config(&text, file)?;
+    if config.engine.kind.as_str() != engine {
+        return Err(Failure::wrong_use(format!("the cluster {cluster} runs {engine}: remove engine.kind")));
+    }
+    Ok(config)
+}
+
+/// A node's name, such as `replica-10-0-0-7`.
+fn default_name(address: &HostAddress) -> String {
+    let fit = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let name: String = format!("replica-{address}").chars().map(fit).take(40).collect();
+    name.trim_end_matches('-').to_owned()
+}
+
+/// The accounts of PostgreSQL, MariaDB and MySQL are in the data. The database on a volume is given its
+/// password, or is checked with it.
+fn secrets(args: &ReplicaArgs, config: &Config) -> CliResult<Secrets> {
+    let app_password = match (&args.password_file, config.engine.kind) {
+        (Some(path), EngineKind::Volume) => {
+            let text = fs::read_to_string(path).map_err(|e| io_failure("read", path, &e))?;
+            let own = || Ok(text.trim_end_matches(['\r', '\n']).to_owned());
+            if text.contains("app_password") { Secrets::load(path).map(|s| s.app_password) } else { own() }?
+        }
+        (None, EngineKind::Volume) => {
+            return Err(Failure::wrong_use("the replica of a volume needs the password of app").hint(
+                "add --password-file with a node's secrets.toml, or with a file that has the password",
+            ));
+        }
+        _ => return Ok(create::new_secrets()),
+    };
+    Ok(Secrets { app_password, ..create::new_secrets() })
+}
+
+/// Creates a CA and certificates that last until the next start. Returns the certificate for clients, which
+/// is the one in `given` if the user has named a folder.
+fn create_identity(config: &Config, given: Option<&Path>) -> CliResult<Identity> {
+    let own = config.dir.join("tls");
+    match fs::remove_dir_all(&own) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_failure("remove", &own, &e)),
+        _ => {}
+    }
+    let authority = Authority::create(&config.cluster_id);
+    let authority = authority.map_err(|e| Failure::with_cause("can't create the CA", &e))?;
+    create::create_certificates(&authority, &config.node, &config.certified_addresses(), &own)?;
+    let [ca, cert, key] = ["ca.pem", "node.pem", "node.key"].map(|name| given.unwrap_or(&own).join(name));
+    Identity::load_files(&ca, &cert, &key, &config.cluster_id)
+        .map_err(|e| Failure::wrong_use(error_chain(&e)))
+}
+
+fn failure(error: ReplicaError) -> Failure {
+    match error {
+        ReplicaError::Store(error) => error.into(),
+        ReplicaError::Config(error) => error.into(),
+        ReplicaError::Engine(EngineError::Config(_))
+        | ReplicaError::FolderInUse(_)
+        | ReplicaError::ForeignFolder { .. }
+        | ReplicaError::OtherCluster { .. } => Failure::wrong_use(error.to_string()),
+        error => Failure::failed(error_chain(&error)),
+    }
+}
+
+/// Whether `dir` is the folder of a replica, and not that of a group of one.
+pub(crate) fn is_alone_in(dir: &Path) -> bool {
+    ReplicaFolder::is_at(dir) && !trine_solo::SoloFolder::is_at(dir)
+}
+
+/// `trine status` for the replica in `dir`.
+pub(crate) fn status(dir: &Path, json: bool) -> CliResult {
+    let status = ReplicaFolder::read_status(dir).and_then(|text| serde_json::from_str(&text).ok());
+    let status: serde_json::Value =
+        status.ok_or_else(|| Failure::failed(format!("the replica in {} does not run", dir.display())))?;
+    if json {
+        print::json(&status);
+        return Ok(());
+    }
+    let text = |key: &str| status.get(key).and_then(serde_json::Value::as_str);
+    let number = |key: &str| status.get(key).and_then(serde_json::Value::as_f64);
+    let [name, cluster, state, address, position] =
+        ["name", "cluster", "state", "address", "position"].map(|key| text(key).unwrap_or("none"));
+    let staleness = number("staleness_seconds").map_or_else(|| "unknown".to_owned(), |s| format!("{s:.1} s"));
+    print::line(format!("{name}: a read replica of {cluster}, {state}"));
+    print::line(format!("address:     {address}\nposition:    {position}\nstaleness:   {staleness}"));
+    print::line(format!("connections: {}", number("connections").unwrap_or(0.0)));
+    if let Some(problem) = text("problem") {
+        print::line(print::wrap(&format!("! {problem}"), 80, 2).join("\n"));
+    }
+    Ok(())
+}

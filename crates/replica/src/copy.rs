@@ -1,0 +1,50 @@
+//! Makes the replica's copy from a base backup.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use trine_engine::ReplicaDatabase;
+use trine_platform::error_chain;
+use trine_store::{Catalog, Manifest, RestoreTarget, Store};
+
+use crate::ReplicaError;
+
+/// The folder into which the base backup is fetched, in the replica's folder.
+const SCRATCH: &str = "restore";
+
+/// The newest base backup from which the log leads to the end of the store. This lists the whole log.
+pub(crate) async fn newest_backup(store: &Store) -> Result<Manifest, ReplicaError> {
+    Ok(Catalog::read(store).await?.plan(&RestoreTarget::Latest).await?.backup)
+}
+
+/// Replaces the copy by the newest base backup that is not damaged, and returns this backup.
+pub(crate) async fn make_copy(
+    store: &Store,
+    database: &dyn ReplicaDatabase,
+    folder: &Path,
+) -> Result<Manifest, ReplicaError> {
+    let mut catalog = Catalog::read(store).await?;
+    let mut backup = catalog.plan(&RestoreTarget::Latest).await?.backup;
+    database.remove_copy().await?;
+    let scratch = folder.join(SCRATCH);
+    loop {
+        tracing::info!(backup = %backup.id, bytes = backup.size, "fetching a base backup");
+        match fs::remove_dir_all(&scratch) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => fs::DirBuilder::new().mode(0o700).create(&scratch),
+        }
+        .map_err(ReplicaError::file("create", &scratch))?;
+        let damage = match store.read_backup(&backup, Some(&scratch), &|_| {}).await {
+            Ok(()) => break,
+            Err(error) if error.is_damage() => error,
+            Err(error) => return Err(error.into()),
+        };
+        tracing::warn!(backup = %backup.id, error = error_chain(&damage), "trying an older base backup");
+        catalog.backups.retain(|other| other.id != backup.id);
+        backup = catalog.plan(&RestoreTarget::Latest).await.map_err(|_| damage)?.backup;
+    }
+    database.install(&scratch).await?;
+    Ok(backup)
+}
