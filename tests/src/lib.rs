@@ -27,6 +27,7 @@ pub mod postgres;
 pub mod process;
 pub mod prometheus;
 pub mod redis;
+pub mod replica;
 pub mod scenario;
 mod semisync_scenario;
 pub mod solo;

@@ -111,10 +111,10 @@ fn default_name(address: &HostAddress) -> String {
 }
 
 /// The accounts of PostgreSQL, MariaDB and MySQL are in the data. The database on a volume is given its
-/// password, or is checked with it.
+/// password, or is checked with it. MySQL needs one login before it takes others without TLS.
 fn secrets(args: &ReplicaArgs, config: &Config) -> CliResult<Secrets> {
     let app_password = match (&args.password_file, config.engine.kind) {
-        (Some(path), EngineKind::Volume) => {
+        (Some(path), _) => {
             let text = fs::read_to_string(path).map_err(|e| io_failure("read", path, &e))?;
             let own = || Ok(text.trim_end_matches(['\r', '\n']).to_owned());
             if text.contains("app_password") { Secrets::load(path).map(|s| s.app_password) } else { own() }?
@@ -124,7 +124,7 @@ fn secrets(args: &ReplicaArgs, config: &Config) -> CliResult<Secrets> {
                 "add --password-file with a node's secrets.toml, or with a file that has the password",
             ));
         }
-        _ => return Ok(create::new_secrets()),
+        (None, _) => return Ok(create::new_secrets()),
     };
     Ok(Secrets { app_password, ..create::new_secrets() })
 }

@@ -15,7 +15,7 @@ use crate::alarms;
 use crate::args;
 use crate::availability;
 use crate::connect;
-use crate::failure::{CliResult, error_chain};
+use crate::failure::{CliResult, Failure, error_chain};
 use crate::local_time;
 use crate::print::{self, Colors};
 use crate::progress;
@@ -28,6 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// `trine status`.
 pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
     if let Some(dir) = args.target.dir.as_deref().filter(|dir| crate::replica::is_alone_in(dir)) {
+        if args.watch {
+            return Err(Failure::wrong_use("--watch is for a cluster, not for the folder of a replica"));
+        }
         return crate::replica::status(dir, args.target.json);
     }
     let client = connect::to_cluster(&args.target)?.client;

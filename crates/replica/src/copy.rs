@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
+use rustix::process::geteuid;
 use trine_engine::ReplicaDatabase;
 use trine_platform::error_chain;
 use trine_store::{Catalog, Manifest, RestoreTarget, Store};
@@ -29,15 +30,11 @@ pub(crate) async fn make_copy(
     let mut backup = catalog.plan(&RestoreTarget::Latest).await?.backup;
     database.remove_copy().await?;
     let scratch = folder.join(SCRATCH);
+    prepare_scratch(&scratch).map_err(ReplicaError::file("create", &scratch))?;
     loop {
         tracing::info!(backup = %backup.id, bytes = backup.size, "fetching a base backup");
-        match fs::remove_dir_all(&scratch) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => fs::DirBuilder::new().mode(0o700).create(&scratch),
-        }
-        .map_err(ReplicaError::file("create", &scratch))?;
-        let damage = match store.read_backup(&backup, Some(&scratch), &|_| {}).await {
-            Ok(()) => break,
+        let damage = match store.restore_files(&backup, &scratch, &[], &|_| {}).await {
+            Ok(_) => break,
             Err(error) if error.is_damage() => error,
             Err(error) => return Err(error.into()),
         };
@@ -47,4 +44,14 @@ pub(crate) async fn make_copy(
     }
     database.install(&scratch).await?;
     Ok(backup)
+}
+
+/// Keeps what an interrupted fetch has left, unless the database's user has had access to it.
+fn prepare_scratch(scratch: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(scratch) {
+        Ok(found) if found.uid() == geteuid().as_raw() => return Ok(()),
+        Ok(_) => fs::remove_dir_all(scratch)?,
+        Err(_) => {}
+    }
+    fs::DirBuilder::new().mode(0o700).create(scratch)
 }

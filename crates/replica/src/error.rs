@@ -47,7 +47,7 @@ pub enum ReplicaError {
         why: &'static str,
     },
     /// The folder has the copy of another cluster.
-    #[error("{} has a replica of another cluster ({series}): remove it, or use another --dir", path.display())]
+    #[error("{} is of another cluster ({series}): remove it, or use another --dir", path.display())]
     OtherCluster {
         /// The folder.
         path: PathBuf,

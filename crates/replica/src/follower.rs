@@ -23,6 +23,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(4);
 /// After this time without new log, the replica says so, and lists the log thoroughly.
 const SILENCE: Duration = Duration::from_secs(15);
+/// After this time without room for new log, the replica says that its database is slow.
+const MAX_TIME_FULL: Duration = Duration::from_secs(5);
 /// The copy is replaced when the database has failed this often without getting further.
 const MAX_FAILURES: u32 = 4;
 
@@ -97,6 +99,7 @@ impl Follower {
         self.handle.note_log(&tail, 0, 0);
         self.database.open(backup).await?;
         let now = self.clock.now();
+        let mut had_room = now;
         let mut polling = Polling { due: now, silent_since: now, search: (now, 0), failures: 0 };
         loop {
             let progress = self.database.progress().await?;
@@ -106,7 +109,9 @@ impl Follower {
                 (self.attempts.failures, self.attempts.database_failures) = (0, 0);
             }
             let now = self.clock.now();
-            if progress.is_full {
+            if !progress.is_full {
+                had_room = now;
+            } else if now.since(had_room) > MAX_TIME_FULL {
                 self.handle.set_problem(Some("the database applies the log slower than it arrives".into()));
             }
             if progress.is_full || now < polling.due {
@@ -181,7 +186,9 @@ impl Follower {
             TailRead::End => {
                 self.handle.note_log(tail, from, from);
                 if is_silent || polling.failures > 0 {
-                    self.handle.set_problem(Some("the store gets no new log".to_owned()));
+                    // An idle volume is fresh if the cluster confirms the end of its log.
+                    let is_old = self.handle.condition().borrow().staleness.is_none_or(|age| age > SILENCE);
+                    self.handle.set_problem(is_old.then(|| "the store gets no new log".to_owned()));
                 }
                 polling.due = now + self.config.interval / 2;
             }

@@ -16,6 +16,10 @@ use trine_store::{LogHistory, LogTail};
 use crate::freshness::Freshness;
 use crate::{ReplicaCondition, ReplicaPhase, ReplicaSession};
 
+/// The problem of a stale replica that knows no other reason.
+const STALE: &str = "the data is older than --max-staleness-ms: the replica is catching up, the store \
+    gets no new log, or this machine's clock is ahead";
+
 /// Shows the state of a read replica, and opens its sessions. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct ReplicaHandle(Arc<Shared>);
@@ -125,7 +129,10 @@ impl ReplicaHandle {
             position,
             staleness: self.staleness(&mut facts),
             connections: own_sessions + self.0.forwarded.load(Ordering::Relaxed),
-            problem: facts.problem.clone(),
+            problem: facts
+                .problem
+                .clone()
+                .or_else(|| (phase == ReplicaPhase::Stale).then(|| STALE.to_owned())),
         });
         refusal
     }

@@ -28,6 +28,7 @@ mod notifications;
 mod positions;
 mod power;
 mod process_faults;
+mod replica;
 mod restore;
 mod semisync;
 mod semisync_adopt;

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 
-use super::backup::MysqlBackups;
+use super::backup::{MysqlBackups, MysqlReplica};
 use super::binaries::MysqlBinaries;
 use super::config::MysqlConfig;
 use super::paths::MysqlPaths;
@@ -25,7 +25,8 @@ use crate::guard::process_tree::ProcessFilter;
 use crate::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
     FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
+    Versions, WriterProbe,
 };
 
 /// The database on this node.
@@ -83,6 +84,10 @@ impl Engine for MysqlEngine {
     fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
         self.inner.has_store.store(true, Ordering::Relaxed);
         Some(Arc::new(MysqlBackups::new(Arc::clone(&self.inner))))
+    }
+
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        Some(Arc::new(MysqlReplica::new(Arc::clone(&self.inner))))
     }
 
     async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {

@@ -6,6 +6,7 @@
 //! | `expiry.rs` | keeps the files that the store lacks |
 //! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
 //! | `recover.rs`, `relay_writer.rs` | the replay, by the database's own applier |
+//! | `replica.rs` | a read replica, which replays the log as it arrives |
 //! | `check.rs` | checks the tables of a restored copy |
 //! | `testing.rs` | log files for unit tests |
 //!
@@ -19,6 +20,7 @@ mod log_file;
 mod log_reader;
 mod recover;
 mod relay_writer;
+mod replica;
 mod snapshot;
 #[cfg(test)]
 mod testing;
@@ -44,6 +46,8 @@ use crate::guard::blocking;
 use crate::{BackupSource, EngineError, LogRead, Snapshot};
 use log_file::LogFormat;
 use log_reader::{BinlogReader, LogRequest};
+
+pub(super) use replica::MysqlReplica;
 
 /// How long the commit that a new log in the store begins with may wait for the standbys.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -29,10 +29,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long an applier may have nothing to do before the target counts as missed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The arguments for the replay. No node has this `server_id`, so the applier skips no event as its own. The
-/// clean stop at the end makes all commits durable.
+/// No node has this `server_id`, so the applier skips no event as its own.
+pub(super) const SERVER_ID: &str = "--server-id=4294967294";
+
+/// The arguments for the replay. The clean stop at the end makes all commits durable.
 const ARGUMENTS: [&str; 5] = [
-    "--server-id=4294967294",
+    SERVER_ID,
     "--relay-log=received",
     "--event-scheduler=OFF",
     "--read-only=OFF",
@@ -45,15 +47,15 @@ const BUSY_APPLIERS: &str = "select count(*) from information_schema.processlist
     and coalesce(state, '') <> 'Waiting for an event from Coordinator'";
 
 /// How a database replays a relay log of the channel `restore`.
-struct Applier {
-    arguments: &'static [&'static str],
+pub(super) struct Applier {
+    pub(super) arguments: &'static [&'static str],
     /// Forgets the primary of the node that the base backup is from.
-    reset: &'static str,
+    pub(super) reset: &'static str,
     /// Names the first file: the text before the name, and the text after it.
-    change: (&'static str, &'static str),
-    start: &'static str,
-    status: &'static str,
-    finish: [&'static str; 2],
+    pub(super) change: (&'static str, &'static str),
+    pub(super) start: &'static str,
+    pub(super) status: &'static str,
+    pub(super) finish: [&'static str; 2],
 }
 
 const MARIADB: Applier = Applier {
@@ -70,12 +72,7 @@ const MARIADB: Applier = Applier {
 };
 
 const MYSQL: Applier = Applier {
-    arguments: &[
-        "--gtid-mode=ON",
-        "--enforce-gtid-consistency=ON",
-        "--replica-parallel-workers=1",
-        "--super-read-only=OFF",
-    ],
+    arguments: &["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--replica-parallel-workers=1"],
     reset: "reset replica all",
     change: (
         "change replication source to source_host = 'none', relay_log_file = '",
@@ -126,7 +123,7 @@ impl Mysql {
         self.paths.identity.replace(self.config.identity, || adoption.complete(&self.paths.data))
     }
 
-    fn applier(&self) -> &'static Applier {
+    pub(super) fn applier(&self) -> &'static Applier {
         match self.config.dialect {
             Dialect::MariaDb => &MARIADB,
             Dialect::MySql => &MYSQL,
@@ -139,6 +136,9 @@ impl Mysql {
         let mut all: Vec<String> =
             self.config.parameters.iter().map(|(k, v)| format!("--loose-{k}={v}")).collect();
         all.extend(ARGUMENTS.iter().chain(self.applier().arguments).map(|&argument| argument.to_owned()));
+        if self.config.dialect == Dialect::MySql {
+            all.push("--super-read-only=OFF".to_owned());
+        }
         all.push(format!("--tmpdir={}", self.paths.tools.display()));
         all.push(format!("--init-file={}", self.paths.init_file().display()));
         all
@@ -188,7 +188,7 @@ impl Mysql {
     }
 
     /// The last transaction in the base backup.
-    async fn base_end(&self, session: &mut MysqlSession, data: &Path) -> Result<u64, EngineError> {
+    pub(super) async fn base_end(&self, session: &mut MysqlSession, data: &Path) -> Result<u64, EngineError> {
         if self.config.dialect == Dialect::MySql {
             return Ok(self.log_end(session).await?.number);
         }

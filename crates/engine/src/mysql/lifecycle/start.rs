@@ -234,6 +234,12 @@ impl Mysql {
             Dialect::MySql => Vec::new(),
         };
         remove_file(&self.paths.leading())?;
+        let cuts = !more.is_empty();
+        Ok((self.launch_spec(more)?, cuts))
+    }
+
+    /// Writes the settings and the credentials. Returns how to start the database with `more` arguments.
+    pub(in crate::mysql) fn launch_spec(&self, more: Vec<String>) -> Result<LaunchSpec, EngineError> {
         let text = settings::render(&self.config, &self.paths);
         crate::common::files::write_readable(&self.paths.settings(), &text)?;
         self.write_credentials()?;
@@ -241,7 +247,6 @@ impl Mysql {
         for left in [self.paths.socket(), self.paths.sockets.join("mysqld.pid")] {
             remove_file(&left)?;
         }
-        let cuts = !more.is_empty();
         let mut args = vec![format!("--defaults-file={}", self.paths.settings().display())];
         args.push(format!("--init-file={}", self.paths.init_file().display()));
         args.extend(more);
@@ -249,7 +254,7 @@ impl Mysql {
             // A start would remove old log that the store may lack. `backup/expiry.rs` sets the expiry again.
             args.push("--binlog-expire-logs-seconds=0".into());
         }
-        let spec = LaunchSpec {
+        Ok(LaunchSpec {
             socket: self.paths.run.join("guard.sock"),
             lock: self.paths.run.join("guard.lock"),
             log: self.paths.log.clone(),
@@ -260,8 +265,7 @@ impl Mysql {
             args,
             env: environment(),
             cage: None,
-        };
-        Ok((spec, cuts))
+        })
     }
 
     /// Writes the credentials for the database's own tools, and for administrators. Command lines must not
@@ -290,7 +294,7 @@ impl Mysql {
         self.account.write_without_sync(&self.paths.admin_credentials(), admin.as_bytes())
     }
 
-    async fn wait_until_up(&self) -> Result<(), EngineError> {
+    pub(in crate::mysql) async fn wait_until_up(&self) -> Result<(), EngineError> {
         match startup::first_session(&self.guard, || self.new_session(), is_login_refused).await? {
             Some(session) => {
                 self.return_session(session);
