@@ -103,7 +103,8 @@ fn postgres_follows_and_makes_a_new_copy_after_a_gap() -> Result<()> {
         add_step(cluster, &replica, "f")?;
         wait_restorable(cluster)?;
         let expired = pieces(&store)?;
-        cluster.sql(&cluster.primary()?, "postgres")?.value("select pg_switch_wal()")?;
+        // A base backup needs the log from the beginning of the file with the last checkpoint.
+        cluster.sql(&cluster.primary()?, "postgres")?.value("select pg_switch_wal(); checkpoint")?;
         cluster.trine_ok(&["backup"])?;
         expired.iter().try_for_each(fs::remove_file)?;
         replica.start()?;
@@ -128,7 +129,9 @@ fn a_replica_follows(database: TestDatabase) {
         wait_restorable(&s.cluster)?;
         let mut replica = TestReplica::new(&s.cluster, &store, &[])?;
         if database == TestDatabase::Mysql {
-            let secrets = s.cluster.node("n1").dir.join("secrets.toml");
+            // A process that names the folder of a node is killed with this node.
+            let secrets = store.key_file().with_file_name("secrets.toml");
+            fs::copy(s.cluster.node("n1").dir.join("secrets.toml"), &secrets)?;
             replica.arguments.push(format!("--password-file={}", secrets.display()));
             replica
                 .arguments

@@ -37,9 +37,16 @@ const STALL: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// These settings override those of the user and of `alter system`. The replica archives nothing, and keeps
-/// no log for others.
-const SETTINGS: [&str; 5] =
-    ["listen_addresses=", "ssl=off", "archive_mode=off", "wal_keep_size=0", "wal_recycle=off"];
+/// no log for others. PostgreSQL logs a line for each look at the end of the log, so it looks less often than
+/// on a node.
+const SETTINGS: [&str; 6] = [
+    "listen_addresses=",
+    "ssl=off",
+    "archive_mode=off",
+    "wal_keep_size=0",
+    "wal_recycle=off",
+    "wal_retrieve_retry_interval=500ms",
+];
 
 /// The PostgreSQL of a read replica.
 #[derive(Debug)]
@@ -70,7 +77,8 @@ impl PostgresReplica {
         let pg = &*self.postgres;
         pg.log_mark.store(pg.log_length(), Ordering::Relaxed);
         let mut spec = pg.prepare(&LiveSettings::default()).await?;
-        write_readable(&pg.paths.conf.join("live.conf"), "")?;
+        // A reload complains if the files name another address than the arguments.
+        write_readable(&pg.paths.conf.join("live.conf"), "listen_addresses = ''\n")?;
         self.write_hba("trust")?;
         // The log may create a tablespace. Its folder may be in use by the cluster.
         pg.lock_tablespaces(&pg.paths.data, true)?;
@@ -89,7 +97,9 @@ impl PostgresReplica {
     fn write_hba(&self, method: &str) -> Result<(), EngineError> {
         let pg = &*self.postgres;
         let admin = pg.account.is_other().then_some(pg.account.name.as_str());
-        let text = format!("local all trine {method}\n{}", hba::render(&pg.config.hba, admin));
+        let of_node = hba::render(&pg.config.hba, admin);
+        let local: String = of_node.split_inclusive('\n').filter(|line| !line.starts_with("host")).collect();
+        let text = format!("local all trine {method}\n{local}");
         write_readable(&pg.paths.conf.join("pg_hba.conf"), &text)
     }
 
