@@ -1,7 +1,7 @@
 //! The log across failovers, and the targets of a restore.
 
 use trine_protocol::Epoch;
-use trine_store::{Catalog, Mark, Marks, RestoreTarget, StoreError};
+use trine_store::{Catalog, LogTail, Mark, Marks, RestoreTarget, StoreError, TailRead};
 
 use crate::fixture::{Fixture, history, log_bytes, one_file};
 
@@ -95,4 +95,37 @@ async fn the_store_says_whether_it_reaches_further_than_a_copy() {
     for complete in [at(3, 80), at(3, 81), at(4, 70)] {
         assert_eq!(f.store.end_beyond(complete).await.unwrap(), None, "{complete:?}");
     }
+}
+
+#[tokio::test]
+async fn a_tail_finds_overlapping_pieces_new_epochs_and_gaps() {
+    let f = Fixture::new().await;
+    let (old, new) = (history(&[], 1), history(&[(1, 55)], 4));
+    f.ship(&old, 0..20).await;
+    f.ship(&old, 20..30).await;
+    let mut tail = LogTail::open(&f.store).await.unwrap();
+    let next = async |tail: &mut LogTail, from| {
+        tail.poll(from, false).await.unwrap();
+        let TailRead::Log(mut log) = tail.read(from) else { return Vec::new() };
+        let mut all = Vec::new();
+        while let Some(bytes) = log.next_bytes().await.unwrap() {
+            all.extend(bytes);
+        }
+        all
+    };
+    assert_eq!(next(&mut tail, 5).await, log_bytes(&old, 5..30));
+    // A short listing misses a piece that begins before the last one, until another piece follows.
+    f.ship(&old, 10..40).await;
+    assert!(next(&mut tail, 30).await.is_empty());
+    f.ship(&old, 40..50).await;
+    assert_eq!(next(&mut tail, 30).await, log_bytes(&old, 30..50));
+
+    f.ship(&old, 50..90).await;
+    f.ship(&new, 55..70).await;
+    f.ship(&new, 80..100).await;
+    assert_eq!(next(&mut tail, 50).await, log_bytes(&new, 50..70));
+    assert_eq!(tail.history(), &new);
+    // The time of the piece that the failover has cut does not count.
+    assert_eq!(tail.marks(51, 70).collect::<Vec<_>>(), [Mark { time_ms: 70_000, offset: 70 }]);
+    assert!(matches!((tail.read(70), tail.read(100)), (TailRead::Gap(80), TailRead::End)));
 }
