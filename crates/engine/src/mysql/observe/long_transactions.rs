@@ -85,10 +85,13 @@ fn statement((id, user, seconds, text): (u64, String, u64, String)) -> String {
     )
 }
 
-/// As much of a statement as is shown.
+/// As much of a statement as is shown. The text goes into events and notifications, so it ends before the
+/// first string, which may be a password.
 pub(in crate::mysql) fn shorten(statement: &str) -> String {
     let mut words = statement.split_whitespace().collect::<Vec<_>>().join(" ");
-    if let Some((at, _)) = words.char_indices().nth(MAX_SHOWN) {
+    let is_end =
+        |(count, (_, letter)): &(usize, (usize, char))| *count == MAX_SHOWN || "'\"".contains(*letter);
+    if let Some((_, (at, _))) = words.char_indices().enumerate().find(is_end) {
         words.truncate(at);
         words.push('…');
     }
@@ -101,8 +104,14 @@ mod tests {
 
     #[test]
     fn a_long_statement_is_cut_between_letters() {
-        let told = statement((7, "app".into(), 9, format!("update t\n set x = '{}'", "ö".repeat(100))));
-        assert!(told.contains("(update t set x = 'ööö") && told.contains("…)"), "{told}");
+        let told = statement((7, "app".into(), 9, format!("update t\n set {} = 1", "ö".repeat(100))));
+        assert!(told.contains("(update t set ööö") && told.contains("…)"), "{told}");
         assert!(statement((7, "app".into(), 9, "drop table t".into())).contains("(drop table t)"));
+    }
+
+    #[test]
+    fn no_string_is_shown() {
+        assert_eq!(shorten("create user x identified by 'secret'"), "create user x identified by …");
+        assert_eq!(shorten("set password = \"secret\""), "set password = …");
     }
 }
