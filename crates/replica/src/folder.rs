@@ -2,7 +2,7 @@
 //!
 //! | path | content |
 //! |---|---|
-//! | `lock` | held by the running replica; marks the folder as a replica's |
+//! | `replica.lock` | held by the running replica; marks the folder as a replica's |
 //! | `state/copy.json` | the [`CopyRecord`]. Without it, the folder has no copy |
 //! | `status.json` | the state, for `trine status` |
 //! | `restore/` | a base backup while it is fetched |
@@ -21,7 +21,8 @@ use trine_protocol::Position;
 
 use crate::ReplicaError;
 
-const LOCK: &str = "lock";
+/// No other folder has a file of this name. A group of one, for example, has a file `lock`.
+const LOCK: &str = "replica.lock";
 const RECORD: &str = "copy.json";
 const STATUS: &str = "status.json";
 
@@ -79,6 +80,10 @@ impl ReplicaFolder {
         // The replica removes its copy without asking.
         if !Self::is_at(dir) && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(ReplicaError::ForeignFolder { path, why: "it has other files. Use another --dir" });
+        }
+        if path.join("trine.toml").exists() {
+            let why = "it has the trine.toml of a node. Use another --dir";
+            return Err(ReplicaError::ForeignFolder { path, why });
         }
         let lock = File::create(path.join(LOCK)).map_err(ReplicaError::file("create a file in", &path))?;
         match fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive) {
