@@ -4,13 +4,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
 use trine_agent::{Config, EngineKind, Secrets};
 use trine_engine::{EngineError, ReplicaOptions};
-use trine_platform::{BootClock, HostAddress, ThreadPriority};
+use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority};
 use trine_replica::{Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, replaces};
 use trine_store::{Descriptor, Store, StoreUrl};
 use trine_transport::{Authority, Identity};
@@ -19,6 +19,9 @@ use crate::args::{AgentArgs, NodeSpec, ReplicaArgs};
 use crate::create::{self, ClusterSpec, io_failure};
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::{backup, daemon, local, log, print, settings, solo};
+
+/// A replica writes its status twice a second. An older status than this says nothing about the present.
+const MAX_STATUS_AGE: Duration = Duration::from_secs(15);
 
 /// Runs a read replica until a signal stops it.
 pub(crate) fn run(args: &AgentArgs) -> CliResult {
@@ -167,6 +170,16 @@ pub(crate) fn status(dir: &Path, json: bool) -> CliResult {
     let status = ReplicaFolder::read_status(dir).and_then(|text| serde_json::from_str(&text).ok());
     let status: serde_json::Value =
         status.ok_or_else(|| Failure::failed(format!("the replica in {} does not run", dir.display())))?;
+    let written = ReplicaFolder::status_time(dir).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let now = Duration::from_millis(BootClock.wall_ms());
+    let age = written.map_or(Duration::ZERO, |written| now.saturating_sub(written));
+    if age > MAX_STATUS_AGE {
+        return Err(Failure::failed(format!(
+            "the replica in {} has written no status for {} s: it hangs, or its disk is full",
+            dir.display(),
+            age.as_secs()
+        )));
+    }
     if json {
         print::json(&status);
         return Ok(());

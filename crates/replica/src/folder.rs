@@ -11,6 +11,7 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
@@ -67,6 +68,12 @@ impl ReplicaFolder {
         let lock = File::open(path.join(LOCK)).ok()?;
         fcntl_getlk(&lock, &Flock::from(FlockType::WriteLock)).ok()??;
         fs::read_to_string(path.join(STATUS)).ok()
+    }
+
+    /// For another process: when the replica in `dir` has last written its status. `None`: unknown.
+    #[must_use]
+    pub fn status_time(dir: &Path) -> Option<SystemTime> {
+        fs::metadata(Self::path_in(dir).join(STATUS)).ok()?.modified().ok()
     }
 
     /// Creates the folder in `dir` if it is missing, and locks it.
