@@ -50,6 +50,9 @@ pub(crate) struct Attempts {
     furthest: Option<u64>,
     /// The base backup that has last replaced a copy because its database failed.
     tried: Option<BackupId>,
+    /// The base backup for which a copy was last given up at a gap. If this backup is damaged, the new copy
+    /// comes from an older one, and gets stuck at the same place.
+    tried_for_gap: Option<BackupId>,
 }
 
 /// When the store is asked next.
@@ -140,7 +143,10 @@ impl Follower {
             if is_stuck && now >= polling.search.0 {
                 polling.search = (now + pause(polling.search.1 + 2), polling.search.1 + 1);
                 let newest = newest_backup(&self.store).await;
-                if newest.is_ok_and(|backup| backup.start > progress.received) {
+                let later = newest.ok().filter(|backup| backup.start > progress.received);
+                let later = later.map(|backup| backup.id);
+                if later.is_some() && later != self.attempts.tried_for_gap {
+                    self.attempts.tried_for_gap = later;
                     return self.give_up_copy("the store lacks the log that the copy needs next");
                 }
             }
