@@ -1,5 +1,5 @@
-//! The fuzz targets of `fuzz/` for this crate: the configuration file, and the reports of other nodes. Each
-//! target accepts any bytes, and panics if a result is wrong.
+//! The fuzz targets of `fuzz/` for this crate: the files of a node's folder, and the reports of other nodes.
+//! Each target accepts any bytes, and panics if a result is wrong.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,9 +11,15 @@ use trine_protocol::{
 };
 
 use crate::Config;
+use crate::controller::Greeting;
+use crate::incarnation::IncarnationSwitch;
 
-/// Parses a configuration file.
+/// Parses a configuration file, and the file of a switch to another incarnation.
 pub fn trine_toml(bytes: &[u8]) {
+    if let Ok(switch) = serde_json::from_slice::<IncarnationSwitch>(bytes) {
+        let again = serde_json::to_vec(&switch).and_then(|bytes| serde_json::from_slice(&bytes));
+        assert_eq!(again.ok(), Some(switch));
+    }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match Config::parse(Path::new("trine.toml"), text) {
         Ok(config) => assert!(config.member(&config.node).is_some()),
@@ -27,12 +33,13 @@ pub fn trine_toml(bytes: &[u8]) {
     }
 }
 
-/// Runs the controller. Each line is either a command or an object with the reports of all nodes. There are
-/// 0.3 s between two lines.
+/// Runs the controller. Each line is a command, an object with the reports of all nodes, or the greeting of
+/// another incarnation. There are 0.3 s between two lines.
 pub fn controller(bytes: &[u8]) {
     let (mut state, mut controller) = (ClusterState::default(), Controller::default());
     let (mut heard, mut now) = (BTreeMap::new(), Moment::ZERO);
     for line in bytes.split(|b| *b == b'\n') {
+        let _ = serde_json::from_slice::<Greeting>(line);
         if let Ok(command) = serde_json::from_slice::<Command>(line) {
             let _ = state.apply(&command);
         }

@@ -12,6 +12,7 @@
 //! | `folder.rs` | the instance's disk |
 //! | `record.rs` | what is written into the store |
 //! | `rules.rs` | the rules of the claim, without input or output |
+//! | `fuzzing.rs` | calls the parsers for the fuzzer |
 //!
 //! # Invariants
 //! - No two instances lead the same epoch, and a later instance leads a higher one. No clock is needed for
@@ -20,6 +21,8 @@
 
 mod error;
 mod folder;
+#[doc(hidden)]
+pub mod fuzzing;
 mod instance;
 mod keeper;
 mod origin;

@@ -7,7 +7,7 @@ mod runner;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use incarnations::{own_greeting, wait_for_majority};
+pub(crate) use incarnations::{Greeting, own_greeting, wait_for_majority};
 pub(crate) use member_lists::{
     compare_member_list, config_findings, member_list_difference, own_member_list,
 };
