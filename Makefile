@@ -10,8 +10,8 @@
 # make fuzz      new inputs for all parsers of bytes from outside
 #                (FUZZ_SECONDS=60 for each parser; TARGETS="api replication")
 # make bench     all measurements; the results are kept in bench/results/
-# make torture   random faults on a real cluster under load
-#                (ENGINE=postgres SEED=1 FAULTS=100; RECORD=1 keeps the result)
+# make torture   random faults on a real cluster under load, then restores from its store
+#                (ENGINE=postgres SEED=1 FAULTS=100 RESTORES=50; RECORD=1 keeps the result)
 # make sim       real agents in simulated clusters
 #                (SEEDS=n, FROM=n; SEED=n tells the story of one cluster; DATABASE=postgres, mariadb or mysql)
 # make model     everything that can happen to a small cluster (DEEP=1 checks more, for hours)
@@ -59,7 +59,7 @@ bench:
 
 torture:
 	@bash scripts/torture.sh --engine "$(ENGINE)" --seed "$(or $(SEED),1)" \
-		--faults "$(or $(FAULTS),100)" $(if $(RECORD),--record)
+		--faults "$(or $(FAULTS),100)" --restores "$(or $(RESTORES),50)" $(if $(RECORD),--record)
 
 model:
 	cargo run --profile demo -p trine-sim --bin trine-model -- $(if $(DEEP),--deep)

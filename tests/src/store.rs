@@ -7,6 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::Value;
 use trine_platform::{BootClock, Clock};
 
@@ -106,6 +107,32 @@ impl TestStore {
     }
 }
 
+/// A folder of a store in which each request fails. Dropping the value puts the folder back.
+#[derive(Debug)]
+pub struct StoreOutage {
+    folder: PathBuf,
+    aside: PathBuf,
+}
+
+impl StoreOutage {
+    /// Puts a file into the place of `folder`, in one step. So no writer can create the folder anew.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn begin(store: &TestStore, folder: PathBuf) -> Result<Self> {
+        let aside = store.dir.join("away");
+        fs::write(&aside, "")?;
+        renameat_with(CWD, &folder, CWD, &aside, RenameFlags::EXCHANGE)?;
+        Ok(Self { folder, aside })
+    }
+}
+
+impl Drop for StoreOutage {
+    fn drop(&mut self) {
+        let _ = renameat_with(CWD, &self.folder, CWD, &self.aside, RenameFlags::EXCHANGE);
+    }
+}
+
 impl Drop for TestStore {
     fn drop(&mut self) {
         if !std::thread::panicking() {
@@ -114,7 +141,8 @@ impl Drop for TestStore {
     }
 }
 
-fn single_user_value(data: &Path, query: &str) -> Result<String> {
+/// Runs a query with one value in the database `app`, on the files of a PostgreSQL that does not run.
+pub(crate) fn single_user_value(data: &Path, query: &str) -> Result<String> {
     let mut command = postgres::program("postgres")?;
     command.args(["--single", "-c", "max_replication_slots=16", "-D"]).arg(data).arg("app");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

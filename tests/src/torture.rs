@@ -6,7 +6,7 @@
 //! whether a database that loses nothing could have given these answers. [`run`](mod@run) controls the whole
 //! test. [`report`] and [`chart`] show the results. Only a few parts depend on the kind of database:
 //! [`engine`] lists the databases, [`session`] says how each of them is asked, and [`verify`] runs the
-//! database's own check of its data.
+//! database's own check of its data. If the cluster has a store, the run ends with [`restores`].
 
 pub mod chart;
 pub mod commands;
@@ -28,5 +28,5 @@ pub mod workload;
 pub use engine::TestedEngine;
 pub use kind::{FaultKind, FaultTarget};
 pub use plan::{PlannedFault, TorturePlan, TortureStep};
-pub use record::{StepResult, TortureRecord};
+pub use record::{RestoreResult, StepResult, TortureRecord};
 pub use run::{RunLimits, run};

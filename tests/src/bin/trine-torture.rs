@@ -41,9 +41,14 @@ struct Arguments {
     /// End after this many seconds
     #[arg(long)]
     seconds: Option<u64>,
-    /// Give the cluster a store, and restore this many random times from it after the last fault
+    /// Give the cluster a store with faults of its own, and restore this many random times and positions
+    /// after the last fault. 0: no store
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    restores: usize,
+    /// With a store, also restore the ends of this many epochs, each with the positions before and after it
+    /// [default: all]
     #[arg(long, value_name = "COUNT")]
-    restores: Option<usize>,
+    epoch_ends: Option<usize>,
     /// Keep the cluster's directory (a failed run always keeps it)
     #[arg(long)]
     keep: bool,
@@ -59,7 +64,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let faults = arguments.faults.or(if arguments.seconds.is_none() { Some(20) } else { None });
     if arguments.plan {
-        let steps = TorturePlan::new(arguments.seed, arguments.engine).faults(faults.unwrap_or(20));
+        let plan = if arguments.restores > 0 { TorturePlan::with_store } else { TorturePlan::new };
+        let steps = plan(arguments.seed, arguments.engine).faults(faults.unwrap_or(20));
         steps.iter().filter_map(|s| serde_json::to_string(s).ok()).for_each(|line| println!("{line}"));
         return ExitCode::SUCCESS;
     }
@@ -78,14 +84,11 @@ fn main() -> ExitCode {
 fn torture(arguments: &Arguments, limits: RunLimits<'_>) {
     let options = arguments.engine.options().unwrap_or_else(|e| panic!("{e:#}"));
     let options = Options { keep: arguments.keep, ..options };
-    let store = arguments.restores.map(|_| TestStore::create("torture").unwrap_or_else(|e| panic!("{e:#}")));
-    let restores = store.as_ref().zip(arguments.restores).map(|(store, count)| Restores { store, count });
+    let (count, epoch_ends) = (arguments.restores, arguments.epoch_ends);
+    let store = (count > 0).then(|| TestStore::create("torture").unwrap_or_else(|e| panic!("{e:#}")));
+    let restores = store.as_ref().map(|store| Restores { store, count, epoch_ends, has_faults: true });
     let limits = RunLimits { restores, ..limits };
-    let options = match &store {
-        // The nodes' disks are too small for a second copy.
-        Some(store) => store.options(options).set("store.verify_every_h=0"),
-        None => options,
-    };
+    let options = restores.into_iter().fold(options, |options, restores| restores.options(options));
     scenario_with(
         "torture",
         &options,

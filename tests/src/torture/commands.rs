@@ -30,12 +30,16 @@ pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &Affected
         FaultKind::Switchover => vec!["switchover"],
         FaultKind::Failover => vec!["failover"],
         FaultKind::Rebuild => vec!["node", "rebuild", standby],
+        FaultKind::BaseBackup => vec!["backup"],
         _ => return rolling_restart(cluster),
     };
-    if named && command.kind != FaultKind::Rebuild {
+    if named && matches!(command.kind, FaultKind::Switchover | FaultKind::Failover) {
         words.extend(["--to", standby]);
     }
-    words.extend(["--timeout", COMMAND_TIMEOUT_S]);
+    let text = words.join(" ");
+    if command.kind != FaultKind::BaseBackup {
+        words.extend(["--timeout", COMMAND_TIMEOUT_S]);
+    }
     let output = cluster.trine(&words)?;
     let said = String::from_utf8_lossy(&output.stderr);
     let outcome = if output.status.success() {
@@ -43,8 +47,7 @@ pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &Affected
     } else {
         format!("not done: {}", said.lines().rfind(|l| l.starts_with("trine: ")).unwrap_or_default())
     };
-    words.truncate(words.len() - 2);
-    Ok(format!("trine {}: {outcome}", words.join(" ")))
+    Ok(format!("trine {text}: {outcome}"))
 }
 
 /// Stops every agent as a service manager would, and starts it again: first the standbys' agents, then the

@@ -192,6 +192,23 @@ impl TestedEngine {
         }
     }
 
+    /// Returns for each value of the list the end of the log just before its commit, as an offset. Empty: the
+    /// database can't say this. MySQL counts a commit only after it has released the locks.
+    ///
+    /// # Errors
+    /// The list can't be read.
+    pub fn stamps(self, cluster: &Cluster) -> Result<Vec<u64>> {
+        let rows = match self {
+            Self::Postgres => cluster
+                .sql(&cluster.primary()?, "app")?
+                .rows("select stamp - '0/0' from torture_list order by pos")?,
+            Self::Mariadb => mariadb::NodeSession::of(cluster, &cluster.primary()?)?
+                .rows("select substring_index(stamp, '-', -1) from app.torture_list order by pos")?,
+            _ => Vec::new(),
+        };
+        rows.concat().iter().map(|stamp| Ok(stamp.parse()?)).collect()
+    }
+
     /// Runs the database's own check of its data, and returns the result as text. Called when the copies are
     /// known to be equal. On a volume, all processes of the cluster are killed by then, and each copy is
     /// checked separately.

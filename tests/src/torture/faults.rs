@@ -50,6 +50,10 @@ impl AffectedNodes {
             FaultTarget::Standby => {
                 standbys.get(step.salt as usize % 2).context("there is no standby")?.clone()
             }
+            FaultTarget::Shipper => {
+                let shipper = status.more.get("store").and_then(|store| store["shipper"].as_str());
+                shipper.context("there is no shipper")?.to_owned()
+            }
         };
         let mut others = status.nodes.iter().map(|n| n.name.clone()).filter(|n| *n != node);
         let (Some(a), Some(b)) = (others.next(), others.next()) else {
@@ -152,6 +156,13 @@ pub fn inject(
             damage.lost.insert(node.to_owned());
             kill_everything(cluster, &[node])?;
             Ok(at("every process killed"))
+        }
+        FaultKind::CopyWiped => {
+            damage.lost.insert(node.to_owned());
+            cluster.kill_nodes(&[node])?;
+            let copy = if cluster.is_on_volume() { "volume" } else { "data" };
+            fs::remove_dir_all(cluster.node(node).dir.join(copy))?;
+            Ok(at("every process killed, and the copy removed"))
         }
         FaultKind::TwoLost => {
             damage.lost.extend([node.to_owned(), other.to_owned()]);

@@ -12,6 +12,8 @@ pub enum FaultTarget {
     Standby,
     /// All nodes, or no node in particular.
     Cluster,
+    /// The node that ships the log to the store.
+    Shipper,
 }
 
 impl FaultTarget {
@@ -22,6 +24,7 @@ impl FaultTarget {
             Self::Primary => "primary",
             Self::Standby => "standby",
             Self::Cluster => "all",
+            Self::Shipper => "shipper",
         }
     }
 }
@@ -99,6 +102,12 @@ pub enum FaultKind {
     TwoLost,
     /// Every process of every node is killed at once.
     PowerOff,
+    /// The node is lost, and comes back without its copy of the data and of the log.
+    CopyWiped,
+    /// Each request to the store fails.
+    StoreAway,
+    /// `trine backup`.
+    BaseBackup,
 }
 
 /// Kinds that affect one node, which can be the primary or a standby.
@@ -140,11 +149,14 @@ pub const OPERATOR_COMMANDS: [FaultKind; 4] =
 /// Kinds that leave no majority. Writes can't go on during the fault, and must go on after it.
 pub const MAJORITY_FAULTS: [FaultKind; 3] = [FaultKind::AllCut, FaultKind::TwoLost, FaultKind::PowerOff];
 
+/// Faults of the shipper. Each has a step of its own.
+pub const SHIPPER_FAULTS: [FaultKind; 3] = [FaultKind::CopyWiped, FaultKind::NodeFrozen, FaultKind::NodeLost];
+
 impl FaultKind {
     /// Whether this is a command of an operator.
     #[must_use]
     pub fn is_operator_command(self) -> bool {
-        OPERATOR_COMMANDS.contains(&self)
+        OPERATOR_COMMANDS.contains(&self) || self == Self::BaseBackup
     }
 
     /// Whether a majority of the nodes survives the fault.
@@ -191,6 +203,9 @@ impl FaultKind {
             Self::AllCut => "all cut from each other",
             Self::TwoLost => "two nodes lost",
             Self::PowerOff => "power-off of all",
+            Self::CopyWiped => "copy wiped",
+            Self::StoreAway => "store away",
+            Self::BaseBackup => "base backup",
         }
     }
 }

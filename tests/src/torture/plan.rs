@@ -10,7 +10,9 @@ use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use super::engine::TestedEngine;
-use super::kind::{FaultKind, FaultTarget, MAJORITY_FAULTS, NODE_FAULTS, OPERATOR_COMMANDS, USER_FAULTS};
+use super::kind::{
+    FaultKind, FaultTarget, MAJORITY_FAULTS, NODE_FAULTS, OPERATOR_COMMANDS, SHIPPER_FAULTS, USER_FAULTS,
+};
 
 /// One fault of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,9 @@ pub struct TorturePlan {
     /// The random numbers for the faults of users. They are separate, so that the rest of each plan is the
     /// same as before these faults were added.
     users: ChaCha8Rng,
+    /// The random numbers for the faults of the store, which are separate, too. `None`: the plan has no such
+    /// faults.
+    store: Option<ChaCha8Rng>,
 }
 
 impl TorturePlan {
@@ -57,7 +62,13 @@ impl TorturePlan {
     #[must_use]
     pub fn new(seed: u64, engine: TestedEngine) -> Self {
         let users = ChaCha8Rng::seed_from_u64(seed ^ 0x7573_6572);
-        Self { engine, random: ChaCha8Rng::seed_from_u64(seed), queue: Vec::new(), users }
+        Self { engine, random: ChaCha8Rng::seed_from_u64(seed), queue: Vec::new(), users, store: None }
+    }
+
+    /// Returns the same plan with faults of the store and of the shipper, and with base backups.
+    #[must_use]
+    pub fn with_store(seed: u64, engine: TestedEngine) -> Self {
+        Self { store: Some(ChaCha8Rng::seed_from_u64(seed ^ 0x73_746F_7265)), ..Self::new(seed, engine) }
     }
 
     /// Returns steps with `number` faults in total, or with one or two more.
@@ -139,6 +150,32 @@ impl TorturePlan {
         chance.is_multiple_of(3).then_some(PlannedFault { kind, salt })
     }
 
+    /// Returns a step with a fault of the shipper, in one of six cases. Most of these steps last until
+    /// another node ships.
+    fn shipper_step(&mut self) -> Option<TortureStep> {
+        let random = self.store.as_mut()?;
+        let (chance, salt) = (random.next_u32(), random.next_u32());
+        chance.is_multiple_of(6).then(|| TortureStep {
+            on: FaultTarget::Shipper,
+            salt,
+            faults: vec![PlannedFault { kind: SHIPPER_FAULTS[salt as usize % SHIPPER_FAULTS.len()], salt }],
+            hold_ms: 2000 + random.next_u64() % 4000,
+            rest_ms: 0,
+            until_healthy: true,
+        })
+    }
+
+    /// Returns an outage of the store for one step in four, and a base backup for one in eight.
+    fn store_faults(&mut self, first: FaultKind) -> Vec<PlannedFault> {
+        // A rolling restart waits for a healthy cluster.
+        let Some(random) = self.store.as_mut().filter(|_| first != FaultKind::RollingRestart) else {
+            return Vec::new();
+        };
+        let chances = [(FaultKind::BaseBackup, 8), (FaultKind::StoreAway, 4)];
+        let chosen = chances.into_iter().filter(|(_, one_in)| random.next_u32().is_multiple_of(*one_in));
+        chosen.map(|(kind, _)| PlannedFault { kind, salt: 0 }).collect()
+    }
+
     /// Returns how long a step lasts, in milliseconds. Some steps are shorter and some are longer than each
     /// of the cluster's deadlines: the lease (1 s), a disk that hangs (5 s), the grace period of the sync
     /// rule (10 s).
@@ -158,6 +195,9 @@ impl Iterator for TorturePlan {
     type Item = TortureStep;
 
     fn next(&mut self) -> Option<TortureStep> {
+        if let Some(step) = self.shipper_step() {
+            return Some(step);
+        }
         let (first, on) = self.next_kind();
         let mut kinds = vec![first];
         kinds.extend(self.more_faults(first, on));
@@ -172,6 +212,7 @@ impl Iterator for TorturePlan {
         let mut faults: Vec<PlannedFault> =
             kinds.into_iter().map(|kind| PlannedFault { kind, salt: self.random.next_u32() }).collect();
         faults.extend(self.user_fault(on));
+        faults.extend(self.store_faults(first));
         let (salt, rest_ms) = (self.random.next_u32(), self.below(1000));
         Some(TortureStep { on, salt, faults, hold_ms, rest_ms, until_healthy: !self.one_in(8) })
     }
@@ -203,6 +244,16 @@ mod tests {
         r#"{"on":"cluster","salt":279800849,"faults":[{"kind":"failover","salt":3439490093}],"hold_ms":4111,"rest_ms":59,"until_healthy":true}"#,
         r#"{"on":"primary","salt":1640145844,"faults":[{"kind":"mute","salt":3623157048},{"kind":"failover","salt":929662623}],"hold_ms":1028,"rest_ms":162,"until_healthy":true}"#,
     ];
+
+    #[test]
+    fn a_store_only_adds_faults() {
+        let steps = TorturePlan::with_store(1, TestedEngine::Postgres);
+        let others = steps.filter(|step| step.on != FaultTarget::Shipper).map(|mut step| {
+            step.faults.retain(|fault| !matches!(fault.kind, FaultKind::StoreAway | FaultKind::BaseBackup));
+            step
+        });
+        assert!(others.take(200).eq(TorturePlan::new(1, TestedEngine::Postgres).take(200)));
+    }
 
     #[test]
     fn every_kind_comes_before_any_comes_again() {

@@ -65,6 +65,33 @@ impl StepResult {
     }
 }
 
+/// Why a target was restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TargetKind {
+    /// A random time.
+    Time,
+    /// A random position.
+    Position,
+    /// The end of an epoch, or the position before or after it.
+    EpochEnd,
+}
+
+/// A restore that has passed its checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreResult {
+    /// Why the target was restored.
+    pub kind: TargetKind,
+    /// The argument of `--to`.
+    pub target: String,
+    /// The length of the restored list.
+    pub length: usize,
+    /// The least and the greatest length that the checks allow.
+    pub allowed: (usize, usize),
+    /// For a time: how long before this time the first missing value was acknowledged, in milliseconds.
+    pub lack_ms: Option<u64>,
+}
+
 /// The results of a whole run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TortureRecord {
@@ -93,9 +120,9 @@ pub struct TortureRecord {
     pub pauses_s: Vec<f64>,
     /// The number of errors that clients received, by kind.
     pub errors: BTreeMap<String, u64>,
-    /// The number of random times that were restored from the store.
+    /// The restores from the store that have passed their checks.
     #[serde(default)]
-    pub restores: usize,
+    pub restored: Vec<RestoreResult>,
     /// The problems that were found. Empty: all checks passed.
     pub wrong: Vec<String>,
     /// All steps.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::record::{StepResult, TortureRecord};
+use super::record::{StepResult, TargetKind, TortureRecord, seconds};
 
 /// A row of the table: the steps of one kind.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,10 +78,7 @@ pub fn markdown(record: &TortureRecord) -> String {
         record.unknown,
         record.availability * 100.0,
     );
-    if record.restores > 0 {
-        let _ =
-            writeln!(text, "{} random times were restored from the store, and compared.\n", record.restores);
-    }
+    text.push_str(&restores(record));
     for wrong in record.wrong.iter().take(20) {
         let _ = writeln!(text, "- WRONG: {wrong}");
     }
@@ -95,6 +92,35 @@ pub fn markdown(record: &TortureRecord) -> String {
     );
     text.push_str(&table(record));
     text
+}
+
+/// Returns the paragraph about the restores. Empty if there were none.
+fn restores(record: &TortureRecord) -> String {
+    let all = &record.restored;
+    let open = || all.iter().map(|restore| restore.allowed.1 - restore.allowed.0);
+    let Some(most_open) = open().max() else { return String::new() };
+    let count = |kind| all.iter().filter(|restore| restore.kind == kind).count();
+    let mut text = format!(
+        "{} restores from the store passed their checks: {} random times, {} random positions, and {} \
+         positions at the ends of epochs. For {} of them, the checks allow only one list. For the others, \
+         they leave open at most {most_open} of the last values.",
+        all.len(),
+        count(TargetKind::Time),
+        count(TargetKind::Position),
+        count(TargetKind::EpochEnd),
+        open().filter(|open| *open == 0).count(),
+    );
+    let mut lacks: Vec<f64> =
+        all.iter().filter_map(|r| r.lack_ms).map(|ms| seconds(ms * 1_000_000)).collect();
+    lacks.sort_by(f64::total_cmp);
+    if let Some((median, worst)) = percentile(&lacks, 50).zip(lacks.last()) {
+        let _ = write!(
+            text,
+            " A restored time lacks what was acknowledged in its last {median:.2} s (median), and \
+             {worst:.2} s at worst."
+        );
+    }
+    text + "\n\n"
 }
 
 /// Returns only the table.

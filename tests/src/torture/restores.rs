@@ -1,34 +1,53 @@
-//! Restores random times of a run from the store, and compares them with what the clients were told.
+//! Restores times and positions of a run from the store, and compares them with what the clients were told.
+//!
+//! A restored list must be a beginning of the final list. So one number describes a restore: the length of
+//! its list. [`expected`] says which lengths are right.
 
-use std::collections::HashMap;
+mod copy;
+mod expected;
+mod stored_log;
+mod targets;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
+use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
-use trine_history::OperationOutcome;
 use trine_history::list::Append;
 use trine_platform::{BootClock, Clock};
 
+use self::copy::RestoredCopy;
+use self::expected::ExpectedList;
+use self::stored_log::StoredLog;
+use self::targets::Target;
 use super::engine::TestedEngine;
-use super::workload::read_list;
+use super::record::RestoreResult;
 use crate::store::{TestStore, wait_restorable};
 use crate::wait::now_ns;
 use crate::{Cluster, Options};
 
-/// A restore may lack what was acknowledged this long before the time that it reports, in nanoseconds. The
-/// primary reads the end of its log first, and its clock after that.
-const SAMPLE_DELAY_NS: u64 = 1_000_000_000;
+/// The number of restores that run at the same time.
+const PARALLEL_RESTORES: usize = 2;
 
-/// The precision of the conversion between the two clocks, in nanoseconds.
-const CLOCK_ERROR_NS: u64 = 5_000_000;
+/// One of this many restores becomes a cluster of three nodes, whatever the database is.
+const CLUSTER_EVERY: usize = 20;
 
-/// The store of a run, and the number of restores from it.
+/// Within an epoch, a restore lacks no value that was acknowledged this long before its time, in
+/// milliseconds. Faults delay the marks, and no fault lasts as long.
+const MAX_LACK_MS: u64 = 15_000;
+
+/// The store of a run, and the restores from it.
 #[derive(Clone, Copy, Debug)]
 pub struct Restores<'a> {
     /// The store that the cluster uses.
     pub store: &'a TestStore,
-    /// The number of random times that are restored.
+    /// The number of random times and positions that are restored.
     pub count: usize,
+    /// The number of ends of epochs that are restored, each with the positions before and after it. `None`:
+    /// all of them.
+    pub epoch_ends: Option<usize>,
+    /// Whether the plan has faults of the store and of the shipper, and base backups.
+    pub has_faults: bool,
 }
 
 /// What the clients of a run have done.
@@ -43,89 +62,75 @@ pub(super) struct FinishedRun<'a> {
 }
 
 impl Restores<'_> {
-    /// Restores each time into a new cluster. Returns one sentence for each problem.
+    /// Adds the settings for the store to the options of a cluster.
+    #[must_use]
+    pub fn options(self, options: Options) -> Options {
+        // A test restore would fail on a disk that a fault has filled.
+        self.store.options(options).set("store.verify_every_h=0")
+    }
+
+    /// Restores each target. Gives `report` the result, or the problem, as soon as it is known.
     pub(super) fn check(
         self,
         cluster: &Cluster,
         run: &FinishedRun<'_>,
-        say: &mut dyn FnMut(&str),
-    ) -> Result<Vec<String>> {
-        let end = now_ns();
+        report: &mut dyn FnMut(Result<RestoreResult>),
+    ) -> Result<()> {
+        let end_ms = BootClock.wall_ms();
+        let boot_ms = end_ms - now_ns() / 1_000_000;
         wait_restorable(cluster)?;
-        let boot_ms = BootClock.wall_ms() - now_ns() / 1_000_000;
-        let mut random = ChaCha8Rng::seed_from_u64(run.seed);
-        let mut wrong = Vec::new();
-        for _ in 0..self.count {
-            let asked = run.start + random.next_u64() % (end - run.start);
-            let target = jiff::Timestamp::from_millisecond((boot_ms + asked / 1_000_000).try_into()?)?;
-            let (reported_ms, restored) = self.restore(cluster, run.engine, &target.to_string())?;
-            let reported = reported_ms.saturating_sub(boot_ms) * 1_000_000;
-            let early_ms = asked.saturating_sub(reported) / 1_000_000;
-            say(&format!("          restored {target}, {early_ms} ms earlier: {} values", restored.len()));
-            wrong.extend(flaw(run, &restored, reported, asked).map(|flaw| format!("--to {target}: {flaw}")));
-        }
-        let listed = self.store.json(cluster, &["backup", "list"])?;
-        let windows = listed.get("restorable").and_then(|windows| windows.as_array()).map_or(0, Vec::len);
-        wrong.extend((windows != 1).then(|| format!("the store has a gap: {listed}")));
-        Ok(wrong)
-    }
-
-    /// Returns the time that the restore reports, and the list in the restored cluster.
-    fn restore(self, cluster: &Cluster, engine: TestedEngine, target: &str) -> Result<(u64, Vec<u64>)> {
-        let options = Options { disks: Vec::new(), ..engine.options()? };
-        let restored = Cluster::create("restored", &options)?;
-        restored.init(&options)?;
-        let config = restored.config("n1");
-        let summary =
-            self.store.json(cluster, &["restore", "--to", target, "--config", &config.to_string_lossy()])?;
-        let time_ms = summary.pointer("/point/time_ms").and_then(serde_json::Value::as_u64);
-        restored.nodes().iter().try_for_each(|node| restored.start_node(&node.name))?;
-        let status = restored.wait_healthy().with_context(|| restored.describe())?;
-        ensure!(status.alarms.is_empty(), "the restored cluster has alarms: {:?}", status.alarms);
-        Ok((time_ms.context("the restore reports no time")?, read_list(&restored, engine)?.1))
-    }
-}
-
-/// What is wrong with a restored list. `reported` is the time of its state, and `asked` the time of the
-/// target, both in nanoseconds since boot.
-fn flaw(run: &FinishedRun<'_>, restored: &[u64], reported: u64, asked: u64) -> Option<String> {
-    if !run.list.starts_with(restored) {
-        return Some("the restored list is not a beginning of the real one".to_owned());
-    }
-    let places: HashMap<u64, usize> = run.list.iter().copied().zip(0..).collect();
-    run.appends.iter().find_map(|Append { value, span }| {
-        let is_there = places.get(value).is_some_and(|place| *place < restored.len());
-        if is_there && span.asked > asked + CLOCK_ERROR_NS {
-            return Some(format!("{value} was written after the target"));
-        }
-        let is_owed =
-            matches!(span.outcome, OperationOutcome::Answered(at) if at + SAMPLE_DELAY_NS < reported);
-        (is_owed && !is_there).then(|| format!("{value} was acknowledged before the target, and is missing"))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use trine_history::Span;
-
-    use super::*;
-
-    #[test]
-    fn a_missing_a_late_and_a_foreign_value_are_found() {
-        let s = |seconds: u64| seconds * 1_000_000_000;
-        let appends =
-            [7, 8, 9].map(|value| Append { value, span: Span::answered(s(value * 10), s(value * 10 + 1)) });
-        let run = FinishedRun {
-            engine: TestedEngine::Postgres,
-            seed: 0,
-            start: 0,
-            appends: &appends,
-            list: &[7, 8, 9],
+        self.store.json(cluster, &["backup", "verify"])?;
+        let log = StoredLog::open(self.store, boot_ms + run.start / 1_000_000..=end_ms)?;
+        let expected = ExpectedList::new(run, boot_ms, run.engine.stamps(cluster)?, log.epoch_ends())?;
+        let targets = targets::choose(self, run.seed, &log, expected.stamps())?;
+        let judge = |number: usize, target: &Target| {
+            let as_cluster = number.is_multiple_of(CLUSTER_EVERY);
+            let copy = RestoredCopy::make(self.store, cluster, run.engine, &target.text, number, as_cluster)?;
+            compare(target, &copy, run.list, &log, &expected)
         };
-        let at_85 = |restored: &[u64]| flaw(&run, restored, s(85), s(85)).unwrap_or_default();
-        assert_eq!(at_85(&[7, 8]), "");
-        assert!(at_85(&[7]).contains("missing"));
-        assert!(at_85(&[7, 8, 9]).contains("after the target"));
-        assert!(at_85(&[8]).contains("not a beginning"));
+        let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
+        thread::scope(|scope| {
+            for sender in vec![sender; PARALLEL_RESTORES] {
+                let (next, targets, judge) = (&next, &targets, &judge);
+                scope.spawn(move || {
+                    let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+                    for (number, target) in numbers.map_while(|number| Some((number, targets.get(number)?))) {
+                        let result = judge(number, target).with_context(|| format!("--to {}", target.text));
+                        let _ = sender.send(result);
+                    }
+                });
+            }
+            results.into_iter().for_each(report);
+        });
+        Ok(())
     }
+}
+
+/// Checks a restored copy. `list` is the final list.
+fn compare(
+    target: &Target,
+    copy: &RestoredCopy,
+    list: &[u64],
+    log: &StoredLog,
+    expected: &ExpectedList,
+) -> Result<RestoreResult> {
+    ensure!(list.starts_with(&copy.list), "the restored list is not a beginning of the real one");
+    let position = log.format(target.offset);
+    ensure!(position.ends_with(&copy.position), "the restore reports {}, not {position}", copy.position);
+    let (length, lengths) = (copy.list.len(), expected.lengths(target.offset, log.times_of(target.offset)?));
+    ensure!(lengths.contains(&length), "{position} has {length} values instead of {lengths:?}");
+    let mut lack_ms = None;
+    if let Some(time_ms) = target.time_ms {
+        ensure!(copy.time_ms.is_some_and(|ms| ms <= time_ms), "the restore reports {:?}", copy.time_ms);
+        ensure!(length <= expected.sent_by(time_ms), "a value was sent after the target");
+        let lack = expected.lack_ms(length, time_ms);
+        // Marks that have reached no other node are lost with their primary.
+        ensure!(
+            lack <= MAX_LACK_MS || log.is_last_mark_of_epoch(target.offset)?,
+            "a value is missing that was acknowledged {lack} ms before the target"
+        );
+        lack_ms = Some(lack);
+    }
+    let (kind, target, allowed) = (target.kind, target.text.clone(), lengths.into_inner());
+    Ok(RestoreResult { kind, target, length, allowed, lack_ms })
 }

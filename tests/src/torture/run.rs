@@ -11,13 +11,13 @@ use super::commands;
 use super::engine::TestedEngine;
 use super::faults::{self, AffectedNodes, Damage};
 use super::foreign_replica;
-use super::kind::FaultKind;
+use super::kind::{FaultKind, FaultTarget};
 use super::plan::{TorturePlan, TortureStep};
 use super::record::{StepResult, TortureRecord, seconds};
 use super::restores::{FinishedRun, Restores};
 use super::workload::{Workload, read_list};
 use crate::cluster::{Cluster, TestDatabase, trine_version};
-use crate::store::wait_restorable;
+use crate::store::{StoreOutage, TestStore, wait_restorable};
 use crate::wait::now_ns;
 
 /// The number of faults between two checks of the history. The history is also checked at the end.
@@ -68,13 +68,15 @@ fn run_steps(
     let restorable_from = now_ns();
     let mut hurried = false;
     let mut checked = 0;
-    for (step, number) in TorturePlan::new(record.seed, record.engine).zip(1..) {
+    let store = limits.restores.filter(|restores| restores.has_faults).map(|restores| restores.store);
+    let plan = if store.is_some() { TorturePlan::with_store } else { TorturePlan::new };
+    for (step, number) in plan(record.seed, record.engine).zip(1..) {
         let out_of_time = limits.time.is_some_and(|t| Duration::from_nanos(now_ns() - start) >= t);
         if out_of_time || limits.faults.is_some_and(|n| record.faults >= n) {
             break;
         }
         let mut result = StepResult { number, hurried, ..StepResult::default() };
-        let outcome = run_step(cluster, &workload, &step, start, &mut result);
+        let outcome = run_step(cluster, store, &workload, &step, start, &mut result);
         let again = if outcome.is_ok() { "writes again" } else { "NOT BACK" };
         say(&format!(
             "{number:>4} {:>6.0} s  {} for {:.1} s; {}; {}",
@@ -117,8 +119,20 @@ fn run_steps(
     if let Some(restores) = limits.restores {
         let (engine, seed, appends) = (record.engine, record.seed, &history.appends);
         let run = FinishedRun { engine, seed, start: restorable_from, appends, list: &list };
-        record.wrong.extend(restores.check(cluster, &run, say)?);
-        record.restores = restores.count;
+        restores.check(cluster, &run, &mut |result| match result {
+            Ok(restore) => {
+                let (least, most) = restore.allowed;
+                say(&format!(
+                    "          --to {}: {} values ({least} to {most})",
+                    restore.target, restore.length
+                ));
+                record.restored.push(restore);
+            }
+            Err(e) => {
+                say(&format!("          WRONG: {e:#}"));
+                record.wrong.push(format!("{e:#}"));
+            }
+        })?;
     }
     Ok(())
 }
@@ -126,20 +140,26 @@ fn run_steps(
 /// Runs one step: causes the faults, waits, repairs the faults, and waits until the cluster works again.
 fn run_step(
     cluster: &Cluster,
+    store: Option<&TestStore>,
     workload: &Workload,
     step: &TortureStep,
     start: u64,
     result: &mut StepResult,
 ) -> Result<()> {
+    if step.on == FaultTarget::Shipper {
+        // A wiped copy must not be the second one that is missing.
+        cluster.wait_healthy()?;
+    }
     let status = cluster.wait_status("a primary that takes writes", Duration::from_secs(30), |s| {
-        s.primary.is_some() && s.health != "unavailable"
+        let has_shipper = s.more.get("store").is_some_and(|store| store["shipper"].is_string());
+        s.primary.is_some() && s.health != "unavailable" && (has_shipper || step.on != FaultTarget::Shipper)
     })?;
     let affected = AffectedNodes::of(step, &status)?;
     let began = now_ns();
     (result.on, result.at_s, result.epochs) =
         (Some(step.on), seconds(began - start), (status.epoch, status.epoch));
     result.window_ns = (began, began);
-    let mut ended = inject_and_repair(cluster, step, &affected, result)?;
+    let mut ended = inject_and_repair(cluster, store, step, &affected, result)?;
     let healed = result.window_ns.1;
     if step.until_healthy && result.kinds.contains(&FaultKind::DiskFull) {
         // An agent whose consensus has stopped may still have been stopping its database at the repair.
@@ -179,15 +199,24 @@ fn run_step(
 /// did not kill it.
 fn inject_and_repair(
     cluster: &Cluster,
+    store: Option<&TestStore>,
     step: &TortureStep,
     affected: &AffectedNodes,
     result: &mut StepResult,
 ) -> Result<Vec<String>> {
     let over = AtomicBool::new(false);
     let mut damage = Damage::default();
+    // The outage comes first, so that the other faults meet it.
+    let store = store.filter(|_| step.faults.iter().any(|fault| fault.kind == FaultKind::StoreAway));
+    let outage = store.map(|store| StoreOutage::begin(store, store.objects())).transpose()?;
     thread::scope(|scope| {
         let (mut running_commands, mut going_on) = (Vec::new(), Vec::new());
         for fault in &step.faults {
+            if fault.kind == FaultKind::StoreAway {
+                result.did.push(fault.kind.description().to_owned());
+                result.kinds.push(fault.kind);
+                continue;
+            }
             if fault.kind.is_operator_command() {
                 running_commands.push(scope.spawn(move || commands::run_command(cluster, *fault, affected)));
                 result.kinds.push(fault.kind);
@@ -205,6 +234,7 @@ fn inject_and_repair(
         }
         thread::sleep(Duration::from_millis(step.hold_ms));
         over.store(true, Ordering::Relaxed);
+        drop(outage);
         // The threads of `sustain` may wait for a disk that hangs.
         faults::thaw(cluster);
         going_on.into_iter().for_each(|f| drop(f.join()));

@@ -200,7 +200,7 @@ fn no_commit_waits_for_s3_and_the_log_has_no_gap_afterwards() -> Result<()> {
 }
 
 #[test]
-fn a_base_backup_resumes_after_an_outage_of_the_store_and_a_switchover() -> Result<()> {
+fn a_base_backup_resumes_after_an_outage_of_the_store() -> Result<()> {
     let _lock = lock_machine()?;
     let store = TestStore::create("resume")?;
     let cluster = Cluster::up("store-resume", &store.options(Options::local()).set("store.backup_mb_s=8"))?;
@@ -229,7 +229,7 @@ fn a_base_backup_resumes_after_an_outage_of_the_store_and_a_switchover() -> Resu
         backup.join().map_err(|_| anyhow::anyhow!("the thread has panicked"))?
     })?;
 
-    // The switchover nearly always comes in time, but nothing can hold the backup until then.
+    // The switchover does not interrupt the backup, so only the outage is tested as an interruption.
     println!("interruptions: {}", cluster.node(node).agent_log().matches("waits to resume").count());
     store.json(&cluster, &["backup", "verify"])?;
     ensure!(store.restored_value(&cluster, "name:resumed", STEPS)? == "a");

@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use trine_tests::store::{TestStore, store_status, wait_restorable};
+use trine_tests::store::{TestStore, store_status, verify_deep, wait_restorable};
+use trine_tests::volume::redis_scenario;
 use trine_tests::{Options, scenario, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(90);
@@ -66,6 +67,39 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         cluster.trine_ok(&["backup", "--full", "--node", &shipper])?;
         ensure!(wait_for("the next verification", SOON, verified)? > first);
         cluster.wait_healthy().map(drop)
+    });
+    Ok(())
+}
+
+#[test]
+fn a_store_that_was_never_verified_raises_the_alarm() -> Result<()> {
+    let store = TestStore::create("unverified")?;
+    redis_scenario("store-unverified", store.options(Options::local()), |s| {
+        let cluster = &s.cluster;
+        wait_restorable(cluster)?;
+        cluster.wait_healthy()?;
+        let restart = || {
+            cluster.kill_nodes(&["n1", "n2", "n3"])?;
+            cluster.nodes().iter().try_for_each(|node| cluster.start_node(&node.name))
+        };
+
+        // The store is older than two weeks now, and the shipper waits 10 min before its first test restore.
+        let series = store_status(cluster)?["series"].as_str().context("no series")?.to_owned();
+        let path = store.objects().join(series).join("store.json");
+        let mut descriptor: serde_json::Value = serde_json::from_slice(&fs::read(&path)?)?;
+        descriptor["created_ms"] = 0.into();
+        let fresh = store.key_file().with_file_name("store.json");
+        fs::write(&fresh, descriptor.to_string())?;
+        fs::rename(fresh, path)?;
+        restart()?;
+        cluster.wait_status("the alarm", SOON, |status| {
+            let troubles = status.more.get("troubles").map(ToString::to_string).unwrap_or_default();
+            status.health == "degraded" && troubles.contains("has passed a test restore yet")
+        })?;
+
+        verify_deep(cluster)?;
+        restart()?;
+        wait_until("the verification", SOON, || Ok(store_status(cluster)?["last_verified_ms"].is_u64()))
     });
     Ok(())
 }

@@ -7,7 +7,9 @@ use trine_tests::cluster::trine_version;
 use trine_tests::docker::Docker;
 use trine_tests::namespace::on_path;
 use trine_tests::scenario::scenario_with;
+use trine_tests::store::TestStore;
 use trine_tests::torture::faults::{AffectedNodes, Damage, inject, repair};
+use trine_tests::torture::restores::Restores;
 use trine_tests::torture::workload::{Workload, read_list};
 use trine_tests::torture::{
     FaultKind, FaultTarget, PlannedFault, RunLimits, TestedEngine, TortureStep, report, run,
@@ -18,11 +20,22 @@ use trine_tests::{Options, redis, scenario};
 /// Runs this number of faults of a plan, and all checks. At least `possible` of the faults must have been
 /// possible.
 fn torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
+    run_torture(engine, seed, faults, possible, None);
+}
+
+/// The same with a store. The run ends with the restores of one time and one position.
+fn torture_with_restores(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
+    let store = &TestStore::create(&format!("torture-{}", engine.name())).unwrap();
+    let restores = Restores { store, count: 2, epoch_ends: Some(0), has_faults: false };
+    run_torture(engine, seed, faults, possible, Some(restores));
+}
+
+fn run_torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize, restores: Option<Restores>) {
     scenario_with(
         &format!("torture-{}", engine.name()),
-        &engine.options().unwrap(),
+        &restores.into_iter().fold(engine.options().unwrap(), |options, restores| restores.options(options)),
         |s| {
-            let limits = RunLimits { faults: Some(faults), ..RunLimits::default() };
+            let limits = RunLimits { faults: Some(faults), restores, ..RunLimits::default() };
             let record = run(&s.cluster, engine, seed, limits, |line| println!("{line}"));
             println!("{}", report::markdown(&record));
             anyhow::ensure!(record.machine.ends_with(&trine_version()), "another build: {}", record.machine);
@@ -45,12 +58,12 @@ fn torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
 /// commands of an operator, and a power failure of all nodes.
 #[test]
 fn twenty_faults_lose_nothing() {
-    torture(TestedEngine::Postgres, 112, 20, 18);
+    torture_with_restores(TestedEngine::Postgres, 112, 20, 18);
 }
 
 #[test]
 fn redis_on_a_volume_loses_nothing() {
-    torture(TestedEngine::Redis, 385, 12, 11);
+    torture_with_restores(TestedEngine::Redis, 385, 12, 11);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use mysql_async::{Conn, Statement};
 use tokio::time::timeout;
 
 use super::{ClientSession, Failure, WorkloadRequest, WorkloadResponse, list_of, tables};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TestDatabase};
 use crate::mariadb;
 
 /// The two numbers of a row. `None`: there is no row.
@@ -25,10 +25,11 @@ pub struct Mariadb {
 }
 
 /// Creates the procedure that appends a value in one transaction, and returns the value's place in the list.
-/// It is a procedure because only MariaDB accepts such a block without a procedure.
+/// It is a procedure because only MariaDB accepts such a block without a procedure. `STAMP` stands for the
+/// end of the log.
 const APPEND: &str = "create procedure torture_append(v bigint) begin declare len bigint; start transaction; \
     update torture_end set length = length + 1, last_val = v; select length into len from torture_end; \
-    insert into torture_list values (len, v); commit; select len, null; end";
+    insert into torture_list values (len, v, STAMP); commit; select len, null; end";
 
 impl Mariadb {
     /// Creates the tables.
@@ -36,6 +37,8 @@ impl Mariadb {
     /// # Errors
     /// The tables can't be created, or acknowledged writes would not be on the disk.
     pub fn prepare(cluster: &Cluster, registers: u32) -> Result<()> {
+        let stamp =
+            if cluster.test_database() == TestDatabase::Mariadb { "@@gtid_binlog_pos" } else { "null" };
         cluster.as_client(async move |dsn| {
             let mut conn = mariadb::connect(&dsn, Duration::from_secs(10)).await?;
             let flushes: Vec<u64> =
@@ -44,7 +47,8 @@ impl Mariadb {
             for statement in tables(registers) {
                 conn.query_drop(statement).await?;
             }
-            conn.query_drop(APPEND).await?;
+            conn.query_drop("alter table torture_list add stamp varchar(100)").await?;
+            conn.query_drop(APPEND.replace("STAMP", stamp)).await?;
             Ok(())
         })
     }

@@ -39,7 +39,8 @@ impl Postgres {
         let who = "node text not null default current_setting('cluster_name'), \
                    epoch text not null default substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8)";
         let tables = format!(
-            "create table torture_list (pos bigint primary key, value bigint not null, {who}); \
+            "create table torture_list (pos bigint primary key, value bigint not null, {who}, \
+             stamp pg_lsn not null default pg_current_wal_insert_lsn()); \
              create table torture_end (length bigint not null, last bigint); \
              insert into torture_end values (0, null); \
              create table torture_registers (key int primary key, value bigint); \
