@@ -37,6 +37,7 @@ mod semisync_repairs;
 mod service;
 mod solo;
 mod store;
+mod store_input;
 mod store_mysql;
 mod store_verification;
 mod store_volume;
