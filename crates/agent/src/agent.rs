@@ -30,7 +30,8 @@ use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks,
+    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
+    Ticks,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -40,6 +41,7 @@ use crate::observe::{
 use crate::operator::{drill_database, run_drills, run_verifier, status};
 use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
+use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
@@ -226,6 +228,7 @@ pub async fn start(
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
         store: StoreState { source, ..StoreState::default() },
+        replicas: ReplicaRegistry::new(&config, network.clone()),
         claim,
         restart: watch::channel(None).0,
         inspect_now: Notify::new(),
@@ -274,6 +277,7 @@ pub async fn start(
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
     task("store", Box::pin(run_store(node.clone(), api.clone())));
+    task("replicas", Box::pin(run_replicas(node.clone(), api.clone())));
     if let Some(claim) = node.claim.clone() {
         task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));
     }

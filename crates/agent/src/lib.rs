@@ -12,6 +12,7 @@
 //! | `dns/` | the cluster's names in DNS |
 //! | `ports.rs` | serves the ports, apart from the other tasks |
 //! | `operator/` | handles operator requests, runs drills, and shows the state of the cluster |
+//! | `replicas/` | registers read replicas, keeps them in the reader's route, and scales them |
 //! | `store/` | ships the log to the store, and makes base backups |
 //! | `alarms/` | finds and investigates troubles while this node leads consensus |
 //! | `endpoints/` | chooses where the endpoints lead, and opens the connections |
@@ -44,6 +45,7 @@ mod operator;
 mod peers;
 mod ports;
 mod reconciler;
+mod replicas;
 mod restart;
 mod shutdown;
 mod store;
@@ -52,10 +54,10 @@ mod testing;
 
 pub use agent::{Machine, database_spec, engine, engine_in, run, start};
 pub use config::{
-    BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig, Durability,
-    EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
-    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, Secrets, StoreConfig, SyncConfig,
-    Timing, VolumeSection, load_store_keys,
+    AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
+    Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
+    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, ScalingHook, Secrets, StoreConfig,
+    SyncConfig, Timing, VolumeSection, load_store_keys,
 };
 pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};

@@ -18,7 +18,8 @@ use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
 use crate::{
     Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, ErrorCode, EventView,
-    Events, Findings, FinishedDrill, Month, NotificationTest, Request, Status, Uris,
+    Events, Findings, FinishedDrill, Month, NotificationTest, ReplicaInstructions, ReplicaReport,
+    ReplicaToken, Request, Status, Uris,
 };
 
 pub use error::ClientError;
@@ -170,6 +171,23 @@ impl Client {
     /// [`ClientError`].
     pub async fn start_backup(&self, request: &BackupRequest) -> Result<BackupStatus, ClientError> {
         self.post_to_any("/v1/backup", json_body(request)?, RESPONSE_TIMEOUT).await
+    }
+
+    /// Sends a read replica's report to the first node that answers. Each node needs the report, so use one
+    /// client [for each node](Self::for_url).
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn report_replica(&self, report: &ReplicaReport) -> Result<ReplicaInstructions, ClientError> {
+        self.post_to_any("/v1/replicas", json_body(report)?, QUICK_RESPONSE_TIMEOUT).await
+    }
+
+    /// Returns the token that permits a read replica's reports, and nothing else.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn replica_token(&self) -> Result<ReplicaToken, ClientError> {
+        self.get_any("/v1/replicas/token", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Makes all nodes examine their databases, and returns the findings. The client asks one node after the

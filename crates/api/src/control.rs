@@ -5,8 +5,8 @@ use trine_protocol::Actor;
 
 use crate::{
     Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, EventView, Findings,
-    FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest, Preview, Request,
-    Status, Uris,
+    FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest, Preview,
+    ReplicaInstructions, ReplicaReport, Request, Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -14,7 +14,8 @@ use crate::{
 /// Many clients may call these methods at the same time. The methods answer from what the agent already
 /// knows, and must not wait for a disk, a database or another node. Exceptions are [`Control::request`],
 /// [`Control::preview`], [`Control::events`], [`Control::new_events`], [`Control::examine`],
-/// [`Control::drills`], [`Control::test_notifications`], and [`Control::availability`] for earlier months.
+/// [`Control::drills`], [`Control::test_notifications`], [`Control::report_replica`] on the primary, and
+/// [`Control::availability`] for earlier months.
 #[async_trait]
 pub trait Control: NodeHealth {
     /// Returns the status of the whole cluster, as this node sees it.
@@ -70,6 +71,15 @@ pub trait Control: NodeHealth {
     /// store.
     async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
         let _ = request;
+        Err(ApiError::wrong_use("this node has no store"))
+    }
+
+    /// Registers a read replica, or renews its registration. Only for callers with the replica token.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why this node sends no sessions to the replica. By default, there is no store.
+    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError> {
+        let _ = report;
         Err(ApiError::wrong_use("this node has no store"))
     }
 

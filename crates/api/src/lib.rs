@@ -18,6 +18,8 @@
 //! | `GET /v1/doctor` | callers with the token, because it queries the databases and names tables |
 //! | `POST /v1/notify/test?target=NAME` | callers with the token |
 //! | `POST /v1/backup` | callers with the token. This node makes a base backup |
+//! | `POST /v1/replicas` | callers with the token or the replica token. A read replica reports |
+//! | `GET /v1/replicas/token` | callers with the token |
 //! | `POST /v1/request` | callers with the token |
 //! | `POST /v1/preview` | callers with the token. Says what a request would do |
 //! | `POST /v1/login` `{"token"}` or `{"code"}` | everybody; starts a session of the console |
@@ -53,6 +55,7 @@ mod stream;
 mod tls;
 mod unread_answers;
 
+pub use access::replica_token;
 pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
@@ -63,6 +66,9 @@ pub use json::findings::{ClusterFinding, FindingSeverity, Findings};
 pub use json::metrics::{MetricsHistory, MetricsText};
 pub use json::notifications::{NotificationTest, TargetAnswer};
 pub use json::preview::{Preview, PreviewCheck};
+pub use json::replicas::{
+    AutoscalingStatus, ReplicaInstructions, ReplicaReport, ReplicaState, ReplicaStatus, ReplicaToken,
+};
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
 pub use json::settings::SettingsView;
 pub use json::status::{

@@ -1,5 +1,5 @@
-//! Who may use a route. A handler takes a [`Reader`] or an [`Operator`] as its first argument. For any other
-//! caller, the handler does not run, and the request's body is not read.
+//! Who may use a route. A handler takes a [`Reader`], an [`Operator`] or a [`Replica`] as its first argument.
+//! For any other caller, the handler does not run, and the request's body is not read.
 
 use std::sync::Arc;
 
@@ -16,6 +16,9 @@ pub(crate) struct Reader;
 /// A caller who may see secrets and change the cluster: see [`ServerState::require_token`].
 pub(crate) struct Operator;
 
+/// A caller who may report as a read replica: see [`ServerState::require_replica_token`].
+pub(crate) struct Replica;
+
 impl FromRequestParts<Arc<ServerState>> for Reader {
     type Rejection = Response;
 
@@ -31,6 +34,15 @@ impl FromRequestParts<Arc<ServerState>> for Operator {
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
         let caller = caller(parts, state).await?;
         state.require_token(&caller, &parts.headers).map_or(Ok(Self), Err)
+    }
+}
+
+impl FromRequestParts<Arc<ServerState>> for Replica {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
+        let caller = caller(parts, state).await?;
+        state.require_replica_token(&caller, &parts.headers).map_or(Ok(Self), Err)
     }
 }
 

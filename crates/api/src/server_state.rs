@@ -48,10 +48,19 @@ impl ServerState {
             "this request needs the token: send the header 'Authorization: Bearer TOKEN' with the api_token \
              of a node's secrets.toml"
         };
-        let refusal = ApiError { code: ErrorCode::Unauthorized, message: message.to_owned() };
-        let mut response = error_response(&refusal, StatusCode::UNAUTHORIZED);
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        Some(response)
+        Some(unauthorized(message))
+    }
+
+    /// The refusal for a caller who may not report as a read replica. `None`: the request contains the
+    /// replica token, or the cluster's token.
+    pub(crate) fn require_replica_token(&self, caller: &Caller, headers: &HeaderMap) -> Option<Response> {
+        if self.access.may_report(headers) {
+            caller.pending.mark_authenticated();
+            return None;
+        }
+        Some(unauthorized(
+            "the token is wrong: use the one that `trine replica-token` shows for this cluster",
+        ))
     }
 
     /// Checks that the caller may read. Callers on this machine may read without the token, but not a web
@@ -77,4 +86,11 @@ impl ServerState {
     ) -> Option<Response> {
         respond_to_check(&*self.control, method, uri, || self.require_read_access(caller, headers))
     }
+}
+
+fn unauthorized(message: &str) -> Response {
+    let refusal = ApiError { code: ErrorCode::Unauthorized, message: message.to_owned() };
+    let mut response = error_response(&refusal, StatusCode::UNAUTHORIZED);
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    response
 }

@@ -19,7 +19,9 @@ pub(crate) use backup::{
 };
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
-pub(crate) use local::{DownArgs, LocalCommand, LocalNodeArgs, StartNodeArgs, UpArgs};
+pub(crate) use local::{
+    DownArgs, LocalCommand, LocalNodeArgs, LocalReplicaArgs, ScaleArgs, StartNodeArgs, UpArgs,
+};
 pub(crate) use observe::{
     AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EndpointsArgs,
     EventsArgs, NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,
@@ -110,6 +112,8 @@ pub(crate) enum CliCommand {
     /// Look after the store of the backups: its key, holds, expiry and copies
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Show the token with which read replicas register; it permits nothing else
+    ReplicaToken(ClusterArgs),
     /// Restore a dump, so that every node gets the data
     #[command(long_about = IMPORT_HELP)]
     Import(ImportArgs),

@@ -22,6 +22,8 @@ mod notify;
 mod print;
 mod progress;
 mod replica;
+mod replica_link;
+mod replica_status;
 mod requests;
 mod restore_folder;
 mod settings;
@@ -98,6 +100,10 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Local(LocalCommand::Down(args)) => local::down(&args).await,
         CliCommand::Local(LocalCommand::StartNode(args)) => local::start_node(&args).await,
         CliCommand::Local(LocalCommand::KillNode(args)) => local::kill_node(&args).await,
+        CliCommand::Local(LocalCommand::Scale(args)) => local::scale(&args).await,
+        CliCommand::Local(LocalCommand::StartReplica(args)) => local::start_replica(&args).await,
+        CliCommand::Local(LocalCommand::RemoveReplica(args)) => local::remove_replica(&args).await,
+        CliCommand::ReplicaToken(args) => replica_link::show_token(&args).await,
         CliCommand::Adopt(args) => daemon::adopt(&args).await,
         CliCommand::Status(args) => status::status(&args).await,
         CliCommand::Alarms(args) => alarms::alarms(&args).await,

@@ -18,19 +18,27 @@ use trine_transport::{Authority, Identity};
 use crate::args::{AgentArgs, NodeSpec, ReplicaArgs};
 use crate::create::{self, ClusterSpec, io_failure};
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::{backup, daemon, local, log, print, settings, solo};
+use crate::{backup, daemon, local, log, print, replica_link, settings, solo};
 
 /// Runs a read replica until a signal stops it.
 pub(crate) fn run(args: &AgentArgs) -> CliResult {
     let runtime = daemon::start_runtime("replica", ThreadPriority::Work)?;
     let ended = runtime.block_on(async {
         let settings = prepare(args).await?;
+        let link = replica_link::open(&args.replica, &settings).await?;
         daemon::start_log()?;
         daemon::prepare_process(&settings.config)?;
         let shutdown = CancellationToken::new();
         daemon::stop_on_signals(&shutdown)?;
         let replica = Replica::new(settings).map_err(failure)?;
-        replica.run(&shutdown).await.map_err(failure)
+        let stopped = CancellationToken::new();
+        let link = link.map(|link| tokio::spawn(link.run(replica.handle(), stopped.clone())));
+        let ended = replica.run(&shutdown).await;
+        stopped.cancel();
+        if let Some(link) = link {
+            let _ = link.await;
+        }
+        ended.map_err(failure)
     });
     log::finish();
     // A thread may wait for a store that hangs.

@@ -19,6 +19,7 @@ use crate::failure::{CliResult, Failure, error_chain};
 use crate::local_time;
 use crate::print::{self, Colors};
 use crate::progress;
+use crate::replica_status;
 
 const WIDTH: usize = 80;
 /// The maximum number of client addresses in the output. `--json` shows more.
@@ -157,6 +158,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
             lines.extend(print::wrap(&problem, width, 4).iter().map(|l| colors.warning(l)));
         }
     }
+    lines.extend(replica_status::lines(s, colors, width));
     if let Some(sessions) = sessions(s) {
         lines.extend(print::wrap(&sessions, width, 4));
     }
@@ -304,6 +306,10 @@ mod tests {
             "none", "unreachable")],
             "availability": {"month": "2026-12", "up_minutes": 40000, "down_minutes": 1, "unknown_minutes": 7,
                 "percent": 99.99750006, "seconds_without_writes": 61, "planned_seconds": 2},
+            "replicas": [{"name": "auto-0badcafe", "address": "192.168.100.104:6401", "state": "stale",
+                "staleness_seconds": 123.45, "connections": 1000, "cpu_percent": 100, "weight": 0,
+                "managed": true, "problem": "its data is too old"}],
+            "autoscaling": {"metric": "cpu", "target": 70, "value": 91.2, "min": 0, "max": 15, "desired": 2},
             "alarms": ["n3 has not been heard of for 1234 seconds, and the two others hold all of the data \
                 between them"]
         }))
@@ -341,6 +347,9 @@ mod tests {
             "unreachable",
             "! n3",
             "may be old",
+            "auto-0badcafe  192.168.100.104  stale",
+            "read replica auto-0badcafe: its data is too old",
+            "autoscaling: cpu 91.2 %, target 70 %; desired replicas 2 (0 to 15)",
             "sessions: 15 from 10.0.0.7, 3 from fd00::7, 9 from elsewhere",
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");

@@ -22,6 +22,14 @@ pub trait Dialer: Send + Sync + 'static {
     /// The reason why no connection is possible now. The endpoint tries the next target, or tries again,
     /// until its hold limit.
     async fn dial(&self, target: &Target, epoch: Epoch) -> io::Result<Backend>;
+
+    /// The share of new sessions that `target` should get, from 0 to 1. A target of weight 0 gets sessions
+    /// only if no other can be reached. Weights count only while the route has an open read replica. They
+    /// are not in the route, because they change all the time, and each new route wakes all sessions.
+    fn weight(&self, target: &Target) -> f64 {
+        let _ = target;
+        1.0
+    }
 }
 
 /// The permission to forward the bytes of a local database to clients. For a primary, this is a lease that

@@ -1,9 +1,9 @@
 //! The endpoints: the TCP ports of each node that clients connect to.
 //!
 //! The writer endpoint leads to the open primary, on any node. The reader endpoint leads to one of the
-//! healthy standbys. The instance endpoint leads to the database of its own node. An [`Endpoint`] takes no
-//! part in elections. The agent sends it the current [`Route`] through a `watch` channel, and provides a
-//! [`Dialer`] that opens connections to databases. The endpoint guarantees:
+//! healthy standbys or read replicas. The instance endpoint leads to the database of its own node. An
+//! [`Endpoint`] takes no part in elections. The agent sends it the current [`Route`] through a `watch`
+//! channel, and provides a [`Dialer`] that opens connections to databases. The endpoint guarantees:
 //!
 //! * After a new route has been sent, clients receive no more bytes from the old primary, and its sessions
 //!   end at once. The same holds for the sessions of a local primary whose lease ([`Permit`]) has run out.
@@ -42,6 +42,7 @@ mod shared;
 mod termination;
 mod tracker;
 mod unreadable_session;
+mod weighted_choice;
 
 pub use conn::{Conn, EndpointListener};
 pub use counters::{BusySessions, CounterValues, Counters};
@@ -49,4 +50,4 @@ pub use dial::{Backend, Dialer, Permit};
 pub use endpoint::Endpoint;
 pub use forwarded::{ForwardedSession, relay_forwarded};
 pub use limits::EndpointLimits;
-pub use route::{Destination, EndpointKind, Route, Target, WireProtocol};
+pub use route::{Destination, EndpointKind, Route, RoutedReplica, Target, WireProtocol};

@@ -47,6 +47,17 @@ pub enum Target {
     Local,
     /// The database on another node.
     Remote(NodeName),
+    /// The database of a read replica.
+    Replica(NodeName),
+}
+
+/// A read replica in the route of a reader endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoutedReplica {
+    /// The replica's name.
+    pub name: NodeName,
+    /// Whether the replica gets new connections. Its sessions stay in either case.
+    pub is_open: bool,
 }
 
 impl fmt::Display for Target {
@@ -54,6 +65,7 @@ impl fmt::Display for Target {
         match self {
             Self::Local => f.write_str("this node"),
             Self::Remote(node) => node.fmt(f),
+            Self::Replica(name) => write!(f, "replica {name}"),
         }
     }
 }
@@ -90,6 +102,8 @@ pub struct Route {
     /// The targets of the list that get new connections only if no other target can be reached. Their
     /// existing sessions stay.
     pub spare: Vec<Target>,
+    /// The read replicas. They are targets whatever the destination is.
+    pub replicas: Vec<RoutedReplica>,
     /// Whether the endpoint is paused. During a pause, new connections wait, and the endpoint does not read
     /// from sessions that are between two transactions. The other sessions continue until they are between
     /// two transactions too. [`Endpoint::busy`](crate::Endpoint::busy) counts these.
@@ -101,7 +115,7 @@ impl Route {
     #[must_use]
     pub fn hold(epoch: Epoch, why: impl Into<String>) -> Self {
         let destination = Destination::Hold { why: why.into() };
-        Self { epoch, generation: 0, destination, spare: Vec::new(), drain: false }
+        Self { epoch, generation: 0, destination, spare: Vec::new(), replicas: Vec::new(), drain: false }
     }
 
     /// A route to the database on this node.
@@ -119,7 +133,7 @@ impl Route {
     /// A route to several databases, over which the sessions are spread.
     #[must_use]
     pub fn to(epoch: Epoch, targets: Vec<Target>) -> Self {
-        Self { epoch, generation: 0, destination: Destination::To(targets), spare: Vec::new(), drain: false }
+        Self { destination: Destination::To(targets), ..Self::hold(epoch, "") }
     }
 
     /// Sets whether the endpoint is paused.
@@ -143,12 +157,32 @@ impl Route {
         self
     }
 
-    /// The databases that a new connection can be connected to now.
-    pub(crate) fn open_targets(&self) -> &[Target] {
+    /// Returns whether a read replica gets new connections.
+    #[must_use]
+    pub fn has_open_replica(&self) -> bool {
+        self.replicas.iter().any(|replica| replica.is_open)
+    }
+
+    fn nodes(&self) -> &[Target] {
         match &self.destination {
-            Destination::To(targets) if !self.drain => targets,
-            _ => &[],
+            Destination::To(targets) => targets,
+            Destination::Hold { .. } => &[],
         }
+    }
+
+    fn nodes_and_replicas(&self, is_wanted: fn(&RoutedReplica) -> bool) -> Vec<Target> {
+        let replicas = self.replicas.iter().filter(|replica| is_wanted(replica));
+        self.nodes().iter().cloned().chain(replicas.map(|r| Target::Replica(r.name.clone()))).collect()
+    }
+
+    /// The databases that may have sessions.
+    pub(crate) fn targets(&self) -> Vec<Target> {
+        self.nodes_and_replicas(|_| true)
+    }
+
+    /// The databases that a new connection can be connected to now.
+    pub(crate) fn open_targets(&self) -> Vec<Target> {
+        if self.drain { Vec::new() } else { self.nodes_and_replicas(|replica| replica.is_open) }
     }
 
     /// The reason why a new connection has to wait, as text for the client.
@@ -164,7 +198,10 @@ impl Route {
 
     /// Returns whether a session with `target` that began under the route `then` can continue.
     pub(crate) fn allows(&self, kind: EndpointKind, then: &Self, target: &Target) -> bool {
-        let listed = matches!(&self.destination, Destination::To(targets) if targets.contains(target));
+        let listed = match target {
+            Target::Replica(name) => self.replicas.iter().any(|replica| replica.name == *name),
+            Target::Local | Target::Remote(_) => self.nodes().contains(target),
+        };
         listed
             && self.generation == then.generation
             && (kind != EndpointKind::Writer || self.epoch == then.epoch)
@@ -174,9 +211,9 @@ impl Route {
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.destination {
-            Destination::Hold { why } => write!(f, "no database ({why})"),
-            Destination::To(targets) => {
-                for (i, t) in targets.iter().enumerate() {
+            Destination::Hold { why } if !self.has_open_replica() => write!(f, "no database ({why})"),
+            _ => {
+                for (i, t) in self.nodes_and_replicas(|replica| replica.is_open).iter().enumerate() {
                     write!(f, "{}{t}", if i == 0 { "" } else { ", " })?;
                 }
                 if self.drain { f.write_str(" (paused)") } else { Ok(()) }
@@ -210,6 +247,18 @@ mod tests {
         let then = Route::to(Epoch(3), vec![Target::Local, n("n2")]);
         assert!(Route::to(Epoch(4), vec![n("n2")]).allows(EndpointKind::Reader, &then, &n("n2")));
         assert!(!Route::to(Epoch(3), vec![Target::Local]).allows(EndpointKind::Reader, &then, &n("n2")));
+    }
+
+    #[test]
+    fn a_closed_replica_keeps_its_sessions_and_gets_no_new_ones() {
+        let name: NodeName = "r1".parse().unwrap();
+        let (replica, none) = (Target::Replica(name.clone()), Route::hold(Epoch(4), "no standby"));
+        let with =
+            |is_open| Route { replicas: vec![RoutedReplica { name: name.clone(), is_open }], ..none.clone() };
+        assert_eq!(with(true).open_targets(), std::slice::from_ref(&replica));
+        assert!(with(false).open_targets().is_empty());
+        assert!(with(false).allows(EndpointKind::Reader, &with(true), &replica));
+        assert!(!none.allows(EndpointKind::Reader, &with(true), &replica));
     }
 
     #[test]

@@ -335,8 +335,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
 /// session knows the key in the request.
 async fn cancel(shared: &EndpointContext, mut client: Conn, packet: &[u8]) {
     let route = shared.routes.borrow().clone();
-    let crate::Destination::To(targets) = &route.destination else { return };
-    for target in targets {
+    for target in &route.targets() {
         let sent = async {
             let mut backend = shared.dialer.dial(target, route.epoch).await?;
             backend.conn.write_all(packet).await?;

@@ -11,6 +11,7 @@ use crate::counters::{BusySessions, CountGuard, Counters};
 use crate::keyed_counter::KeyedCounter;
 use crate::login_queue::LoginQueues;
 use crate::session_monitor::StopSignal;
+use crate::weighted_choice::{Candidate, choose};
 use crate::{Dialer, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
 
 /// The state that all sessions of an endpoint share.
@@ -60,14 +61,30 @@ impl EndpointContext {
     }
 
     /// The order in which to try a route's targets. Targets with the fewest sessions come first, equal
-    /// targets take turns, and spare targets come last.
+    /// targets take turns, and spare targets come last. With read replicas, the first target is
+    /// [chosen by weight](choose).
     pub(crate) fn order_targets(&self, route: &Route) -> Vec<Target> {
-        let mut order = route.open_targets().to_vec();
+        let mut order = route.open_targets();
         if order.len() > 1 {
             let turn = self.next_target.fetch_add(1, Relaxed) % order.len();
             order.rotate_left(turn);
             let loads = self.loads.counts();
             order.sort_by_key(|t| (route.spare.contains(t), loads.get(t).copied().unwrap_or(0)));
+        }
+        if route.has_open_replica() { self.order_by_weight(route, order) } else { order }
+    }
+
+    fn order_by_weight(&self, route: &Route, order: Vec<Target>) -> Vec<Target> {
+        let weigh = |target: Target| {
+            let weight = if route.spare.contains(&target) { 0.0 } else { self.dialer.weight(&target) };
+            let sessions = self.loads.counts().get(&target).copied().unwrap_or(0);
+            (target, Candidate { weight, sessions })
+        };
+        let mut weighed: Vec<(Target, Candidate)> = order.into_iter().map(weigh).collect();
+        weighed.sort_by_key(|(_, candidate)| candidate.weight <= 0.0);
+        let (mut order, candidates): (Vec<Target>, Vec<Candidate>) = weighed.into_iter().unzip();
+        if let Some(first) = choose(&candidates, &mut rand::rng()).and_then(|at| order.get_mut(..=at)) {
+            first.rotate_right(1);
         }
         order
     }

@@ -119,6 +119,18 @@ metrics! {
         store_last_verified_timestamp_seconds: Gauge[] (if "a backup in the store was verified")
             "When a backup was last restored and checked, as a Unix time";
     }
+    "Read replicas" {
+        replicas: Gauge[state] (if "the cluster has a store") "The read replicas that report to the node";
+        replica_staleness_seconds: Gauge[replica] (if "the replica has data")
+            "The age of the data that new sessions of a read replica see";
+        replica_sessions: Gauge[replica] (if "a replica reports") "The sessions of a read replica";
+        replica_weight: Gauge[replica] (if "a replica reports")
+            "A read replica's share of new sessions. A standby without lag has 1";
+        autoscaling_desired_replicas: Gauge[] (if "the autoscaling is configured")
+            "The number of read replicas that the present load needs";
+        autoscaling_load_ratio: Gauge[] (if "the autoscaling has measured its metric")
+            "The metric of the autoscaling, divided by its target";
+    }
     "Consensus and the lease" {
         consensus_leader: Gauge[] "1 if the node leads consensus";
         consensus_has_leader: Gauge[] "1 if the node knows a leader that has a majority";

@@ -128,6 +128,11 @@ pub enum ProblemKind {
     Disk,
     /// The store lacks log or base backups, or the node can't use the store.
     Store,
+    /// A read replica is stale or silent, or the node can't reach the replica.
+    Replicas,
+    /// A hook of the autoscaling fails, or a new read replica has not reported. The leader of consensus
+    /// reports this.
+    Autoscaling,
     /// A kind that this version does not know.
     #[serde(other)]
     Other,

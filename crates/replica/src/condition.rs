@@ -43,6 +43,8 @@ pub struct ReplicaCondition {
     pub staleness: Option<Duration>,
     /// The number of sessions: those of the replica's own port, and the forwarded ones.
     pub connections: usize,
+    /// How many of them are sessions of the replica's own port.
+    pub direct_connections: usize,
     /// What the replica waits for, or what has failed.
     pub problem: Option<String>,
 }

@@ -129,6 +129,7 @@ impl ReplicaHandle {
             position,
             staleness: self.staleness(&mut facts),
             connections: own_sessions + self.0.forwarded.load(Ordering::Relaxed),
+            direct_connections: own_sessions,
             problem: facts
                 .problem
                 .clone()

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `replica.rs` | the steps from the start of the process to its end |
 //! | `port.rs` | the replica's own endpoint |
+//! | `cluster/` | reports to the nodes, and serves the sessions of their reader endpoints |
 //! | `follower.rs` | gives the log to the database, and decides when the copy is replaced |
 //! | `copy.rs` | makes a copy from a base backup |
 //! | `series.rs` | finds the series that has replaced this one |
@@ -20,6 +21,7 @@
 //!   also after a crash, whether a new history lacks something that the copy may have.
 //! - The staleness is that of the data which a new session sees. An unknown staleness exceeds each limit.
 
+mod cluster;
 mod condition;
 mod copy;
 mod error;
@@ -32,6 +34,7 @@ mod replica;
 mod series;
 mod session;
 
+pub use cluster::{ClusterLink, ClusterLinkError};
 pub use condition::{ReplicaCondition, ReplicaPhase};
 pub use error::ReplicaError;
 pub use folder::ReplicaFolder;

@@ -7,6 +7,8 @@
 //!
 //! Nodes of different [incarnations](Identity::with_incarnation) of a cluster have the same certificates, but
 //! other names for these two protocols. They can only [greet](Peers::greet) each other.
+//!
+//! A read replica is no node. Nodes connect to a replica with a [`ReplicaLink`], never the other way round.
 
 mod authority;
 mod certificate;
@@ -17,6 +19,8 @@ mod identity;
 mod migrating_stream;
 mod peer_connection;
 mod peers;
+mod replica_acceptor;
+mod replica_link;
 mod server;
 mod service;
 
@@ -25,6 +29,8 @@ pub use certificate::CertificateError;
 pub use errors::{CallError, CallRefused, ConnectError};
 pub use identity::{Identity, IdentityError, PemFile};
 pub use peers::Peers;
+pub use replica_acceptor::{ReplicaAcceptor, ReplicaAcceptorError, RequestedSession};
+pub use replica_link::ReplicaLink;
 pub use server::PeerServer;
 pub use service::{Service, parse, response_body};
 
@@ -36,6 +42,9 @@ pub const ALPN_STREAM: &[u8] = b"trine-stream/1";
 
 /// The application protocol (ALPN) of greetings: the server sends its answer to [`GREETING`], and closes.
 pub const ALPN_GREETING: &[u8] = b"trine-greeting/1";
+
+/// The application protocol (ALPN) of the sessions that a node forwards to a read replica.
+pub const ALPN_REPLICA: &[u8] = b"trine-replica/1";
 
 /// The method with which a [`Service`] answers a greeting. The call has an empty body.
 pub const GREETING: &str = "greeting";

@@ -114,6 +114,11 @@ impl Checker<'_> {
             ports,
             dns: self.dns(&f.dns, &f.cluster, &members, &ports)?,
             store: f.store.as_ref().map(|t| self.store(t, dir)).transpose()?,
+            autoscaling: f
+                .autoscaling
+                .as_ref()
+                .map(|t| self.autoscaling(t, f.store.is_some()))
+                .transpose()?,
             sync: self.sync(&f.sync, &members, &f.engine.kind)?,
             timing: self.timing(&f.timing)?,
             volume: self.volume(&f.engine.kind, f.preset.as_ref(), f.database.as_ref(), f.volume.as_ref())?,

@@ -9,6 +9,7 @@ use trine_engine::volume::DatabaseTable;
 use trine_notify::NotificationSeverity;
 use trine_protocol::NodeName;
 
+use super::autoscaling::AutoscalingTable;
 use super::{ClientTls, ConfigError, Durability, Grade};
 
 #[derive(Deserialize)]
@@ -43,6 +44,7 @@ pub(super) struct ConfigFile {
     #[serde(default)]
     pub(super) dns: DnsTable,
     pub(super) store: Option<StoreTable>,
+    pub(super) autoscaling: Option<AutoscalingTable>,
 }
 
 #[derive(Default, Deserialize)]

@@ -3,6 +3,7 @@
 //! All values are checked before the agent changes anything. An error names the file, the line, the key, the
 //! value and the allowed values.
 
+mod autoscaling;
 mod backup_window;
 mod check;
 mod dns;
@@ -36,6 +37,7 @@ pub use trine_volume::Grade;
 
 pub use trine_protocol::Durability;
 
+pub use autoscaling::{AutoscalingConfig, ScalingHook};
 pub use backup_window::BackupWindow;
 pub use error::ConfigError;
 pub use notify::{NotifyConfig, NotifyReceiver};
@@ -97,6 +99,8 @@ pub struct Config {
     pub dns: Option<DnsConfig>,
     /// Where the backups go. `None`: the cluster has no backups.
     pub store: Option<StoreConfig>,
+    /// When read replicas are added and removed. `None`: only people do this.
+    pub autoscaling: Option<AutoscalingConfig>,
 }
 
 /// A member of the cluster.
@@ -386,6 +390,12 @@ impl Config {
         let names = zone.into_iter().flat_map(|zone| labels.iter().map(move |l| format!("{l}.{zone}")));
         let names = names.filter_map(|name| name.parse::<HostAddress>().ok());
         std::iter::once(self.me.address.clone()).chain(names).collect()
+    }
+
+    /// The URL of every member's API.
+    #[must_use]
+    pub fn api_urls(&self) -> Vec<String> {
+        self.members.iter().map(|m| trine_api::api_url(m.socket_address(self.ports.api))).collect()
     }
 
     /// The address that this node listens on with one of its ports.

@@ -33,8 +33,14 @@ impl DnsSource for NodeNames {
 pub(super) fn view(node: &Node, resolver: &Resolver) -> DnsView {
     let state = node.state();
     let primary = state.primary().filter(|_| state.is_open());
-    let readers = match &node.routes.reader.borrow().destination {
+    let route = node.routes.reader.borrow().clone();
+    let readers = match &route.destination {
         Destination::To(targets) => targets.clone(),
+        // The reader endpoint of each node leads to the read replicas.
+        Destination::Hold { .. } if route.has_open_replica() => {
+            let reports = &node.cluster_view.borrow().reports;
+            reports.keys().map(|name| target(node, name)).collect()
+        }
         Destination::Hold { .. } => Vec::new(),
     };
     let cluster_view = node.cluster_view.borrow();

@@ -1,5 +1,5 @@
 //! Connections to databases: to the local one through its Unix socket, to another node's through that node's
-//! agent.
+//! agent, and to read replicas.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use trine_endpoint::{Backend, Dialer, EndpointKind, ForwardedSession, Permit, Ta
 use trine_platform::BoxStream;
 use trine_protocol::Epoch;
 
-use crate::node::Node;
+use crate::node::{Node, weight_of_lag};
 
 /// The first line of a session that an endpoint forwards to another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,6 +58,9 @@ impl Dialer for NodeDialer {
                 return Ok(Backend::with_permit(self.node.engine.connect().await?, permit));
             }
             Target::Remote(node) => node,
+            Target::Replica(name) => {
+                return self.node.replicas.open_session(name).await.map(Backend::without_permit);
+            }
         };
         let preface = SessionPreface { endpoint: source, epoch };
         let mut stream = self.node.peers.open_stream(node, &preface).await.map_err(io::Error::other)?;
@@ -65,6 +68,24 @@ impl Dialer for NodeDialer {
             ACCEPTED => Ok(Backend::without_permit(stream)),
             _ => Err(io::Error::other(format!("{node} does not serve this endpoint in epoch {epoch}"))),
         }
+    }
+
+    fn weight(&self, target: &Target) -> f64 {
+        let node = &self.node;
+        let name = match target {
+            Target::Local => node.me(),
+            Target::Remote(name) => name,
+            Target::Replica(name) => {
+                let (now, max_lag) = (node.clock.now(), node.config.endpoint.reader_max_lag);
+                return node.replicas.registered().get(name).map_or(0.0, |r| r.status(now, max_lag).weight);
+            }
+        };
+        // Replicas are there to take the readers off the primary.
+        if node.state().primary() == Some(name) {
+            return 0.0;
+        }
+        let lag = node.cluster_view.borrow().reports.get(name).and_then(|report| report.status.lag_seconds);
+        weight_of_lag(lag.unwrap_or(0.0))
     }
 }
 

@@ -44,8 +44,10 @@ pub(crate) async fn run_router(node: Arc<Node>) {
 
 fn update_route(route: &watch::Sender<Route>, new: Route) {
     route.send_if_modified(|old| {
+        // Another task keeps the read replicas up to date.
+        let replicas = std::mem::take(&mut old.replicas);
         let news = *old != new;
-        *old = new;
+        *old = Route { replicas, ..new };
         news
     });
 }

@@ -9,6 +9,7 @@ mod investigation;
 mod minute_log;
 mod notifier;
 mod position_history;
+mod replica_registry;
 mod report_store;
 mod route_table;
 mod serving;
@@ -48,6 +49,7 @@ pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
 pub(crate) use notifier::Notifier;
 pub(crate) use position_history::PositionHistory;
+pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
@@ -134,6 +136,8 @@ pub(crate) struct Node {
     pub(crate) dns_problem: watch::Sender<Option<String>>,
     /// This node's part in the backups.
     pub(crate) store: StoreState,
+    /// The read replicas that report to this node.
+    pub(crate) replicas: ReplicaRegistry,
     /// In a group of one: this instance's claim in the store.
     pub(crate) claim: Option<Arc<dyn StoreClaim>>,
     /// Set when the agent has to restart.

@@ -311,6 +311,7 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
             BTreeMap::new()
         },
         store: store_status(node),
+        cpu_percent: *node.replicas.cpu_percent.borrow(),
         backup: node.store.requested.borrow().as_ref().map(|(_, status)| status.clone()),
     }
 }

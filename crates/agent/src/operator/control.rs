@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use trine_api::{
     Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, Control, DrillStatus, EventView,
-    Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview, Request, Status,
-    Uris,
+    Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview,
+    ReplicaInstructions, ReplicaReport, Request, Status, Uris,
 };
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
@@ -110,6 +110,10 @@ impl Control for NodeControl {
 
     async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
         crate::store::request_backup(&self.0, request)
+    }
+
+    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError> {
+        crate::replicas::answer_report(&self.0, report).await
     }
 
     async fn availability(&self, month: Option<Month>) -> Result<AvailabilityReport, ApiError> {

@@ -70,10 +70,14 @@ fn standby_health(node: &Node, seen: &Inspection) -> StandbyHealth {
 /// Whether an endpoint with this route leads to a database. `serves` says whether this node's own database
 /// serves the endpoint.
 fn leads(node: &Node, route: &Route, serves: impl Fn() -> bool) -> bool {
+    if route.has_open_replica() {
+        return true;
+    }
     let Destination::To(targets) = &route.destination else { return false };
     targets.iter().any(|target| match target {
         Target::Local => serves(),
         Target::Remote(name) => is_heard(node, name),
+        Target::Replica(_) => false,
     })
 }
 

@@ -65,13 +65,14 @@ pub(crate) fn status(node: &Node) -> Status {
     let hosts = |port: u16| -> Vec<String> {
         config.members.iter().map(|m| m.socket_address(port).to_string()).collect()
     };
-    let api = config.members.iter().map(|m| trine_api::api_url(m.socket_address(config.ports.api))).collect();
+    let replicas = crate::replicas::replica_statuses(node);
     let short = cluster_view.reports.values().any(|a| a.report.short_of_room);
     let held_up =
         state.primary().and_then(|p| cluster_view.reports.get(p)).is_some_and(|a| a.status.problem.is_some());
     let stuck = cluster_view.reports.values().any(|a| a.is_replay_stuck);
     let mut reported = cluster_view.reports.values().flat_map(|a| &a.problems);
     let at_risk = short || held_up || stuck || !problems.is_empty() || reported.any(|p| is_risk(p.kind));
+    let at_risk = at_risk || replicas.iter().any(|replica| replica.problem.is_some());
     let health = health(&state, &nodes, writable, at_risk);
     Status {
         cluster: config.cluster.clone(),
@@ -89,10 +90,12 @@ pub(crate) fn status(node: &Node) -> Status {
             writer: hosts(config.ports.writer),
             reader: hosts(config.ports.reader),
             instance: hosts(config.ports.instance),
-            api,
+            api: config.api_urls(),
         },
         store: nodes.iter().find(|n| state.primary() == Some(&n.name)).and_then(|n| n.store.clone()),
         nodes,
+        replicas,
+        autoscaling: crate::replicas::autoscaling_status(node, &cluster_view),
         writable,
         leader: node.consensus.leader().borrow().clone(),
         answered_by: Some(node.me().clone()),
@@ -142,7 +145,12 @@ fn is_writable(state: &ClusterState, cluster_view: &ClusterView) -> bool {
 const fn is_risk(problem: ProblemKind) -> bool {
     matches!(
         problem,
-        ProblemKind::DnsUpdate | ProblemKind::WriterEndpoint | ProblemKind::Disk | ProblemKind::Store
+        ProblemKind::DnsUpdate
+            | ProblemKind::WriterEndpoint
+            | ProblemKind::Disk
+            | ProblemKind::Store
+            | ProblemKind::Replicas
+            | ProblemKind::Autoscaling
     )
 }
 
@@ -186,6 +194,7 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         round_trip_ms: BTreeMap::new(),
         store: None,
         backup: None,
+        cpu_percent: None,
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
 
 /// The name of the cluster's folder in the store. A reformed consensus group may use the number of an epoch
 /// again, so it begins a series of its own.
-fn series_name(state: &ClusterState) -> String {
+pub(crate) fn series_name(state: &ClusterState) -> String {
     match state.generation {
         0 => state.cluster_id.clone(),
         generation => format!("{}.{generation}-{}", state.cluster_id, state.group),

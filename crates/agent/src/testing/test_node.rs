@@ -18,7 +18,7 @@ use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wai
 use crate::config::{Config, Secrets};
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
+    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 
 const CLUSTER: &str = "test";
@@ -97,6 +97,7 @@ impl TestNode {
             verify_now: Notify::new(),
             low_disk_space: watch::Sender::default(),
             store: crate::node::StoreState::default(),
+            replicas: ReplicaRegistry::new(&config, Arc::new(NoNetwork)),
             claim: None,
             dns_problem: watch::Sender::default(),
             restart: watch::Sender::default(),

@@ -33,10 +33,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The purposes of signatures.
 const SESSION: &str = "session";
 const CODE: &str = "code";
+const REPLICA: &str = "replica";
 
 /// Checks tokens, session cookies and login codes.
 pub(crate) struct Access {
     token: String,
+    pub(crate) replica_token: String,
     node: NodeName,
     /// The name of the cookie. Cookies ignore ports, so the name contains the cluster's identity.
     cookie: String,
@@ -87,6 +89,7 @@ impl Access {
         let prefix: String = config.cluster_id.chars().take(8).collect();
         Self {
             token: config.token.clone(),
+            replica_token: replica_token(&config.token, &config.cluster_id),
             node: config.node.clone(),
             cookie: format!("trine_{prefix}"),
             is_https: config.tls.is_some(),
@@ -103,8 +106,12 @@ impl Access {
 
     /// Whether the request contains the token.
     pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let shown = headers.get(header::AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
-        constant_time_eq(shown.strip_prefix(b"Bearer ").unwrap_or_default(), self.token.as_bytes())
+        constant_time_eq(bearer(headers), self.token.as_bytes())
+    }
+
+    /// Whether the caller may report as a read replica.
+    pub(crate) fn may_report(&self, headers: &HeaderMap) -> bool {
+        constant_time_eq(bearer(headers), self.replica_token.as_bytes()) || self.has_token(headers)
     }
 
     /// The session that the request belongs to. A page of another site has none.
@@ -224,6 +231,18 @@ impl Access {
     fn now_ms(&self) -> u64 {
         self.clock.wall_ms()
     }
+}
+
+/// Returns the token that permits a read replica's reports, and nothing else. Nobody can compute the
+/// cluster's token from it.
+#[must_use]
+pub fn replica_token(token: &str, cluster_id: &str) -> String {
+    Signer::new(token, cluster_id).seal(REPLICA, REPLICA)
+}
+
+fn bearer(headers: &HeaderMap) -> &[u8] {
+    let shown = headers.get(header::AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
+    shown.strip_prefix(b"Bearer ").unwrap_or_default()
 }
 
 /// Compares two byte strings. The time does not depend on how many bytes are equal.

@@ -6,6 +6,7 @@ pub(crate) mod findings;
 pub(crate) mod metrics;
 pub(crate) mod notifications;
 pub(crate) mod preview;
+pub(crate) mod replicas;
 pub(crate) mod requests;
 pub(crate) mod settings;
 pub(crate) mod status;

@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
-use crate::{AvailabilitySummary, BackupStatus, SettingsView, StoreStatus, TroubleView};
+use crate::{
+    AutoscalingStatus, AvailabilitySummary, BackupStatus, ReplicaStatus, SettingsView, StoreStatus,
+    TroubleView,
+};
 
 /// The status of the whole cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -62,6 +65,12 @@ pub struct Status {
     /// How far the store has the cluster's data. `None`: the cluster has no store, or no primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreStatus>,
+    /// The read replicas that report to the answering node, by name.
+    #[serde(default)]
+    pub replicas: Vec<ReplicaStatus>,
+    /// The autoscaling of the read replicas. `None`: it is not configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaling: Option<AutoscalingStatus>,
     /// The latest operator requests and their results, oldest first.
     #[serde(default)]
     pub requests: Vec<RequestStatus>,
@@ -196,6 +205,10 @@ pub struct NodeStatus {
     /// The latest base backup that a person has asked this node for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// How busy the processors of the node's machine are, from 0 to 100. Set only if the autoscaling tracks
+    /// this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_percent: Option<f64>,
 }
 
 fn default_true() -> bool {

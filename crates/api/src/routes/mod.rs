@@ -7,6 +7,7 @@ mod files;
 mod login;
 mod metrics;
 mod notifications;
+mod replicas;
 mod requests;
 
 use std::future::ready;
@@ -55,6 +56,11 @@ pub(crate) fn router(state: Arc<ServerState>) -> Router {
         .route("/v1/doctor", get(cluster::doctor))
         .route("/v1/notify/test", post(notifications::test))
         .route("/v1/backup", post(backups::start))
+        .route(
+            "/v1/replicas",
+            post(replicas::report).layer(DefaultBodyLimit::max(replicas::MAX_REPORT_BYTES)),
+        )
+        .route("/v1/replicas/token", get(replicas::token))
         .route("/v1/request", post(requests::request))
         .route("/v1/preview", post(requests::preview))
         .route("/v1/login", post(login::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))

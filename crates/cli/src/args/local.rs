@@ -15,6 +15,34 @@ pub(crate) enum LocalCommand {
     StartNode(StartNodeArgs),
     /// Kill all processes of a node at once, as if its machine were lost
     KillNode(LocalNodeArgs),
+    /// Start or remove read replicas until this number of them serves; those of the autoscaling stay
+    Scale(ScaleArgs),
+    /// Start one read replica (the hook `up` of the autoscaling)
+    StartReplica(LocalReplicaArgs),
+    /// Drain and stop one read replica, and delete its folder (the hook `down` of the autoscaling)
+    RemoveReplica(LocalReplicaArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScaleArgs {
+    /// The number of read replicas, from 0 to 15
+    #[arg(value_parser = clap::value_parser!(u8).range(0..=15))]
+    pub(crate) count: u8,
+    /// The cluster's folder
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
+    /// How long to wait until the replicas serve, in seconds
+    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    pub(crate) timeout: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LocalReplicaArgs {
+    /// The replica's name [default: the variable TRINE_REPLICA]
+    pub(crate) name: Option<NodeName>,
+    /// The cluster's folder
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -14,6 +14,16 @@ pub(crate) struct ReplicaArgs {
     /// The replica's name [default: from its address]
     #[arg(long, requires = "replica", conflicts_with = "solo")]
     pub(crate) name: Option<NodeName>,
+    /// The API of a node; may be repeated. The reader endpoints of the cluster then lead to this replica
+    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with = "solo")]
+    #[arg(requires_all = ["replica", "token_file", "ca"])]
+    pub(crate) api: Vec<String>,
+    /// A file with the token from `trine replica-token`
+    #[arg(long, value_name = "FILE", requires = "api")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// The certificate of the cluster's CA: the replica accepts sessions only from its nodes
+    #[arg(long, value_name = "FILE", requires = "api")]
+    pub(crate) ca: Option<PathBuf>,
     /// Refuse and end sessions while the data is older than this; 0: never
     #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "replica", conflicts_with = "solo")]
     pub(crate) max_staleness_ms: u64,

@@ -1,5 +1,6 @@
 //! The folder of a local cluster, and the start of its agents.
 
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -143,6 +144,22 @@ impl LocalCluster {
         Ok(ClusterLock { _folder: folder })
     }
 
+    /// The folder of the read replicas' folders.
+    pub(crate) fn replicas_dir(&self) -> PathBuf {
+        self.dir.join("replicas")
+    }
+
+    /// The read replica with this name. Its processes are started, found and stopped like those of a node.
+    pub(crate) fn replica(&self, name: &NodeName) -> LocalNode {
+        LocalNode { name: name.clone(), dir: self.replicas_dir().join(name.as_str()) }
+    }
+
+    /// The read replicas that have a folder.
+    pub(crate) fn replicas(&self) -> Vec<LocalNode> {
+        let entries = fs::read_dir(self.replicas_dir()).into_iter().flatten().flatten();
+        entries.filter_map(|entry| Some(self.replica(&entry.file_name().to_str()?.parse().ok()?))).collect()
+    }
+
     /// The processes of all nodes.
     pub(crate) fn processes(&self) -> Vec<(Process, Component)> {
         self.nodes.iter().flat_map(|n| processes::of_node(&n.dir)).collect()
@@ -181,6 +198,11 @@ impl LocalNode {
     /// Starts the node's agent in a session of its own, so that the agent continues after the shell has
     /// ended.
     pub(crate) fn start(&self) -> CliResult<StartedAgent> {
+        self.start_with(&[])
+    }
+
+    /// Like [`start`](Self::start), with further arguments of `trine agent`.
+    pub(crate) fn start_with(&self, args: &[OsString]) -> CliResult<StartedAgent> {
         for sub in ["log", "run"] {
             let path = self.dir.join(sub);
             fs::create_dir_all(&path).map_err(|e| io_failure("create", &path, &e))?;
@@ -195,7 +217,7 @@ impl LocalNode {
             std::env::current_exe().map_err(|e| Failure::with_cause("can't find this program", &e))?;
         close_inherited_files();
         let mut command = Command::new(&program);
-        command.arg("agent").arg("--config").arg(self.dir.join(CONFIG_FILE)).arg("--session");
+        command.arg("agent").arg("--config").arg(self.dir.join(CONFIG_FILE)).arg("--session").args(args);
         command.stdin(Stdio::null()).stdout(out).stderr(err).current_dir(&self.dir);
         // Variables of the caller such as PGHOST and PGDATA must not affect the database's programs.
         for (name, _) in std::env::vars_os().filter(|(n, _)| n.to_string_lossy().starts_with("PG")) {

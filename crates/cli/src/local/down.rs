@@ -33,8 +33,7 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
     }
     let cluster = LocalCluster::open(&args.dir)?;
     let lock = cluster.lock()?;
-    let nodes: Vec<&LocalNode> = cluster.nodes.iter().collect();
-    let killed = stop(&nodes, Duration::from_secs(args.timeout)).await?;
+    let killed = stop_nodes_and_replicas(&cluster, Duration::from_secs(args.timeout)).await?;
     if killed.is_empty() {
         print::note(format!("stopped {}", cluster.dir.display()));
     } else {
@@ -47,8 +46,15 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
 /// Stops all nodes of a local cluster, and unmounts the volumes that killed agents have left.
 pub(crate) async fn stop_all(cluster: &LocalCluster) -> CliResult {
     let _lock = cluster.lock()?;
-    stop(&cluster.nodes.iter().collect::<Vec<_>>(), STOP_TIMEOUT).await?;
+    stop_nodes_and_replicas(cluster, STOP_TIMEOUT).await?;
     cluster.nodes.iter().try_for_each(|node| super::mounts::unmount_all(&node.dir))
+}
+
+/// The nodes stop first, so that the autoscaling starts no further replica.
+async fn stop_nodes_and_replicas(cluster: &LocalCluster, timeout: Duration) -> CliResult<Vec<String>> {
+    let mut killed = stop(&cluster.nodes.iter().collect::<Vec<_>>(), timeout).await?;
+    killed.extend(stop(&cluster.replicas().iter().collect::<Vec<_>>(), timeout).await?);
+    Ok(killed)
 }
 
 /// The id of a process of the node in `dir`, if one runs.
@@ -156,12 +162,13 @@ pub(crate) fn wipe(cluster: &LocalCluster) -> CliResult {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_failure("remove", path, &e)),
         _ => Ok(()),
     };
-    for node in &cluster.nodes {
+    for node in cluster.nodes.iter().chain(&cluster.replicas()) {
         // Unmount the volume first. A live volume shows the node's data a second time. The mount point of a
         // volume whose server has ended can't be removed.
         super::mounts::unmount_all(&node.dir)?;
         gone(fs::remove_dir_all(&node.dir), &node.dir)?;
     }
+    let _ = fs::remove_dir(cluster.replicas_dir());
     let ca = cluster.dir.join("ca");
     gone(fs::remove_dir_all(&ca), &ca)?;
     // Remove the record last, so that this function can be called again after an error.

@@ -9,10 +9,13 @@ mod names;
 mod node;
 mod ports;
 mod processes;
+mod replica;
+mod scale;
 mod up;
 
 pub(crate) use access::check as check_access;
 pub(crate) use cluster::LocalCluster;
 pub(crate) use down::{down, running_process, stop_all};
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};
+pub(crate) use scale::{remove_replica, scale, start_replica};
 pub(crate) use up::{start_restored, up, up_with_data};

@@ -21,7 +21,7 @@ use crate::restore_folder::{RESTORE_FOLDER, RestoreFolder};
 use crate::settings;
 
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, StartedAgent, canonical_path};
-use super::{access, down, names, ports};
+use super::{access, down, names, ports, replica, scale};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// How long the started processes may take to stop after a failure.
@@ -121,7 +121,8 @@ async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliR
         return Err(failure);
     }
     print::note("stopping the started nodes (--keep leaves them running)");
-    if let Err(e) = down::stop(&nodes, STOP_TIMEOUT).await {
+    let replicas = if nodes.len() == cluster.nodes.len() { cluster.replicas() } else { Vec::new() };
+    if let Err(e) = down::stop(&[nodes, replicas.iter().collect()].concat(), STOP_TIMEOUT).await {
         print::note(format!("trine: {}", e.message));
         return Err(failure);
     }
@@ -166,6 +167,7 @@ async fn create_cluster(
     let name = names::cluster_name(dir);
     let mut all_settings = names::dns_settings(overrides);
     settings::merge(&mut all_settings, overrides.clone());
+    scale::add_hooks(&mut all_settings, dir)?;
     let engine = args.engine.as_deref().unwrap_or("postgres");
     let wanted = ClusterSpec {
         cluster: &name,
@@ -269,6 +271,7 @@ fn merge_settings(
             }
         }
         settings::merge(&mut table, overrides.clone());
+        scale::add_hooks(&mut table, &cluster.dir)?;
         let text = settings::to_toml(&table)?;
         settings::check_config(&text, args.config.as_deref())?;
         Ok((path, text))
@@ -287,6 +290,14 @@ async fn start_cluster(
     for node in &cluster.nodes {
         if node.agent().is_none() {
             started.push(node.start()?);
+        }
+    }
+    if !started.is_empty() {
+        for one in cluster.replicas() {
+            // The cluster works without its read replicas.
+            if let Err(failure) = replica::start(cluster, &one) {
+                print::note(format!("the read replica {} does not start: {}", one.name, failure.message));
+            }
         }
     }
     drop(lock);

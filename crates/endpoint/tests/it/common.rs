@@ -40,7 +40,7 @@ impl Dialer for TestDialer {
         stream.set_nodelay(true)?;
         Ok(match target {
             Target::Local => Backend::with_permit(stream, permit(&self.permit)),
-            Target::Remote(_) => Backend::without_permit(stream),
+            Target::Remote(_) | Target::Replica(_) => Backend::without_permit(stream),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the reader endpoint.
 
-use trine_endpoint::{EndpointKind, Route, Target};
+use trine_endpoint::{EndpointKind, Route, RoutedReplica, Target};
 use trine_protocol::Epoch;
 
 use crate::common::{Setup, msg, node, packet};
@@ -54,6 +54,33 @@ async fn the_next_standby_is_tried_and_a_session_ends_only_with_its_own() {
     env.routes.send_replace(Route::to(Epoch(2), vec![]));
     a.expect_fatal("57P01").await;
     b.expect_fatal("57P01").await;
+}
+
+#[tokio::test]
+async fn a_replica_serves_without_a_standby_and_keeps_its_sessions_while_it_drains() {
+    let route = |replicas: &[(&str, bool)]| Route {
+        replicas: replicas
+            .iter()
+            .map(|&(name, is_open)| RoutedReplica { name: name.parse().unwrap(), is_open })
+            .collect(),
+        ..Route::hold(Epoch(1), "no standby")
+    };
+    let replica = |name: &str| Target::Replica(name.parse().unwrap());
+    // r2 is dead.
+    let env = reader().run(route(&[("r1", true), ("r2", true)])).await;
+    let r1 = env.database(replica("r1")).await;
+    let (mut client, mut server) = env.session(&r1).await;
+    let r2 = env.database(replica("r2")).await;
+    env.routes.send_replace(route(&[("r1", false), ("r2", true)]));
+    let mut sessions = vec![];
+    for _ in 0..5 {
+        sessions.push(env.session(&r2).await);
+    }
+    server.send(&msg(b'D', b"row")).await;
+    client.expect(&msg(b'D', b"row")).await;
+    env.routes.send_replace(route(&[("r2", true)]));
+    let text = client.expect_fatal("57P01").await;
+    assert!(text.contains("replica r1 no longer serves reads"), "{text}");
 }
 
 #[tokio::test]

@@ -222,11 +222,17 @@ fn reported_problem(
         ProblemKind::DnsUpdate => ("dns-update-fails", Warning, MISSING_FOR),
         ProblemKind::WriterEndpoint => (WRITER_ENDPOINT, Critical, MISSING_FOR),
         ProblemKind::Store => ("store", Warning, MISSING_FOR),
+        ProblemKind::Replicas => ("replicas", Warning, MISSING_FOR),
+        ProblemKind::Autoscaling => ("autoscaling", Warning, MISSING_FOR),
         ProblemKind::Other => ("other", Warning, MISSING_FOR),
     };
     if matches!(
         problem.kind,
-        ProblemKind::Notifications | ProblemKind::DnsUpdate | ProblemKind::WriterEndpoint
+        ProblemKind::Notifications
+            | ProblemKind::DnsUpdate
+            | ProblemKind::WriterEndpoint
+            | ProblemKind::Replicas
+            | ProblemKind::Autoscaling
     ) {
         // Whichever node reports this, it is a trouble of the cluster.
         return Some(PresentTrouble::new(kind.to_owned(), severity, alarm_after, &problem.text));

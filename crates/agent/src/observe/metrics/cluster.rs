@@ -1,6 +1,6 @@
 //! The metrics of the cluster, of consensus and of replication.
 
-use trine_api::{Health, NodeState, Status};
+use trine_api::{Health, NodeState, ReplicaState, ReplicaStatus, Status};
 use trine_engine::{Measurements, OffsetUnit};
 
 use crate::node::Node;
@@ -24,6 +24,7 @@ pub(super) fn update(node: &Node, status: &Status, measured: &Measurements) {
     update_cluster(node, status, measured);
     update_replication(node, status, measured);
     update_store(node, status);
+    update_replicas(node, status);
     let metrics = &node.metrics;
     metrics.consensus_leader.set([], flag(node.consensus.is_leader()));
     metrics.consensus_has_leader.set([], flag(status.leader.is_some()));
@@ -83,6 +84,26 @@ fn update_store(node: &Node, status: &Status) {
     metrics.store_last_backup_timestamp_seconds.replace(last_backup.map(|ms| ([], ms as f64 / 1000.0)));
     let verified = store.and_then(|store| store.last_verified_ms);
     metrics.store_last_verified_timestamp_seconds.replace(verified.map(|ms| ([], ms as f64 / 1000.0)));
+}
+
+fn update_replicas(node: &Node, status: &Status) {
+    use ReplicaState::{Draining, Serving, Stale, Starting};
+    if node.config.store.is_none() {
+        return;
+    }
+    let (metrics, autoscaling) = (&node.metrics, status.autoscaling.as_ref());
+    for state in [Starting, Serving, Stale, Draining] {
+        let count = status.replicas.iter().filter(|replica| replica.state == state).count();
+        metrics.replicas.set([state.as_str()], count as f64);
+    }
+    let each = |value: fn(&ReplicaStatus) -> Option<f64>| {
+        status.replicas.iter().filter_map(move |replica| Some(([replica.name.to_string()], value(replica)?)))
+    };
+    metrics.replica_staleness_seconds.replace(each(|replica| replica.staleness_seconds));
+    metrics.replica_sessions.replace(each(|replica| Some(replica.connections.into())));
+    metrics.replica_weight.replace(each(|replica| Some(replica.weight)));
+    metrics.autoscaling_desired_replicas.replace(autoscaling.map(|a| ([], a.desired as f64)));
+    metrics.autoscaling_load_ratio.replace(autoscaling.and_then(|a| Some(([], a.value? / a.target))));
 }
 
 /// On a primary: how far each standby is behind.

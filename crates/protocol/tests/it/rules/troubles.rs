@@ -111,7 +111,7 @@ type Edit = fn(&mut Monitored);
 #[test]
 fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
     let end_problems: Edit = |c| c.problems.clear();
-    let cases: [(&str, u64, Edit, Edit); 19] = [
+    let cases: [(&str, u64, Edit, Edit); 21] = [
         (
             "no-primary",
             5,
@@ -147,6 +147,8 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
             |c| c.reports_problem(1, ProblemKind::Notifications, None),
             end_problems,
         ),
+        ("replicas", 60, |c| c.reports_problem(2, ProblemKind::Replicas, None), end_problems),
+        ("autoscaling", 60, |c| c.reports_problem(1, ProblemKind::Autoscaling, None), end_problems),
         ("dns-update-fails", 60, |c| c.reports_problem(1, ProblemKind::DnsUpdate, None), end_problems),
         ("writer-endpoint", 60, |c| c.reports_problem(2, ProblemKind::WriterEndpoint, None), end_problems),
     ];

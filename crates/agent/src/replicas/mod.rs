@@ -1,0 +1,81 @@
+//! The cluster's side of the read replicas.
+//!
+//! A replica reports to the API of every node once a second (`registration.rs`). Each node keeps the replicas
+//! that serve in the route of its own reader endpoint (`routing.rs`), and measures the load of the readers
+//! (`load.rs`). The leader of consensus adds and removes replicas (`scaling.rs`).
+//!
+//! A replica is no member. It has no certificate of the cluster, and no commit or failover depends on it.
+
+mod load;
+mod records;
+mod registration;
+mod routing;
+mod scaling;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_api::{AutoscalingStatus, ReplicaStatus};
+use trine_platform::RelayThreads;
+use trine_protocol::{NodeProblem, ProblemKind};
+
+use crate::node::{ClusterView, Node};
+
+pub(crate) use registration::answer_report;
+
+/// The pause before the tasks start again after a defect.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// The period of the tasks, while there are replicas or an autoscaling. Otherwise the tasks do not wake up.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs the tasks for the read replicas on `threads`, apart from the tasks with real-time priority. Never
+/// returns.
+pub(crate) async fn run_replicas(node: Arc<Node>, threads: RelayThreads) {
+    if node.config.store.is_none() {
+        return std::future::pending().await;
+    }
+    loop {
+        let node = node.clone();
+        let tasks = async move {
+            tokio::join!(routing::keep_route(&node), load::observe(&node), scaling::scale(&node));
+        };
+        if let Err(error) = threads.run(Box::pin(tasks)).await {
+            tracing::error!(%error, "internal error: the tasks for the read replicas start again");
+        }
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+/// The replicas that report to this node, by name.
+pub(crate) fn replica_statuses(node: &Node) -> Vec<ReplicaStatus> {
+    let (now, max_lag) = (node.clock.now(), node.config.endpoint.reader_max_lag);
+    node.replicas.registered().values().map(|registration| registration.status(now, max_lag)).collect()
+}
+
+/// The state of the autoscaling. `None`: it is not configured.
+pub(crate) fn autoscaling_status(node: &Node, cluster_view: &ClusterView) -> Option<AutoscalingStatus> {
+    let policy = node.config.autoscaling.as_ref()?.policy;
+    // Only the node that runs the hooks knows their errors.
+    let mut problems = cluster_view.reports.values().flat_map(|report| &report.problems);
+    let problem = problems.find(|p| p.kind == ProblemKind::Autoscaling).map(|p| p.text.clone());
+    node.replicas.autoscaler(|autoscaler| AutoscalingStatus {
+        metric: policy.metric.as_str().to_owned(),
+        target: policy.target.into(),
+        value: autoscaler.value(),
+        min: policy.min,
+        max: policy.max,
+        desired: autoscaler.desired(),
+        awaited: autoscaler.awaited(),
+        problem,
+    })
+}
+
+/// Replaces this node's problem of this kind.
+fn set_problem(node: &Node, kind: ProblemKind, text: Option<String>) {
+    node.replicas.problems.send_modify(|problems| {
+        problems.retain(|problem| problem.kind != kind);
+        problems.extend(text.map(|text| NodeProblem { kind, other: None, text }));
+    });
+}

@@ -1,0 +1,142 @@
+//! A read replica's side of the connections from the nodes.
+//!
+//! After the handshake, the node sends one byte: [`SESSION`] or [`PROBE`]. The replica answers [`ACCEPTED`]
+//! or [`REFUSED`]. The bytes of an accepted session follow.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_rustls::TlsAcceptor;
+use trine_platform::{BoxStream, expect_keepalive};
+
+use crate::certificate::{CertificateInfo, peer_name};
+use crate::{ALPN_REPLICA, CertificateError};
+
+/// The name in a replica's certificate. Nodes do not check it.
+pub(crate) const SERVER_NAME: &str = "replica";
+pub(crate) const SESSION: u8 = b'S';
+pub(crate) const PROBE: u8 = b'P';
+pub(crate) const ACCEPTED: u8 = b'+';
+const REFUSED: u8 = b'-';
+
+/// Accepts the connections of a cluster's nodes, and no others.
+///
+/// The acceptor has a certificate of its own, whose key exists only in memory. The cluster's authority has
+/// not signed this certificate, so no peer port accepts it.
+#[derive(Clone)]
+pub struct ReplicaAcceptor {
+    tls: TlsAcceptor,
+    certificate: String,
+    cluster_id: String,
+}
+
+/// A node asks for a session, and waits for the answer.
+pub struct RequestedSession(BoxStream);
+
+/// Why a replica can't accept connections of nodes.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicaAcceptorError {
+    /// The text is not the certificate of a cluster's authority.
+    #[error(transparent)]
+    Authority(#[from] CertificateError),
+    /// The certificate belongs to a node.
+    #[error("it is a node's certificate, not that of the cluster's CA")]
+    NotAnAuthority,
+    /// The TLS library has failed.
+    #[error("can't set up TLS")]
+    Setup(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl ReplicaAcceptor {
+    /// Creates an acceptor with a new certificate. `ca_pem` is the certificate of the cluster's authority.
+    ///
+    /// # Errors
+    /// [`ReplicaAcceptorError`].
+    pub fn new(ca_pem: &str) -> Result<Self, ReplicaAcceptorError> {
+        fn setup(error: impl std::error::Error + Send + Sync + 'static) -> ReplicaAcceptorError {
+            ReplicaAcceptorError::Setup(Box::new(error))
+        }
+        let ca = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(CertificateError::NotPem)?;
+        let info = CertificateInfo::parse(&ca)?;
+        if !info.is_authority {
+            return Err(ReplicaAcceptorError::NotAnAuthority);
+        }
+        let cluster_id = info.cluster_id.ok_or(CertificateError::NoCluster)?;
+        let mut roots = RootCertStore::empty();
+        roots.add(ca).map_err(setup)?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let nodes = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+        let own = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]).map_err(setup)?;
+        let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+        let mut tls = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(setup)?
+            .with_client_cert_verifier(nodes.build().map_err(setup)?)
+            .with_single_cert(vec![own.cert.der().clone()], key.into())
+            .map_err(setup)?;
+        tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
+        Ok(Self { tls: TlsAcceptor::from(Arc::new(tls)), certificate: own.cert.pem(), cluster_id })
+    }
+
+    /// The replica's certificate, in PEM. The nodes need it for their [links](crate::ReplicaLink).
+    #[must_use]
+    pub fn certificate(&self) -> &str {
+        &self.certificate
+    }
+
+    /// The id of the cluster whose nodes are accepted.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Does the handshake. `None`: the connection was a probe, and has its answer. The caller sets the
+    /// deadline.
+    ///
+    /// # Errors
+    /// The other side is not the agent of a node of this cluster, or the connection has ended.
+    pub async fn accept(&self, tcp: BoxStream) -> io::Result<Option<RequestedSession>> {
+        let mut tls = self.tls.accept(tcp).await?;
+        // The authority has also signed the certificates of the databases.
+        peer_name(tls.get_ref().1.peer_certificates(), &self.cluster_id).map_err(io::Error::other)?;
+        expect_keepalive(&mut **tls.get_mut().0);
+        let purpose = tls.read_u8().await?;
+        let request = RequestedSession(Box::new(tls));
+        if purpose == SESSION {
+            return Ok(Some(request));
+        }
+        request.refuse().await;
+        Ok(None)
+    }
+}
+
+impl RequestedSession {
+    /// Accepts the session, and returns the stream of its bytes.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    pub async fn accept(mut self) -> io::Result<BoxStream> {
+        self.0.write_u8(ACCEPTED).await?;
+        self.0.flush().await?;
+        Ok(self.0)
+    }
+
+    /// Refuses the session. The node then tries another database.
+    pub async fn refuse(mut self) {
+        let _ = self.0.write_u8(REFUSED).await;
+        let _ = self.0.shutdown().await;
+    }
+}
+
+impl fmt::Debug for ReplicaAcceptor {
+    /// Leaves out the key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReplicaAcceptor").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
+    }
+}

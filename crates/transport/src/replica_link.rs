@@ -1,0 +1,185 @@
+//! A node's side of the connections to a read replica.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_rustls::TlsConnector;
+use trine_platform::{BoxStream, Network, expect_keepalive};
+
+use crate::replica_acceptor::{ACCEPTED, PROBE, SERVER_NAME, SESSION};
+use crate::{ALPN_REPLICA, CertificateError, Identity};
+
+/// Opens connections to one read replica.
+///
+/// No node can issue certificates, so a replica makes its own, and names it when it registers. The link
+/// accepts only this certificate. The node presents its usual one.
+#[derive(Clone, Debug)]
+pub struct ReplicaLink {
+    address: SocketAddr,
+    tls: Arc<ClientConfig>,
+}
+
+impl ReplicaLink {
+    /// Creates the link to the replica at `address` that has the key of `certificate_pem`.
+    ///
+    /// # Errors
+    /// The text is not a certificate in PEM.
+    pub fn new(
+        identity: &Identity,
+        address: SocketAddr,
+        certificate_pem: &str,
+    ) -> Result<Self, CertificateError> {
+        let certificate =
+            CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(CertificateError::NotPem)?;
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let mut tls = (*identity.stream).clone();
+        tls.dangerous().set_certificate_verifier(Arc::new(PinnedCertificate { certificate, algorithms }));
+        tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
+        // A resumed handshake checks no certificate, so no two links share their tickets.
+        tls.resumption = Resumption::in_memory_sessions(64);
+        Ok(Self { address, tls: Arc::new(tls) })
+    }
+
+    /// Opens a connection to the replica's database. `None`: the replica answers, but serves no session now.
+    /// The caller sets the deadline.
+    ///
+    /// # Errors
+    /// The replica can't be reached, has another certificate, or refuses that of this node.
+    pub async fn open_session(&self, network: &dyn Network) -> io::Result<Option<BoxStream>> {
+        self.open(network, SESSION).await
+    }
+
+    /// Checks that the replica and this node accept each other. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// The same as for [`open_session`](Self::open_session).
+    pub async fn probe(&self, network: &dyn Network) -> io::Result<()> {
+        self.open(network, PROBE).await.map(drop)
+    }
+
+    async fn open(&self, network: &dyn Network, purpose: u8) -> io::Result<Option<BoxStream>> {
+        let mut tcp = network.connect(self.address).await?;
+        expect_keepalive(&mut *tcp);
+        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+        let mut tls = TlsConnector::from(self.tls.clone()).connect(name, tcp).await?;
+        tls.write_u8(purpose).await?;
+        tls.flush().await?;
+        Ok(if tls.read_u8().await? == ACCEPTED { Some(Box::new(tls)) } else { None })
+    }
+}
+
+/// Accepts one certificate, from a server that has its key.
+#[derive(Debug)]
+struct PinnedCertificate {
+    certificate: CertificateDer<'static>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for PinnedCertificate {
+    fn verify_server_cert(
+        &self,
+        presented: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if presented.as_ref() == self.certificate.as_ref() {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(rustls::CertificateError::UnknownIssuer.into())
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trine_platform::TcpNetwork;
+
+    use super::*;
+    use crate::{Authority, ReplicaAcceptor};
+
+    fn identity(authority: &Authority) -> Identity {
+        let (cert, key) = authority.issue(&"n1".parse().unwrap(), &[]).unwrap();
+        Identity::load(&authority.to_pem().0, &cert, &key, authority.cluster_id()).unwrap()
+    }
+
+    /// Starts a replica that sends `x` in each session.
+    async fn replica(acceptor: ReplicaAcceptor) -> SocketAddr {
+        let mut listener = TcpNetwork.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                if let Ok(Some(request)) = acceptor.accept(tcp).await {
+                    let mut session = request.accept().await.unwrap();
+                    session.write_u8(b'x').await.unwrap();
+                    session.shutdown().await.unwrap();
+                }
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn only_a_node_and_the_registered_replica_accept_each_other() {
+        let authority = Authority::create("c1").unwrap();
+        let new_acceptor = || ReplicaAcceptor::new(&authority.to_pem().0).unwrap();
+        let (node, acceptor) = (identity(&authority), new_acceptor());
+        let (pem, address) = (acceptor.certificate(), replica(acceptor.clone()).await);
+        let link = ReplicaLink::new(&node, address, pem).unwrap();
+        link.probe(&TcpNetwork).await.unwrap();
+        assert_eq!(link.open_session(&TcpNetwork).await.unwrap().unwrap().read_u8().await.unwrap(), b'x');
+
+        let impostor = ReplicaLink::new(&node, replica(new_acceptor()).await, pem).unwrap();
+        assert!(impostor.probe(&TcpNetwork).await.is_err());
+        let stranger = ReplicaLink::new(&identity(&Authority::create("c1").unwrap()), address, pem).unwrap();
+        assert!(stranger.probe(&TcpNetwork).await.is_err());
+
+        let (cert, key) = authority.issue_for_database(&"n1".parse().unwrap()).unwrap();
+        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        let provider = Arc::new(ring::default_provider());
+        let pinned =
+            PinnedCertificate { certificate, algorithms: provider.signature_verification_algorithms };
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(pinned))
+            .with_client_auth_cert(
+                vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()],
+                PemObject::from_pem_slice(key.as_bytes()).unwrap(),
+            );
+        let database = ReplicaLink { address, tls: Arc::new(tls.unwrap()) };
+        assert!(database.probe(&TcpNetwork).await.is_err());
+    }
+}
