@@ -23,6 +23,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum length of a hook's error in events, in bytes.
 const MAX_ERROR_BYTES: usize = 400;
 
+/// How much of the replica token identifies it in a hook's output. The output may end within the token.
+const TOKEN_START_BYTES: usize = 12;
+
 /// Does one action after the other. Returns at once if the autoscaling is not configured.
 pub(super) async fn scale(node: &Node) {
     let Some(config) = &node.config.autoscaling else { return };
@@ -133,6 +136,7 @@ async fn run_hook(
     name: &NodeName,
 ) -> Result<(), ProgramError> {
     let config = &node.config;
+    let token = trine_api::replica_token(&node.secrets.api_token, &config.cluster_id);
     let own: [(&str, OsString); 7] = [
         ("TRINE_REPLICA", name.as_str().into()),
         ("TRINE_CLUSTER", config.cluster.as_str().into()),
@@ -140,12 +144,25 @@ async fn run_hook(
         ("TRINE_STORE", config.store.as_ref().map(|store| store.url.to_string()).unwrap_or_default().into()),
         ("TRINE_API", config.api_urls().join(",").into()),
         ("TRINE_CA_FILE", config.ca_cert().into()),
-        ("TRINE_REPLICA_TOKEN", trine_api::replica_token(&node.secrets.api_token, &config.cluster_id).into()),
+        ("TRINE_REPLICA_TOKEN", token.as_str().into()),
     ];
     let environment = std::env::vars_os().chain(own.map(|(name, value)| (name.into(), value))).collect();
     tracing::info!(replica = %name, program = %hook.program.display(), "a hook of the autoscaling runs");
     let timeout = autoscaling.hook_timeout;
     let ended =
         ConfiguredProgram { path: &hook.program, args: &hook.args, environment, timeout }.run(&[]).await;
+    let ended = ended.map_err(|error| hide_token(error, &token));
     ended.inspect_err(|error| tracing::warn!(replica = %name, %error, "a hook of the autoscaling has failed"))
+}
+
+/// Removes the replica token from a hook's output. The output goes into the status, the events and the
+/// notifications, whose readers need no token.
+fn hide_token(mut error: ProgramError, token: &str) -> ProgramError {
+    if let ProgramError::Failed { output, .. } = &mut error {
+        let start = token.get(..TOKEN_START_BYTES).unwrap_or(token);
+        let words: Vec<&str> =
+            output.split(' ').map(|word| if word.contains(start) { "***" } else { word }).collect();
+        *output = words.join(" ");
+    }
+    error
 }
