@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use trine_api::{ApiError, ReplicaInstructions, ReplicaReport};
-use trine_autoscaling::is_managed;
+use trine_autoscaling::{MANAGED_PREFIX, is_managed};
 use trine_platform::{error_chain, shorten};
 use trine_transport::ReplicaLink;
 
@@ -50,6 +50,13 @@ fn register(node: &Node, report: ReplicaReport) -> Result<(), ApiError> {
     }
     if config.member(&name).is_some() {
         return Err(ApiError::wrong_use(format!("{name} is the name of a node: give the replica another")));
+    }
+    // The hook `down` gets each name with this prefix, and removes the machine of this name.
+    let is_generated = |rest: &str| rest.len() == 8 && rest.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if name.as_str().strip_prefix(MANAGED_PREFIX).is_some_and(|rest| !is_generated(rest)) {
+        return Err(ApiError::wrong_use(format!(
+            "only the autoscaling gives names that begin with {MANAGED_PREFIX}: give the replica another"
+        )));
     }
     let series = series_name(&state);
     let is_obsolete = report.series != series;
