@@ -6,7 +6,7 @@ use trine_protocol::Actor;
 use crate::{
     Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, DrillStatus,
     EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
-    Preview, Request, RestorePreview, RestoreQuery, Status, Uris,
+    Preview, ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery, Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -15,7 +15,7 @@ use crate::{
 /// knows, and must not wait for a disk, a database or another node. Exceptions are [`Control::request`],
 /// [`Control::preview`], [`Control::events`], [`Control::new_events`], [`Control::examine`],
 /// [`Control::drills`], [`Control::test_notifications`], [`Control::backups`], [`Control::preview_restore`],
-/// and [`Control::availability`] for earlier months.
+/// [`Control::report_replica`] on the primary, and [`Control::availability`] for earlier months.
 #[async_trait]
 pub trait Control: NodeHealth {
     /// Returns the status of the whole cluster, as this node sees it.
@@ -93,6 +93,15 @@ pub trait Control: NodeHealth {
     /// Those of [`Control::backups`]. Or the position is not valid, or the time is in the future.
     async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError> {
         let _ = target;
+        Err(ApiError::wrong_use("this node has no store"))
+    }
+
+    /// Registers a read replica, or renews its registration. Only for callers with the replica token.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why this node sends no sessions to the replica. By default, there is no store.
+    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError> {
+        let _ = report;
         Err(ApiError::wrong_use("this node has no store"))
     }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use trine_api::{
     Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, Control, DrillStatus,
     EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview,
-    Request, RestorePreview, RestoreQuery, Status, Uris,
+    ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery, Status, Uris,
 };
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
@@ -118,6 +118,10 @@ impl Control for NodeControl {
 
     async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError> {
         crate::store::preview_restore(&self.0, target).await
+    }
+
+    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError> {
+        crate::replicas::answer_report(&self.0, report).await
     }
 
     async fn availability(&self, month: Option<Month>) -> Result<AvailabilityReport, ApiError> {
