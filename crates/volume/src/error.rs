@@ -109,6 +109,12 @@ pub enum VolumeError {
         /// The reason.
         why: &'static str,
     },
+    /// The disk of a read replica has too little space for more log.
+    #[error("the disk of {0} is almost full, so no more log is applied; free some space")]
+    NoSpace(String),
+    /// A read replica's volume has all the views that it can have.
+    #[error("the volume has too many open views; close one of them first")]
+    TooManyViews,
     /// The connection to another node failed.
     #[error("the connection to {node} broke: {source}")]
     Connection {

@@ -34,6 +34,7 @@ mod tree;
 mod tuning;
 mod unapplied;
 mod verify;
+mod view;
 mod volume;
 
 pub use backend::{DiskSpace, MountBackend, VolumeSize};
@@ -55,4 +56,5 @@ pub use tree::{
 #[doc(hidden)]
 pub use tuning::Tuning;
 pub use verify::MAX_REGION_SIZE;
+pub use view::{MAX_VIEWS, ReplicaVolume, VolumeView};
 pub use volume::{Volume, identity_of, is_copy_entry};

@@ -127,7 +127,7 @@ impl MountBackend for Volume {
 }
 
 /// Whether an operation creates a file on the disk, or leads to a new file soon.
-fn needs_file(op: &Op<'_>, tree: &Tree) -> bool {
+pub(crate) fn needs_file(op: &Op<'_>, tree: &Tree) -> bool {
     match op {
         Op::Make { .. } => true,
         Op::Write { ino, .. } | Op::Reserve { ino, .. } => tree.size(*ino) == Some(0),
@@ -137,7 +137,7 @@ fn needs_file(op: &Op<'_>, tree: &Tree) -> bool {
 
 /// Returns about how many more bytes an operation needs on a disk. Returns 0 for operations that free space
 /// or need almost none.
-fn bytes_needed(op: &Op<'_>) -> u64 {
+pub(crate) fn bytes_needed(op: &Op<'_>) -> u64 {
     match op {
         Op::Write { data, .. } => data.len() as u64,
         Op::Make { .. } | Op::Link { .. } | Op::SetXattr { .. } => 4096,

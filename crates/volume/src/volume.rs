@@ -534,7 +534,7 @@ pub(crate) fn track_epoch(lineage: &mut Lineage, op: &Op<'_>, span: EntrySpan) -
 
 /// Removes the content of files that are not in the checkpoint. The log has the operations that create this
 /// content again.
-fn remove_unknown_objects(storage: &dyn Storage, tree: &Tree) -> Result<(), VolumeError> {
+pub(crate) fn remove_unknown_objects(storage: &dyn Storage, tree: &Tree) -> Result<(), VolumeError> {
     let failed = |source| VolumeError::Io { action: "clean up", place: storage.place(), source };
     for number in storage.list(Folder::Objects).map_err(failed)? {
         if tree.size(Ino(number)).is_none() {

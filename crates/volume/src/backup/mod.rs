@@ -8,6 +8,7 @@ mod replay;
 mod snapshot;
 
 pub use replay::LogReplay;
+pub(crate) use replay::{ReplayObserver, failed};
 pub use snapshot::{SnapshotChunk, VolumeSnapshot};
 
 /// The file of a snapshot with the checkpoint at its start. A copy's checkpoint has another name, so the
@@ -17,7 +18,10 @@ const START_FILE: &str = "snapshot.checkpoint";
 /// The file of a snapshot with the LSN that a replay must reach: a u64, little-endian.
 const END_FILE: &str = "snapshot.end";
 
+/// One of these two files while a read replica writes it anew.
+const NEW_FILE: &str = "snapshot.new";
+
 /// Converts a length of something that is in memory.
-fn to_index(length: u64) -> usize {
+pub(crate) fn to_index(length: u64) -> usize {
     usize::try_from(length).unwrap_or(usize::MAX)
 }

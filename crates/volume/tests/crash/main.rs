@@ -13,3 +13,4 @@ mod regressions;
 mod sim;
 mod standby;
 mod test_disk;
+mod views;
