@@ -49,6 +49,9 @@ fn remove_stale_dirs() {
                     let _ = trine_volume::detach_stale_mounts(&path.join(node).join(data));
                 }
             }
+            for view in ["view-a", "view-b"] {
+                let _ = trine_volume::detach_stale_mounts(&path.join("r/replica").join(view).join("data"));
+            }
             if path.join("failed").exists() {
                 continue;
             }

@@ -142,7 +142,12 @@ impl Drop for TestReplica<'_> {
     fn drop(&mut self) {
         let _ = process::kill_all(&self.processes());
         let _ = self.child.as_mut().map(Child::wait);
-        let database = fs::read_to_string(self.dir.join("replica/log/database.log")).unwrap_or_default();
+        let own = self.dir.join("replica");
+        let folders = [own.join("view-a"), own.join("view-b"), own];
+        // The replica of a volume leaves its views mounted if it is killed.
+        folders.iter().for_each(|folder| drop(trine_volume::detach_stale_mounts(&folder.join("data"))));
+        let logs = folders.iter().filter_map(|dir| fs::read_to_string(dir.join("log/database.log")).ok());
+        let database: String = logs.collect();
         let lines: Vec<&str> = database.lines().collect();
         let end = lines.get(lines.len().saturating_sub(40)..).unwrap_or_default().join("\n");
         eprintln!("--- the replica\n{}--- its database\n{end}", self.log());

@@ -48,12 +48,19 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
     let store = open_store(&url, &key_file, place.cluster.as_deref()).await?;
     let config = configure(args, store.descriptor(), &key_file, &dir)?;
     let store_config = config.store.clone().ok_or_else(|| Failure::wrong_use("--store is missing"))?;
+    if config.engine.kind == EngineKind::Volume && (1..=own.refresh_ms).contains(&own.max_staleness_ms) {
+        return Err(Failure::wrong_use("the replica would get stale before each refresh")
+            .hint("choose a --max-staleness-ms well above --refresh-ms, or 0"));
+    }
     let secrets = secrets(own, &config)?;
     local::check_access(&config, &dir)?;
     let folder = ReplicaFolder::lock(&dir).map_err(failure)?;
     let identity = Arc::new(create_identity(&config, own.tls_dir.as_deref())?);
     let engine = trine_agent::engine(&config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
-    let database = engine.replica(ReplicaOptions { refresh: Duration::from_millis(own.refresh_ms) });
+    let database = engine.replica(ReplicaOptions {
+        refresh: Duration::from_millis(own.refresh_ms),
+        view_drain: Duration::from_millis(own.view_drain_ms),
+    });
     let unsupported = || Failure::wrong_use(format!("the engine {} has no read replicas", engine.kind()));
     Ok(ReplicaSettings {
         config,

@@ -79,6 +79,9 @@ pub enum EngineError {
         /// The kind of the engine.
         kind: &'static str,
     },
+    /// The database that serves the view of a read replica has failed.
+    #[error("the replica's database no longer serves: {0}")]
+    ViewFailed(String),
     /// The database did not start, and its data may be the reason.
     #[error("the database did not start: {why}{}{log}", if log.is_empty() { "" } else { "\n" })]
     StartFailed {

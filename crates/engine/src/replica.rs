@@ -16,8 +16,8 @@ use crate::EngineError;
 /// One task calls the methods, one after the other: [`stop`](Self::stop) first, [`install`](Self::install) if
 /// there is no copy, [`open`](Self::open), and then [`progress`](Self::progress) and [`apply`](Self::apply)
 /// in turns. After an error, the task begins again with `stop`. Each future may be dropped before a `stop`,
-/// and the process may be killed at any time. Only [`connect`](Self::connect) and [`pid`](Self::pid) are
-/// called from other threads meanwhile.
+/// and the process may be killed at any time. Only [`connect`](Self::connect), [`pid`](Self::pid) and
+/// [`problem`](Self::problem) are called from other threads meanwhile.
 ///
 /// The caller remembers how far the copy may have got, and compares this with each new history. So an
 /// implementation never gets log that does not continue its copy.
@@ -83,6 +83,11 @@ pub trait ReplicaDatabase: Send + Sync + fmt::Debug + 'static {
 
     /// The first process of the database that gets new sessions. `None`: no database runs.
     fn pid(&self) -> Option<u32>;
+
+    /// Why new sessions get no newer data, although the database serves. Never blocks.
+    fn problem(&self) -> Option<String> {
+        None
+    }
 }
 
 /// How far the copy of a read replica is.
@@ -101,4 +106,6 @@ pub struct ReplicaProgress {
 pub struct ReplicaOptions {
     /// For a volume: the time between two views.
     pub refresh: Duration,
+    /// For a volume: how long the sessions of a view may go on after the next view has started.
+    pub view_drain: Duration,
 }

@@ -129,9 +129,11 @@ impl ReplicaHandle {
             position,
             staleness: self.staleness(&mut facts),
             connections: own_sessions + self.0.forwarded.load(Ordering::Relaxed),
-            problem: facts
-                .problem
-                .clone()
+            problem: self
+                .0
+                .database
+                .problem()
+                .or_else(|| facts.problem.clone())
                 .or_else(|| (phase == ReplicaPhase::Stale).then(|| STALE.to_owned())),
         });
         refusal

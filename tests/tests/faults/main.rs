@@ -29,6 +29,7 @@ mod positions;
 mod power;
 mod process_faults;
 mod replica;
+mod replica_volume;
 mod restore;
 mod semisync;
 mod semisync_adopt;

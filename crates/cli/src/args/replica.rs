@@ -24,6 +24,10 @@ pub(crate) struct ReplicaArgs {
     #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "replica", conflicts_with = "solo")]
     #[arg(value_parser = clap::value_parser!(u64).range(100..=86_400_000))]
     pub(crate) refresh_ms: u64,
+    /// For a volume: how long older sessions go on after a refresh. The next refresh waits for them
+    #[arg(long, value_name = "MS", default_value_t = 30_000, requires = "replica", conflicts_with = "solo")]
+    #[arg(value_parser = clap::value_parser!(u64).range(0..=86_400_000))]
+    pub(crate) view_drain_ms: u64,
     /// For a volume or MySQL: a file with the password of app, or a node's secrets.toml
     #[arg(long, value_name = "FILE", requires = "replica", conflicts_with = "solo")]
     pub(crate) password_file: Option<PathBuf>,

@@ -13,6 +13,7 @@ use trine_volume::{detach_stale_mounts, replication};
 use super::backup::VolumeBackups;
 use super::config::VolumeConfig;
 use super::paths::Paths;
+use super::replica::VolumeReplica;
 use super::standby::own_history;
 use super::state::{EngineState, OpenState};
 use super::writer_probe::VolumeProbe;
@@ -23,7 +24,8 @@ use crate::guard::blocking;
 use crate::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
     FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification,
+    Versions, WriterProbe,
 };
 
 /// The engine of a database on a replicated volume. Only the primary runs the database. A standby only keeps
@@ -92,6 +94,11 @@ impl Engine for VolumeEngine {
 
     fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
         Some(Arc::new(VolumeBackups(Arc::clone(&self.inner))))
+    }
+
+    fn replica(&self, options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        let EngineState { config, paths, clock, .. } = &*self.inner;
+        Some(Arc::new(VolumeReplica::new(config.clone(), paths.copy.clone(), options, Arc::clone(clock))))
     }
 
     async fn serve(&self, from: &NodeName, ask: PeerRequest, stream: BoxStream) {

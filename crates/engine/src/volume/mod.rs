@@ -23,6 +23,7 @@
 //! | `verify.rs` | the primary compares the copies with each other |
 //! | `kept_data.rs` | saves what only this node's copy has, before a rewind or a rebuild |
 //! | `backup.rs`, `restore.rs` | the log and the snapshots for the store; the first copy from the store |
+//! | `replica/` | a read replica: the database on views of a copy that follows the store |
 //! | `paths.rs` | the folders of the volume |
 //! | `process.rs` | the database's processes: starts them under a guard, checks and stops them |
 
@@ -44,6 +45,7 @@ mod preset;
 mod primary;
 mod process;
 mod program;
+mod replica;
 mod resolve;
 mod restore;
 mod run;

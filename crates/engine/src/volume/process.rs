@@ -1,6 +1,6 @@
 //! The processes of a database on this node: starts them under a guard, checks them and stops them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -75,7 +75,13 @@ impl Instance {
     /// `log/guard.log`.
     #[must_use]
     pub fn new(spec: DatabaseSpec, guard: GuardCommand) -> Self {
-        let (run, logs) = (spec.placeholders.dir.join("run"), spec.placeholders.dir.join("log"));
+        let dir = spec.placeholders.dir.clone();
+        Self::in_folder(spec, guard, &dir)
+    }
+
+    /// Like [`Instance::new`], with these files in `folder`.
+    pub(super) fn in_folder(spec: DatabaseSpec, guard: GuardCommand, folder: &Path) -> Self {
+        let (run, logs) = (folder.join("run"), folder.join("log"));
         let guard =
             GuardClient::new(guard, &run, logs.join("guard.log"), spec.process_folders(), ProcessFilter::Any);
         let spec = Arc::new(spec);
@@ -159,7 +165,8 @@ impl Instance {
         Err(self.start_failed(why).await)
     }
 
-    async fn start_failed(&self, why: String) -> EngineError {
+    /// The error for a start that has failed, with the end of the database's log.
+    pub(super) async fn start_failed(&self, why: String) -> EngineError {
         let new =
             bytes_added(self.log_length(), self.log_start.load(Ordering::Relaxed)).clamp(1, MAX_LOG_SHOWN);
         let text = tail(&self.log, new).await;

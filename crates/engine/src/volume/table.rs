@@ -27,6 +27,7 @@ use values::{
 pub struct DatabaseTable {
     command: Option<Spanned<String>>,
     args: Option<Vec<Spanned<String>>>,
+    replica_args: Option<Vec<Spanned<String>>>,
     #[serde(default)]
     env: BTreeMap<String, Spanned<String>>,
     #[serde(default)]
@@ -88,6 +89,7 @@ fn invalid<T: std::fmt::Debug>(
 pub struct PartialDescription {
     command: Option<Template>,
     args: Option<Vec<Template>>,
+    replica_args: Option<Vec<Template>>,
     env: BTreeMap<String, Template>,
     files: BTreeMap<String, Template>,
     user: Option<String>,
@@ -139,6 +141,8 @@ pub struct DatabaseDescription {
     /// `None`: the image runs its default command.
     pub(super) command: Option<Template>,
     pub(super) args: Vec<Template>,
+    /// The arguments that follow `args` on a read replica. They make the database refuse writes.
+    pub(super) replica_args: Vec<Template>,
     pub(super) env: BTreeMap<String, Template>,
     pub(super) files: BTreeMap<String, Template>,
     /// The user that the configuration names.
@@ -216,6 +220,7 @@ impl DatabaseTable {
         Ok(PartialDescription {
             command: self.command.as_ref().map(argument("database.command")).transpose()?,
             args: arguments(self.args.as_deref(), "database.args")?,
+            replica_args: arguments(self.replica_args.as_deref(), "database.replica_args")?,
             env: private("database.env", &self.env)?,
             files: private("database.files", &self.files)?,
             user: self.user.as_ref().map(|u| u.get_ref().clone()),

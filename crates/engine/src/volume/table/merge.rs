@@ -32,6 +32,7 @@ impl PartialDescription {
             // Otherwise the image runs the command of the preset.
             command: self.command.or(if image && self.args.is_some() { None } else { defaults.command }),
             args: self.args.or(if other { None } else { defaults.args }),
+            replica_args: self.replica_args.or(if other { None } else { defaults.replica_args }),
             env: merged(defaults.env, self.env),
             files: merged(defaults.files, self.files),
             user: self.user.or(defaults.user),
@@ -64,6 +65,7 @@ impl PartialDescription {
         Some(DatabaseDescription {
             command: self.command,
             args: self.args.unwrap_or_default(),
+            replica_args: self.replica_args.unwrap_or_default(),
             env: self.env,
             files: self.files,
             user: self.user,

@@ -1,0 +1,22 @@
+//! The read replica of a database on a volume.
+//!
+//! The database can't apply a log while it runs. So the log goes into the replica's volume, and the database
+//! starts again and again, each time on a newer view of this volume.
+//!
+//! | file | content |
+//! |---|---|
+//! | `volume_replica.rs` | the [`crate::ReplicaDatabase`] |
+//! | `copy.rs` | the replica's volume, and what the tasks know about it |
+//! | `refresher.rs` | the task that replaces one view by the next |
+//! | `slot.rs` | the two folders in which the views take turns |
+//! | `view_database.rs` | a mounted view with its database |
+//! | `session.rs` | a client's connection, which keeps its view open |
+
+mod copy;
+mod refresher;
+mod session;
+mod slot;
+mod view_database;
+mod volume_replica;
+
+pub(super) use volume_replica::VolumeReplica;
