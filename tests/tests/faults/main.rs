@@ -30,6 +30,7 @@ mod power;
 mod process_faults;
 mod replica;
 mod replica_routing;
+mod replica_volume;
 mod restore;
 mod semisync;
 mod semisync_adopt;
