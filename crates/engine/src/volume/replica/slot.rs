@@ -10,7 +10,7 @@ use trine_volume::{DirectoryStorage, MAX_VIEWS, detach_stale_mounts};
 use crate::common::files::remove_tree;
 use crate::common::safe_fs;
 use crate::guard::blocking;
-use crate::volume::{DatabaseSpec, Instance, Placeholders, VolumeConfig};
+use crate::volume::{DatabaseSpec, Instance, ListenAddress, Placeholders, VolumeConfig};
 use crate::{EngineError, ProcessState};
 
 /// The names of the slots, in the replica's folder. They are short, because sockets have their paths there.
@@ -93,6 +93,14 @@ impl ViewSlot {
             return Err(EngineError::Config(
                 "a read replica runs two databases at a time, which can't share a working directory below \
                  {dir}: set database.workdir to {run} or {data}"
+                    .to_owned(),
+            ));
+        }
+        // The checks and the sessions would reach the database of the other view, or that of a node.
+        if matches!(&spec.listen, ListenAddress::Unix(socket) if !socket.starts_with(&self.folder)) {
+            return Err(EngineError::Config(
+                "a read replica runs two databases at a time, which can't share a socket: set \
+                 database.listen to a path in {run}"
                     .to_owned(),
             ));
         }
