@@ -93,6 +93,7 @@ impl ReplicaDatabase for VolumeReplica {
         }
         *running = None;
         self.status.send_replace(ViewsStatus::default());
+        self.is_disk_full.store(false, Ordering::Relaxed);
         self.copy.close().await;
         for slot in ViewSlot::all(&self.config) {
             slot.clear().await?;
