@@ -52,7 +52,7 @@ pub(crate) async fn respond<T: Serialize>(work: impl Future<Output = Result<T, A
 /// The answer to a request that the agent has refused.
 pub(crate) fn refusal_response(refusal: &ApiError) -> Response {
     let status = match refusal.code {
-        ErrorCode::Failed | ErrorCode::NoMajority => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::Failed | ErrorCode::NoMajority | ErrorCode::NotYet => StatusCode::SERVICE_UNAVAILABLE,
         ErrorCode::Unknown => StatusCode::GATEWAY_TIMEOUT,
         ErrorCode::WrongUse => StatusCode::BAD_REQUEST,
         ErrorCode::Unsafe => StatusCode::CONFLICT,

@@ -119,7 +119,9 @@ impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
         let exit = match &e {
             ClientError::Refused(r) => match r.code {
-                ErrorCode::Failed | ErrorCode::Unknown | ErrorCode::Unauthorized => Exit::Failed,
+                ErrorCode::Failed | ErrorCode::NotYet | ErrorCode::Unknown | ErrorCode::Unauthorized => {
+                    Exit::Failed
+                }
                 ErrorCode::WrongUse => Exit::WrongUse,
                 ErrorCode::Unsafe | ErrorCode::NoMajority => Exit::Unsafe,
             },
@@ -138,6 +140,9 @@ impl From<ClientError> for Failure {
                 "bring another node back. If the missing nodes are permanently lost: \
                  trine failover --accept-data-loss",
             ),
+            ClientError::Refused(r) if r.code == ErrorCode::NotYet => {
+                Some("the node goes on with this: run the command again; --timeout waits longer")
+            }
             ClientError::Unknown { .. } => MAYBE_ACCEPTED_HINT,
             ClientError::Refused(r) if r.code == ErrorCode::Unknown => MAYBE_ACCEPTED_HINT,
             _ => None,

@@ -46,8 +46,9 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         let request = Request::Failover { to: args.to.clone() };
         return change_primary(&client, &args.options, &before, &request, args.to.as_ref()).await;
     }
-    let mut estimate =
-        client.request(&Request::AcceptDataLoss { node: args.to.clone(), confirm: false }).await?;
+    let timeout = Duration::from_secs(args.options.timeout);
+    let ask = |node| Request::AcceptDataLoss { node, confirm: false };
+    let mut estimate = wait::until_accepted(&client, &ask(args.to.clone()), timeout).await?;
     // Confirm exactly the node that the estimate is about, and ask this node itself if possible. Without a
     // majority, only this node can continue, and it may know more of the other nodes' positions than the node
     // that answered first.
@@ -57,7 +58,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let store_end = |accepted: &Accepted| accepted.estimate.as_ref()?.store_position.clone();
     let mut in_store = store_end(&estimate);
     if let Some(itself) = &itself
-        && let Ok(own) = itself.request(&Request::AcceptDataLoss { node: node.clone(), confirm: false }).await
+        && let Ok(own) = wait::until_accepted(itself, &ask(node.clone()), timeout).await
     {
         in_store = store_end(&own).or(in_store);
         if known_loss(&own) > known_loss(&estimate) {
@@ -75,7 +76,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     if let Some(consequence) = request.consequence(&before).filter(|_| !args.yes) {
         confirm(&before, consequence)?;
     }
-    let accepted = itself.as_ref().unwrap_or(&client).request(&request).await?;
+    let accepted = wait::until_accepted(itself.as_ref().unwrap_or(&client), &request, timeout).await?;
     if !args.options.target.json {
         print::note(&accepted.message);
     }
@@ -86,7 +87,6 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         let leads = s.epoch > before.epoch && s.primary.is_some();
         leads && (s.writable || led_since.get_or_init(Instant::now).elapsed() >= WRITES_TIMEOUT)
     };
-    let timeout = Duration::from_secs(args.options.timeout);
     let status =
         wait::until_done(itself.as_ref().unwrap_or(&client), &accepted, is_done, None, timeout).await?;
     print_primary(&args.options, &status)
@@ -105,8 +105,7 @@ fn store_has_more(end: &str) -> Failure {
     }
     Failure::not_safe(format!("the store has log up to {end}, which this failover would lose"))
         .hint("nothing was changed; a restore in place keeps this log, but needs a second node")
-        .add_hint("before you stop the agent, run: trine restore --in-place --to latest --dry-run")
-        .add_hint("after a restart of the agent, this failover may no longer be possible")
+        .add_hint("to see the plan, run: trine restore --in-place --to latest --dry-run")
         .add_hint("to go on without this log, add --ignore-store")
 }
 

@@ -3,13 +3,20 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trine_api::{Accepted, Client, NodeRole, NodeState, NodeStatus, RequestMonitor, RequestProgress, Status};
+use trine_api::{
+    Accepted, Client, ClientError, ErrorCode, NodeRole, NodeState, NodeStatus, Request, RequestMonitor,
+    RequestProgress, Status,
+};
 use trine_protocol::NodeName;
 
 use crate::failure::{CliResult, Failure};
+use crate::print;
 use crate::progress::ProgressDisplay;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause before a request is repeated that the cluster still prepares.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The hint for an alarm that no primary can be elected safely.
 pub(crate) const IMPOSSIBLE_ELECTION_HINT: &str =
@@ -21,6 +28,27 @@ pub(crate) const TIMEOUT_HINT: &str =
 
 /// Checks from the status whether a request is done, if the cluster does not report that itself.
 pub(crate) type DonePredicate<'a> = &'a (dyn Fn(&Status) -> bool + Sync);
+
+/// Repeats a request while a node prepares it, and says what the node does.
+pub(crate) async fn until_accepted(
+    client: &Client,
+    request: &Request,
+    timeout: Duration,
+) -> CliResult<Accepted> {
+    let (began, mut said) = (Instant::now(), String::new());
+    loop {
+        match client.request(request).await {
+            Err(ClientError::Refused(r)) if r.code == ErrorCode::NotYet && began.elapsed() < timeout => {
+                if said != r.message {
+                    print::note(&r.message);
+                    said = r.message;
+                }
+            }
+            answer => return Ok(answer?),
+        }
+        sleep(REPEAT_INTERVAL).await;
+    }
+}
 
 /// Waits until a request is done. `shown` is the node whose progress is shown.
 pub(crate) async fn until_done(

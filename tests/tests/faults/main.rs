@@ -38,6 +38,7 @@ mod store;
 mod store_mysql;
 mod store_verification;
 mod store_volume;
+mod survivor;
 mod switchover;
 mod sync_rules;
 mod torture;

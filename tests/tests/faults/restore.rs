@@ -37,18 +37,24 @@ fn on_redis(cluster: &Cluster, command: Vec<&'static str>) -> Result<RedisReply>
     cluster.as_client(async move |dsn| RedisSession::connect(&dsn, SOON).await?.request(&command).await)
 }
 
-/// Commits a letter. Returns a time that has it.
-fn add_step(cluster: &Cluster, step: &'static str) -> Result<String> {
+/// Commits a letter.
+pub(crate) fn commit_step(cluster: &Cluster, step: &'static str) -> Result<()> {
     if cluster.is_on_volume() {
         on_redis(cluster, vec!["APPEND", "steps", step])?;
     } else {
         on_primary(cluster, "create table if not exists steps (step char(1) primary key)")?;
         on_primary(cluster, &format!("insert into steps values ('{step}')"))?;
     }
+    Ok(())
+}
+
+/// Commits a letter. Returns a time that has it.
+fn add_step(cluster: &Cluster, step: &'static str) -> Result<String> {
+    commit_step(cluster, step)?;
     wait_restorable(cluster)
 }
 
-fn check_steps(cluster: &Cluster, expected: &str) -> Result<()> {
+pub(crate) fn check_steps(cluster: &Cluster, expected: &str) -> Result<()> {
     let found = match cluster.test_database() {
         TestDatabase::Postgres => {
             on_primary(cluster, "select string_agg(step, '' order by step) from steps")?

@@ -14,6 +14,7 @@ mod route_table;
 mod serving;
 mod store_claim;
 mod store_state;
+mod survivor_state;
 mod task_metrics;
 mod ticks;
 mod voter;
@@ -56,6 +57,7 @@ pub(crate) use store_state::{
     BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreState,
     StoreTask,
 };
+pub(crate) use survivor_state::{SurvivorState, SurvivorTask};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
 pub(crate) use voter::LocalVoter;
@@ -169,6 +171,8 @@ pub(crate) struct ReconcilerState {
     pub(crate) needs: Option<Repair>,
     /// How many times in a row the database has failed to start on its copy.
     pub(crate) start_failures: u32,
+    /// The work for a person who accepts data loss.
+    pub(crate) survivor: SurvivorState,
     /// What the reconciler is doing now, for people. `None`: nothing in particular.
     pub(crate) work: Option<&'static str>,
     /// The latest error, for people.
@@ -223,6 +227,15 @@ impl Node {
             needs: self.reconciler.borrow().needs,
         };
         goal(&self.state(), self.me(), condition)
+    }
+
+    /// Whether the reconciler may do `task` now. The task must not keep the node from a primary.
+    pub(crate) fn allows(&self, task: SurvivorTask) -> bool {
+        let has_leader = self.consensus.leader().borrow().is_some();
+        let is_needed = match task {
+            SurvivorTask::ReadPosition => !has_leader,
+        };
+        is_needed && self.serving.epoch().is_none()
     }
 
     /// Changes the state of the reconciler. If that changes anything, the controller gets a report at once.

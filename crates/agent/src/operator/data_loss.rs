@@ -1,7 +1,6 @@
 //! Accepts data loss. When the remaining nodes can't prove that they have all commits, a person decides. This
 //! person sees an estimate of the loss first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +11,10 @@ use trine_store::Store;
 
 use super::request::{propose, read_state};
 use super::status::status;
+use super::survivors::{RESPONSE_TIMEOUT, Survivors, reachable_positions, read_positions};
 use crate::node::Node;
 use crate::node::PositionHistory;
 use crate::restart::RestartReason;
-
-/// How long another node may take to report its position.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the store may take to say how far its log reaches.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +27,7 @@ pub(crate) async fn accept(
     confirm: bool,
 ) -> Result<Accepted, ApiError> {
     let state = node.state();
-    let present = reachable_positions(node).await;
+    let mut present = reachable_positions(node).await;
     // For a moment, a primary that has just failed still counts as writable.
     let answers = state.primary().is_some_and(|primary| present.contains_key(primary));
     if answers && !matches!(state.epoch_state, EpochState::Electing { .. }) && status(node).writable {
@@ -40,11 +37,16 @@ pub(crate) async fn accept(
     }
     let voters = node.config.voters().filter(|voter| present.contains_key(&voter.name)).count();
     let is_majority = 2 * voters > node.config.voters().count();
+    let mut reasons = Vec::new();
+    if !is_majority {
+        reasons = read_positions(node, &mut present, to.as_ref()).await?;
+    }
     let Some((winner, position)) = most_advanced(present, to.as_ref()) else {
-        return Err(ApiError::failed(match &to {
-            Some(to) => format!("{to} does not answer, or has no copy of the data"),
-            None => "no node that answers has a copy of the data".to_owned(),
-        }));
+        let what = match &to {
+            Some(to) => format!("{to} does not answer, or has no usable copy of the data"),
+            None => "no node that answers has a usable copy of the data".to_owned(),
+        };
+        return Err(ApiError::failed([vec![what], reasons].concat().join("; ")));
     };
     let mut estimate = estimate_loss(
         &node.positions(),
@@ -135,8 +137,7 @@ fn add_verdict(estimate: &mut LossEstimate, later: Option<Option<String>>, end: 
         (_, Some(Some(end))) => {
             let verdict = format!(
                 "The store reaches further than {name}, to {end}. A restore in place keeps these commits, \
-                 but needs a second node. Run `trine restore --in-place --to latest --dry-run` before you \
-                 stop the agent of {name}"
+                 but needs a second node. See `trine restore --in-place --to latest --dry-run`"
             );
             estimate.store_position = Some(end);
             verdict
@@ -147,28 +148,8 @@ fn add_verdict(estimate: &mut LossEstimate, later: Option<Option<String>>, end: 
     estimate.text = format!("{}. {verdict}", estimate.text);
 }
 
-/// The nodes that answer now, with the positions of their data, if they have any. Earlier reports of other
-/// nodes are ignored, because a node that does not answer can't lead.
-async fn reachable_positions(node: &Node) -> BTreeMap<NodeName, Option<Position>> {
-    let asked = node.config.other_members().map(|member| async {
-        let response: Result<Option<Position>, _> =
-            node.peers.call(&member.name, "node/position", &(), RESPONSE_TIMEOUT).await;
-        Some((member.name.clone(), response.ok()?))
-    });
-    let others = futures::future::join_all(asked).await.into_iter().flatten();
-    others.chain([(node.me().clone(), own_position(node))]).collect()
-}
-
-/// The position of this node's data.
-pub(crate) fn own_position(node: &Node) -> Option<Position> {
-    crate::observe::own_report(node).report.position
-}
-
 /// Of the nodes that may lead, the one with the most data.
-fn most_advanced(
-    present: BTreeMap<NodeName, Option<Position>>,
-    to: Option<&NodeName>,
-) -> Option<(NodeName, Position)> {
+fn most_advanced(present: Survivors, to: Option<&NodeName>) -> Option<(NodeName, Position)> {
     let copies = present.into_iter().filter_map(|(node, position)| Some((node, position?)));
     copies.filter(|(n, _)| to.is_none_or(|to| to == n)).max_by_key(|(_, p)| *p)
 }

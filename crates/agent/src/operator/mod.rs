@@ -14,6 +14,7 @@ mod patroni;
 mod preview;
 mod request;
 mod status;
+mod survivors;
 mod switchover;
 #[cfg(test)]
 mod tests;
@@ -21,11 +22,11 @@ mod troubles;
 mod verify;
 
 pub(crate) use control::NodeControl;
-pub(crate) use data_loss::own_position;
 pub(crate) use doctor::own_findings;
 pub(crate) use drill::end_own_database;
 pub(crate) use drill_runner::{drill_database, run_drills};
 pub(crate) use status::status;
+pub(crate) use survivors::{own_position, read_own_position};
 pub(crate) use switchover::{
     check_successor, check_switchover, switchover_blocker, wait_drained, wait_for_successor,
 };

@@ -20,8 +20,8 @@ use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
-    check_successor, check_switchover, end_own_database, own_findings, own_position, start_verification,
-    switchover_blocker,
+    check_successor, check_switchover, end_own_database, own_findings, own_position, read_own_position,
+    start_verification, switchover_blocker,
 };
 use crate::store::{accept_order, next_sample};
 
@@ -111,6 +111,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
     match method {
         GREETING => response_body(&own_greeting(node)),
         "node/position" => response_body(&own_position(node)),
+        "node/read-position" => response_body(&read_own_position(node)),
         "alarms/check" => {
             let request: CheckRequest = parse(&body)?;
             response_body(&own_checks(node, &request).await)

@@ -8,6 +8,7 @@ mod create;
 mod follow;
 mod lead;
 mod seal;
+mod survivor;
 #[cfg(test)]
 mod tests;
 
@@ -79,6 +80,10 @@ pub(crate) async fn run_reconciler(node: Arc<Node>) {
     let mut backoff = Backoff::default();
     loop {
         changes.mark_seen();
+        if survivor::present_task(&node).is_some() {
+            survivor::run_tasks(&node).await;
+            continue;
+        }
         let goal = node.goal();
         let outcome = tokio::select! {
             outcome = reconcile(&node, &goal) => outcome,
@@ -194,6 +199,11 @@ async fn reconcile(node: &Arc<Node>, goal: &Goal) -> Result<Outcome, ReconcileEr
     }
 }
 
+/// Whether the reconciler still has to work towards `goal`.
+fn is_current(node: &Node, goal: &Goal) -> bool {
+    node.goal() == *goal && survivor::present_task(node).is_none()
+}
+
 /// The progress of this node as the leader of `epoch`.
 fn leader_progress(node: &Node, epoch: Epoch) -> LeaderProgress {
     let reconciler = node.reconciler.borrow();
@@ -244,13 +254,13 @@ impl ChangeWatcher {
     }
 
     async fn wait_other_goal_or_context(&mut self, node: &Node, goal: &Goal, retry_context: &RetryContext) {
-        while node.goal() == *goal && RetryContext::of(node) == *retry_context {
+        while is_current(node, goal) && RetryContext::of(node) == *retry_context {
             self.wait_any().await;
         }
     }
 
     async fn wait_other_goal(&mut self, node: &Node, goal: &Goal) {
-        while node.goal() == *goal {
+        while is_current(node, goal) {
             self.wait_any().await;
         }
     }

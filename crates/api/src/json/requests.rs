@@ -169,6 +169,11 @@ impl ApiError {
         Self { code: ErrorCode::Failed, message: message.into() }
     }
 
+    /// The cluster prepares the request. The caller repeats it.
+    pub fn not_yet(message: impl Into<String>) -> Self {
+        Self { code: ErrorCode::NotYet, message: message.into() }
+    }
+
     /// Too few voters answer, so nothing was changed.
     pub fn no_majority(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::NoMajority, message: message.into() }
@@ -203,6 +208,8 @@ pub enum ErrorCode {
     /// The node that was asked reaches too few voters for a safe decision. Another node may reach more. Exit
     /// code 3.
     NoMajority,
+    /// A node prepares the request, and nothing is decided yet. Repeat the request. Exit code 1.
+    NotYet,
     /// The cluster may have accepted the request. Check that before the request is repeated. Exit code 1.
     Unknown,
     /// The token is missing or wrong. Exit code 1.

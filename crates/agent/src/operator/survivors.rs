@@ -1,0 +1,144 @@
+//! Finds the nodes that are left, and the positions of their data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trine_api::ApiError;
+use trine_protocol::{CopyState, NodeName, Position};
+
+use crate::node::{Node, SurvivorTask};
+
+/// How long another node may take to report its position.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The nodes that answer, with the positions of their data, if they have any.
+pub(super) type Survivors = BTreeMap<NodeName, Option<Position>>;
+
+/// A node's answer to the request to read its position, although there is no election.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PositionAnswer {
+    /// The data reaches this position.
+    Known(Position),
+    /// The node starts its database. Ask again.
+    Pending,
+    /// The node has no usable copy: the reason, for people.
+    Unusable(String),
+}
+
+/// Asks all nodes. Earlier reports of other nodes are ignored, because a node that does not answer can't
+/// lead.
+pub(super) async fn reachable_positions(node: &Node) -> Survivors {
+    let asked = node.config.other_members().map(|member| async {
+        let response: Result<Option<Position>, _> =
+            node.peers.call(&member.name, "node/position", &(), RESPONSE_TIMEOUT).await;
+        Some((member.name.clone(), response.ok()?))
+    });
+    let others = futures::future::join_all(asked).await.into_iter().flatten();
+    others.chain([(node.me().clone(), own_position(node))]).collect()
+}
+
+/// Without a majority: lets the survivors whose databases do not run read their positions. With `to`, only
+/// this node. Returns why nodes have no position, for people.
+///
+/// # Errors
+/// A node has not read its position yet. It may have the most data.
+pub(super) async fn read_positions(
+    node: &Node,
+    survivors: &mut Survivors,
+    to: Option<&NodeName>,
+) -> Result<Vec<String>, ApiError> {
+    let (mut pending, mut reasons) = (None, Vec::new());
+    for (name, position) in survivors.iter_mut().filter(|(name, _)| to.is_none_or(|to| to == *name)) {
+        let answer = if name == node.me() {
+            Ok(read_own_position(node))
+        } else {
+            node.peers.call(name, "node/read-position", &(), RESPONSE_TIMEOUT).await
+        };
+        match answer {
+            Ok(PositionAnswer::Known(read)) => *position = Some(read),
+            Ok(PositionAnswer::Pending) => pending = Some(name),
+            Ok(PositionAnswer::Unusable(why)) => {
+                *position = None;
+                reasons.push(format!("{name}: {why}"));
+            }
+            // An earlier version does not know the call.
+            Err(error) => tracing::debug!(node = %name, %error, "the node does not read its position"),
+        }
+    }
+    match pending {
+        Some(name) => Err(ApiError::not_yet(format!("{name} starts its database, to read its position"))),
+        None => Ok(reasons),
+    }
+}
+
+/// The position of this node's data.
+pub(crate) fn own_position(node: &Node) -> Option<Position> {
+    let sealed = node.reconciler.borrow().survivor.position.clone();
+    sealed.and_then(Result::ok).or_else(|| node.inspection.borrow().position)
+}
+
+/// The position of this node's data. If it is unknown, the reconciler begins to read it. A failure is
+/// answered once, and the next call tries again.
+pub(crate) fn read_own_position(node: &Node) -> PositionAnswer {
+    let (seen, may_read) = (node.inspection.borrow().clone(), node.allows(SurvivorTask::ReadPosition));
+    if seen.copy != CopyState::Complete {
+        return PositionAnswer::Unusable("it has no complete copy".to_owned());
+    }
+    let mut answer = PositionAnswer::Pending;
+    node.update_reconciler(|r| {
+        // Until the end of a seal, a database that has just started shows less than it has.
+        let is_sealing = r.survivor.task.is_some() || r.sealed.is_some_and(|(_, read)| read.is_none());
+        match (r.survivor.position.clone(), seen.position.filter(|_| !is_sealing)) {
+            (Some(Err(why)), _) => {
+                r.survivor.position = None;
+                answer = PositionAnswer::Unusable(why);
+            }
+            (Some(Ok(position)), _) | (None, Some(position)) => answer = PositionAnswer::Known(position),
+            (None, None) if may_read => {
+                r.survivor.task.get_or_insert(SurvivorTask::ReadPosition);
+            }
+            (None, None) => {}
+        }
+    });
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use trine_engine::ProcessState;
+
+    use super::*;
+    use crate::reconciler::run_reconciler;
+    use crate::testing::{POSITION, TestNode, wait_until};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_survivor_is_sealed_only_on_request_and_only_until_consensus_is_back() {
+        for primary in ["n1", "n2"] {
+            let t = TestNode::new("n1").await;
+            t.consensus.begin_epoch(5);
+            t.consensus.elect(primary, POSITION);
+            t.consensus.open();
+            t.engine.change(|seen| (seen.process, seen.position) = (ProcessState::Stopped, None));
+            t.node.inspect().await;
+            tokio::spawn(run_reconciler(t.node.clone()));
+            let task = || t.node.reconciler.borrow().survivor.task;
+            t.consensus.set_leader(Some("n2"));
+            assert_eq!((read_own_position(&t.node), task()), (PositionAnswer::Pending, None));
+
+            t.consensus.set_leader(None);
+            t.engine.hold("seal");
+            assert_eq!(read_own_position(&t.node), PositionAnswer::Pending);
+            t.engine.called("seal").await;
+            t.engine.change(|seen| seen.position = Some(POSITION));
+            t.node.inspect().await;
+            assert_eq!(read_own_position(&t.node), PositionAnswer::Pending, "the seal has not ended");
+            t.engine.resume();
+            wait_until(|| read_own_position(&t.node) == PositionAnswer::Known(POSITION)).await;
+            assert_eq!(t.node.reconciler.borrow().sealed, None, "an election could use the position");
+
+            t.consensus.set_leader(Some("n2"));
+            wait_until(|| task().is_none()).await;
+        }
+    }
+}
