@@ -14,6 +14,7 @@ mod common;
 mod compare;
 mod container_error;
 mod error;
+mod fetched_backup;
 mod finding;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -49,6 +50,7 @@ use trine_protocol::{Epoch, Moment, NodeName};
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
 pub use error::EngineError;
+pub use fetched_backup::FetchedBackup;
 pub use finding::{Finding, Severity};
 pub use history::{EpochHistory, Fork};
 pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
@@ -243,6 +245,25 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         identity: Option<CopyId>,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError>;
+
+    /// Like [`rebuild_from`](Self::rebuild_from), but the new copy is a base backup with the log from the
+    /// store. The log is replayed before the replacement. The copy keeps its epochs and begins none, so it
+    /// can follow a primary whose log contains its own.
+    ///
+    /// The caller makes sure that the log has all that the old copy has acknowledged.
+    ///
+    /// # Errors
+    /// Those of [`rebuild_from`](Self::rebuild_from), [`EngineError::RestoreFailed`], [`EngineError::Store`],
+    /// or [`EngineError::Unsupported`].
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        stopped: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let _ = (backup, stopped, progress);
+        Err(EngineError::Unsupported { operation: "restore a node of", kind: self.kind() })
+    }
 
     /// On any running database: makes `setting` the sync rule that commits wait for. When this method
     /// returns, every process of the running database uses the new rule.

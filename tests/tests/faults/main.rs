@@ -35,6 +35,7 @@ mod semisync_agents;
 mod semisync_repairs;
 mod solo;
 mod store;
+mod store_copies;
 mod store_mysql;
 mod store_verification;
 mod store_volume;

@@ -19,7 +19,11 @@ use trine_tests::{Cluster, Options, checks, wait_until};
 const SOON: Duration = Duration::from_secs(60);
 
 /// Runs `body` on a new cluster with a store. A failure shows the cluster's logs.
-fn with_cluster(name: &str, options: Options, body: fn(&Cluster, &TestStore) -> Result<()>) -> Result<()> {
+pub(crate) fn with_cluster(
+    name: &str,
+    options: Options,
+    body: fn(&Cluster, &TestStore) -> Result<()>,
+) -> Result<()> {
     let _lock = lock_machine()?;
     let store = TestStore::create(name)?;
     let cluster = Cluster::up(name, &store.options(options))?;

@@ -171,6 +171,8 @@ pub(crate) struct ReconcilerState {
     pub(crate) needs: Option<Repair>,
     /// How many times in a row the database has failed to start on its copy.
     pub(crate) start_failures: u32,
+    /// When this node last worked on a new copy from the store.
+    pub(crate) store_copy_at: Option<Moment>,
     /// The work for a person who accepts data loss.
     pub(crate) survivor: SurvivorState,
     /// What the reconciler is doing now, for people. `None`: nothing in particular.

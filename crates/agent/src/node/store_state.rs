@@ -1,13 +1,14 @@
 //! What the tasks for the store share, and the messages between the nodes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
 use trine_engine::{BackupSource, OffsetUnit};
+use trine_platform::RelayThreads;
 use trine_protocol::{Epoch, Moment, NodeName};
 use trine_store::{LogHistory, Mark, Marks, Store};
 
@@ -19,6 +20,8 @@ const MAX_SAMPLE_AGE: Duration = Duration::from_secs(1);
 pub(crate) struct StoreState {
     /// The log and the files of the database.
     pub(crate) source: Option<Arc<dyn BackupSource>>,
+    /// The threads for work with the store. They are set before the store is open.
+    pub(crate) threads: OnceLock<RelayThreads>,
     /// The store, once it is open.
     pub(crate) open: watch::Sender<Option<OpenStore>>,
     /// The latest order of the newest primary.

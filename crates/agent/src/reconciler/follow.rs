@@ -10,6 +10,7 @@ use trine_protocol::{
     Change, ClusterState, CopyState, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Repair,
 };
 
+use super::store_copy::try_store_copy;
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
 use crate::node::{FenceReason, Node};
@@ -139,7 +140,7 @@ pub(super) async fn follow(
 
 /// Whether the cluster can do without this node's copy: the epoch is open, and every sync rule in force names
 /// standbys, but not this node. Then other nodes have every acknowledged commit.
-fn is_redundant(state: &ClusterState, me: &NodeName) -> bool {
+pub(super) fn is_redundant(state: &ClusterState, me: &NodeName) -> bool {
     let rules = state.rules_in_force();
     let enough = |r: &&trine_protocol::SyncRule| !r.standbys.is_empty() && r.nodes().all(|n| n != me);
     state.leadership().is_some_and(|led| led.opened) && !rules.is_empty() && rules.iter().all(enough)
@@ -236,12 +237,21 @@ async fn rebuild(
     // with the old one.
     let cut_off = ReplicationStopped::of(&*node.engine).await;
     node.update_reconciler(|r| r.following = None);
-    node.engine
-        .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
-        .await
-        .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
+    // A person who asks for a rebuild doubts the data, and the store may have the same damage.
+    let is_requested = rebuild_request(&node.state(), node.me()).is_some();
+    let backup = if is_requested { None } else { try_store_copy(node, primary, history).await };
+    let text = if let Some(backup) = backup {
+        format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
+    } else {
+        node.progress.send_replace(trine_engine::Progress::default());
+        node.update_reconciler(|r| r.work = Some("copying the primary's data"));
+        node.engine
+            .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
+            .await
+            .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
+        format!("{} has a fresh copy of the data of {primary}", node.me())
+    };
     node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
-    let text = format!("{} has a fresh copy of the data of {primary}", node.me());
     node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
     node.update_reconciler(|r| {
         r.needs = None;
@@ -252,13 +262,18 @@ async fn rebuild(
     Ok(Outcome::RetrySoon)
 }
 
+/// The number of the operator's request to rebuild this node, if there is one.
+fn rebuild_request(state: &ClusterState, me: &NodeName) -> Option<u64> {
+    match &state.request {
+        Some((number, OperatorRequest::Rebuild { node })) if node == me => Some(*number),
+        _ => None,
+    }
+}
+
 /// Marks the operator's rebuild request as done, and waits until this node's state shows that. Otherwise the
 /// next goal would be another rebuild.
 async fn finish_rebuild_request(node: &Arc<Node>) {
-    let asked = |state: &ClusterState| match &state.request {
-        Some((number, OperatorRequest::Rebuild { node: asked })) if asked == node.me() => Some(*number),
-        _ => None,
-    };
+    let asked = |state: &ClusterState| rebuild_request(state, node.me());
     let mut states = node.consensus.state();
     while let Some(number) = asked(&node.state()) {
         let _ = node.propose(Change::EndRequest { number, outcome: Ok(()) }).await;

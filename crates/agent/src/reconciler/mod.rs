@@ -8,6 +8,7 @@ mod create;
 mod follow;
 mod lead;
 mod seal;
+mod store_copy;
 mod survivor;
 #[cfg(test)]
 mod tests;

@@ -8,11 +8,14 @@
 //! Nothing here is in consensus, and nothing needs a fence: two shippers write the same bytes, and the store
 //! never restores what a stale primary has written. No commit and no failover waits for these tasks.
 //! Only in a group of one, the start and the clean stop do (`admission.rs`).
+//!
+//! A node that needs a new copy reads the store, too (`fetch.rs`).
 
 mod admission;
 mod backup;
 mod connection;
 mod coordinator;
+mod fetch;
 mod resume;
 mod schedule;
 mod shipper;
@@ -25,7 +28,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_engine::BackupSource;
-use trine_platform::RelayThreads;
+use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::ClusterState;
 
 use crate::config::StoreConfig;
@@ -33,6 +36,7 @@ use crate::node::Node;
 
 pub(crate) use admission::{fence_when_lost, ship_rest};
 pub(crate) use coordinator::next_sample;
+pub(crate) use fetch::{BackupFolder, FetchError, plan_latest};
 pub(crate) use schedule::request_backup;
 pub(crate) use shipper::accept_order;
 pub use verifier::VERIFIER_VERSION;
@@ -53,6 +57,11 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
     let Some((config, source)) = node.config.store.clone().zip(node.store.source.clone()) else {
         return std::future::pending().await;
     };
+    let dir = node.config.dir.clone();
+    let _ = threads
+        .run(async { Blocking::Threads.run(move || BackupFolder::remove_abandoned(&dir)).await })
+        .await;
+    let _ = node.store.threads.set(threads.clone());
     let context = Arc::new(Context { node, config, source });
     loop {
         let cx = context.clone();

@@ -9,11 +9,18 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use super::files::{remove_tree, sync_dir};
 use crate::EngineError;
 
-/// Replaces the old copy with the complete new copy, and removes the old copy. After a crash at any point,
-/// either one of the copies is in place, or [`finish_replacement`] puts one in place. All paths are folders
-/// in `dir`.
-pub(crate) fn replace_copy(dir: &Path, data: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
+/// Replaces the old copy with the complete new copy, and removes the old copy or moves it to `keep_old_as`.
+/// After a crash at any point, either one of the copies is in place, or [`finish_replacement`] puts one in
+/// place. All paths are folders in `dir`.
+pub(crate) fn replace_copy(
+    dir: &Path,
+    data: &Path,
+    fresh: &Path,
+    old: &Path,
+    keep_old_as: Option<&Path>,
+) -> Result<(), EngineError> {
     install_copy(dir, data, fresh, old)?;
+    keep_old_as.map_or(Ok(()), |to| keep_old_copy(dir, fresh, old, to))?;
     remove_tree(fresh)?;
     remove_tree(old)
 }
@@ -29,6 +36,14 @@ pub(crate) fn install_copy(dir: &Path, data: &Path, fresh: &Path, old: &Path) ->
         Err(_) => fs::rename(data, old).and_then(|()| fs::rename(fresh, data)),
     };
     done.map_err(failed)?;
+    sync_dir(dir)
+}
+
+/// After [`install_copy`]: moves the old copy to `to`, if there was one.
+pub(crate) fn keep_old_copy(dir: &Path, fresh: &Path, old: &Path, to: &Path) -> Result<(), EngineError> {
+    if let Some(from) = [fresh, old].into_iter().find(|from| from.exists()) {
+        fs::rename(from, to).map_err(EngineError::io("move the old copy to", to))?;
+    }
     sync_dir(dir)
 }
 

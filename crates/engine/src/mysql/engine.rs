@@ -23,9 +23,9 @@ use crate::common::inspection_runner::InspectionRunner;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
 use crate::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
-    FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
+    Finding, FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState,
+    Progress, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 
 /// The database on this node.
@@ -176,6 +176,16 @@ impl Engine for MysqlEngine {
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
         self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let progress = progress.clone();
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {

@@ -28,8 +28,8 @@ use crate::common::threads::Threads;
 use crate::guard::GuardClient;
 use crate::guard::process_tree::ProcessFilter;
 use crate::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, Finding,
-    FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
+    Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
     ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 
@@ -233,6 +233,16 @@ impl Engine for PostgresEngine {
     ) -> Result<(), EngineError> {
         let (this, upstream, progress) = (self.inner(), upstream.clone(), progress.clone());
         self.threads.run(async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (this, progress) = (self.inner(), progress.clone());
+        self.threads.run(async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {

@@ -14,6 +14,7 @@ use super::roles;
 use super::session::PgSession;
 use crate::common::account::Account;
 use crate::common::tool::configure_command;
+use crate::guard::process_tree;
 use crate::{EngineError, common::startup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -91,7 +92,16 @@ impl PrivateRun<'_> {
         let log = self.folder.join("log");
         let done = async {
             let open = || PgSession::open(&self.folder, 5432, "", "postgres");
-            let session = startup::private_session(&mut server, &log, POLL_INTERVAL, open).await?;
+            let mut before = None;
+            let session = loop {
+                let opened = startup::private_session(&mut server, &log, POLL_INTERVAL, &open).await;
+                // A base backup accepts no session before it is consistent, however long this takes.
+                let now = server.id().and_then(replay_title);
+                if opened.is_ok() || now.is_none() || now == before {
+                    break opened?;
+                }
+                before = now;
+            };
             work(session).await
         };
         let done = done.await;
@@ -155,4 +165,10 @@ impl PrivateRun<'_> {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         command.spawn().map_err(EngineError::io("run", self.binaries.program("postgres")))
     }
+}
+
+/// The title of the process that replays the log. The title names the WAL file that the process reads.
+fn replay_title(postmaster: u32) -> Option<String> {
+    let mut titles = process_tree::children(postmaster).into_iter().filter_map(process_tree::title);
+    titles.find(|title| title.contains("startup recovering"))
 }

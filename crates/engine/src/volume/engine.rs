@@ -21,9 +21,10 @@ use crate::common::measurement_runner::MeasurementRunner;
 use crate::common::threads::Threads;
 use crate::guard::blocking;
 use crate::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, Finding,
-    FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory,
+    FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest,
+    ProcessState, Progress, ReplicationStopped, Role, Sealed, SyncSetting, Upstream, Verification, Versions,
+    WriterProbe,
 };
 
 /// The engine of a database on a replicated volume. Only the primary runs the database. A standby only keeps
@@ -197,6 +198,16 @@ impl Engine for VolumeEngine {
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
         self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let progress = progress.clone();
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {

@@ -1,17 +1,21 @@
-//! Makes the first copy of a new cluster from a base backup and the log in the store.
+//! Makes a copy from a base backup and the log in the store: the first of a new cluster, or a new copy of a
+//! node.
 
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use trine_protocol::Position;
 use trine_store::LogReader;
 use trine_volume::{LogReplay, Volume, VolumeError};
 
 use super::state::EngineState;
 use crate::common::files::sync_dir;
+use crate::common::replace_copy::keep_old_copy;
+use crate::fetched_backup::{check_identity, report_replay};
 use crate::guard::blocking;
-use crate::{AdoptionResult, CopyId, EngineError, OffsetUnit};
+use crate::{AdoptionResult, CopyId, EngineError, FetchedBackup, OffsetUnit, Progress};
 
 impl EngineState {
     /// Replays `log` onto the snapshot in `folder`. The copy gets this cluster's identity, so no copy of the
@@ -19,7 +23,47 @@ impl EngineState {
     pub(super) async fn recover(
         &self,
         folder: &Path,
+        log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        // The users of an image have the same numbers on every machine.
+        let owner = self.config.spec.container.is_none().then(|| self.config.spec.owner());
+        self.replay(folder, log, owner, progress).await
+    }
+
+    pub(super) async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let FetchedBackup { folder, log, identity, keep_old_as } = backup;
+        // The replay gives the copy this node's identity.
+        check_identity(CopyId(self.config.identity), identity)?;
+        let _one = self.copy_lock.lock().await;
+        self.prepare_rebuild().await?;
+        // A write of a replay that was dropped may end late. So the folder gets its name only afterwards: the
+        // next copy uses this name again. The owners stay, because all copies must be equal.
+        let fetched = report_replay(&log, progress);
+        self.replay(&folder, log, None, &fetched).await?;
+        let paths = &self.paths;
+        fs::rename(&folder, &paths.fresh).map_err(EngineError::io("move the new copy to", &paths.fresh))?;
+        let _lock = self.operation_lock.lock().await;
+        self.install_fresh(identity).await?;
+        match keep_old_as {
+            Some(to) => {
+                self.open_state().diverged_log = None;
+                keep_old_copy(&paths.dir, &paths.fresh, &paths.old, &to)
+            }
+            None => self.remove_old_copy().await,
+        }
+    }
+
+    /// With `owner`, the files of the volume get this user and this group.
+    async fn replay(
+        &self,
+        folder: &Path,
         mut log: LogReader,
+        owner: Option<(u32, u32)>,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
         let storage = Arc::new(self.open_storage(folder)?);
@@ -32,8 +76,6 @@ impl EngineState {
             offset += length;
             progress(length);
         }
-        // The users of an image have the same numbers on every machine.
-        let owner = self.config.spec.container.is_none().then(|| self.config.spec.owner());
         let identity = self.config.identity;
         let finish = move || {
             owner.map_or(Ok(()), |owner| replay.change_owner(owner))?;

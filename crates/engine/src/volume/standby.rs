@@ -179,12 +179,7 @@ impl EngineState {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
-        self.paths.finish()?;
-        self.refuse_foreign_data()?;
-        {
-            let _lock = self.operation_lock.lock().await;
-            self.save_changes_before_rebuild().await?;
-        }
+        self.prepare_rebuild().await?;
         let fresh = Arc::new(self.open_storage(&self.paths.fresh)?);
         let old = self.open_storage(&self.paths.copy)?;
         let open = async |ask| {
@@ -216,16 +211,31 @@ impl EngineState {
         blocking(move || end.close_and_wait("the new copy replaces the old copy")).await;
         drop(stream);
         reached?;
-        self.paths.mark_complete()?;
         let _lock = self.operation_lock.lock().await;
+        self.install_fresh(CopyId(taken.identity)).await?;
+        tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
+        self.remove_old_copy().await
+    }
+
+    /// Removes what an earlier attempt has left, and saves what only the old copy has. The caller holds the
+    /// copy lock.
+    pub(super) async fn prepare_rebuild(&self) -> Result<(), EngineError> {
+        self.paths.finish()?;
+        self.refuse_foreign_data()?;
+        let _lock = self.operation_lock.lock().await;
+        self.save_changes_before_rebuild().await
+    }
+
+    /// Puts the complete new copy in the place of the old one. The caller holds both locks.
+    pub(super) async fn install_fresh(&self, identity: CopyId) -> Result<(), EngineError> {
+        self.paths.mark_complete()?;
         let (open, serving) = self.open_volume();
         if let Some(open) = open {
             self.close_volume(&open, serving.as_ref(), "a new copy replaces this copy").await;
         }
-        self.paths.identity.replace(CopyId(taken.identity), || self.paths.swap())?;
+        self.paths.identity.replace(identity, || self.paths.swap())?;
         self.open_state().copy = CopyState::Complete;
-        tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
-        self.remove_old_copy().await
+        Ok(())
     }
 
     /// Receives the log into the new copy until the copy is consistent.

@@ -6,6 +6,7 @@
 //! | `expiry.rs` | keeps the files that the store lacks |
 //! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
 //! | `recover.rs`, `relay_writer.rs` | the replay, by the database's own applier |
+//! | `rebuild.rs` | a new copy of a node from the store |
 //! | `check.rs` | checks the tables of a restored copy |
 //! | `testing.rs` | log files for unit tests |
 //!
@@ -17,6 +18,7 @@ mod expiry;
 mod folder;
 mod log_file;
 mod log_reader;
+mod rebuild;
 mod recover;
 mod relay_writer;
 mod snapshot;

@@ -10,6 +10,7 @@ mod backup_filter;
 mod clone;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,13 +121,25 @@ impl Mysql {
         identity: Option<CopyId>,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
+        self.rebuild(self.copy_into_fresh(upstream, identity, progress), None, progress).await
+    }
+
+    /// Replaces the old copy with the one that `make_copy` makes in the folder `fresh`. `make_copy` returns
+    /// the identity of this copy.
+    pub(super) async fn rebuild(
+        &self,
+        make_copy: impl Future<Output = Result<CopyId, EngineError>>,
+        keep_old_as: Option<&Path>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
         self.refuse_foreign_data()?;
         let fresh = &self.paths.fresh;
         self.kill_processes_in(&self.paths.tools).await?;
+        self.kill_processes_in(fresh).await?;
         remove_tree(fresh)?;
         self.save_diverged_log().await?;
-        let identity = match self.copy_into_fresh(upstream, identity, progress).await {
+        let identity = match make_copy.await {
             Ok(identity) => identity,
             Err(e) => {
                 // The incomplete copy is useless, and may be what fills the disk.
@@ -138,18 +151,22 @@ impl Mysql {
         };
         progress.send_replace(Progress { phase: "putting in place".into(), done: 0, total: None });
         let _lock = self.operation_lock.lock().await;
-        self.close_receiver_proxy().await;
-        // The old copy is deleted, so its database need not shut down cleanly. On MySQL that takes a minute
-        // if the relay log ends within a transaction.
-        self.guard.kill();
-        let _ = self.guard.state().wait_for(|s| *s == ProcessState::Stopped).await;
-        *self.running() = RunningState::default();
+        self.end_old_database().await;
         self.save_reset_log()?;
         self.forget_epochs()?;
-        let install = || replace_copy(&self.paths.dir, &self.paths.data, fresh, &self.paths.old);
+        let install = || replace_copy(&self.paths.dir, &self.paths.data, fresh, &self.paths.old, keep_old_as);
         self.paths.identity.replace(identity, install)?;
         self.set_diverged_log(None);
         Ok(())
+    }
+
+    /// Kills the database of a copy that is about to be replaced. A clean stop of MySQL takes a minute if the
+    /// relay log ends within a transaction. The caller holds the operation lock.
+    pub(super) async fn end_old_database(&self) {
+        self.close_receiver_proxy().await;
+        self.guard.kill();
+        let _ = self.guard.state().wait_for(|s| *s == ProcessState::Stopped).await;
+        *self.running() = RunningState::default();
     }
 
     /// Makes the new copy, and returns its identity.
@@ -184,7 +201,7 @@ impl Mysql {
 }
 
 /// Returns the approximate size of a folder's files in bytes, without binary logs.
-pub(super) fn folder_size(folder: &std::path::Path) -> u64 {
+pub(super) fn folder_size(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|e| match e.metadata() {
         Ok(meta) if meta.is_dir() => folder_size(&e.path()),

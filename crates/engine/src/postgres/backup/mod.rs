@@ -5,6 +5,7 @@
 
 mod check;
 mod files;
+mod rebuild;
 mod recover;
 mod snapshot;
 mod wal;

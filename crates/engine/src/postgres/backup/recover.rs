@@ -91,7 +91,7 @@ impl Postgres {
     }
 
     /// Writes the log into WAL files. The rest of the last file is zero.
-    async fn write_wal(
+    pub(super) async fn write_wal(
         &self,
         wal: &Path,
         layout: WalLayout,
@@ -128,7 +128,7 @@ impl Postgres {
 
     /// The settings that the replay needs: those of the backup, or this node's if they are higher. The log
     /// may be from a time at which the cluster had higher settings than at the backup.
-    fn recovery_settings(&self, control: ControlData) -> Vec<(String, u32)> {
+    pub(super) fn recovery_settings(&self, control: ControlData) -> Vec<(String, u32)> {
         let raise = |(key, value): (String, u32)| {
             let own = self.config.parameters.get(&key).and_then(|own| own.trim().parse().ok());
             (key, value.max(own.unwrap_or(0)))
@@ -149,6 +149,17 @@ fn check_end(
 ) -> Result<(), EngineError> {
     let line = timeline::read(wal, timeline).map_err(EngineError::io("read the timelines in", wal))?;
     let end = line.and_then(|line| line.forks.last().map(|fork| fork.end)).unwrap_or(0);
+    check_reached(wal, layout, log, end, first_lengths)
+}
+
+/// Like [`check_end`], for a replay that has ended at the offset `end`.
+pub(super) fn check_reached(
+    wal: &Path,
+    layout: WalLayout,
+    log: &LogReader,
+    end: u64,
+    first_lengths: &BTreeMap<u64, u32>,
+) -> Result<(), EngineError> {
     let next = layout.next_record(end);
     if next + size_of::<u32>() as u64 > log.to {
         return Ok(());

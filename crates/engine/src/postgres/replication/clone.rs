@@ -1,9 +1,11 @@
 //! Copies the data of another node beside the existing copy.
 
+use std::path::Path;
+
 use tokio::sync::watch;
 
 use crate::common::database_paths::DatabasePaths;
-use crate::common::replace_copy::{finish_installation, install_copy};
+use crate::common::replace_copy::{finish_installation, install_copy, keep_old_copy};
 use crate::common::tool::Tool;
 use crate::postgres::Postgres;
 use crate::postgres::binaries::data_major;
@@ -23,12 +25,24 @@ impl Postgres {
         identity: Option<CopyId>,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
+        self.rebuild(self.copy_into_fresh(upstream, identity, progress), None, progress).await
+    }
+
+    /// Replaces the old copy with the one that `make_copy` makes in the folder `fresh`. `make_copy` returns
+    /// the identity of this copy.
+    pub(in crate::postgres) async fn rebuild(
+        &self,
+        make_copy: impl Future<Output = Result<CopyId, EngineError>>,
+        keep_old_as: Option<&Path>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
         self.refuse_foreign_data()?;
         self.kill_processes_in(&self.paths.tools).await?;
+        self.kill_processes_in(&self.paths.fresh).await?;
         self.paths.remove_unfinished()?;
         self.save_diverged_log().await?;
-        let identity = match self.copy_into_fresh(upstream, identity, progress).await {
+        let identity = match make_copy.await {
             Ok(identity) => identity,
             Err(e) => {
                 // The unfinished copy is useless, and may be what fills the disk.
@@ -50,7 +64,7 @@ impl Postgres {
                 "can't keep the files of the log that the old copy has not archived"
             );
         }
-        self.paths.identity.replace(identity, || self.replace_copy())?;
+        self.paths.identity.replace(identity, || self.replace_copy(keep_old_as))?;
         self.set_diverged_log(None);
         self.write_live(&LiveSettings::default())
     }
@@ -119,14 +133,15 @@ impl Postgres {
         }
     }
 
-    /// Replaces the old copy with the complete new copy, and removes the old copy.
-    fn replace_copy(&self) -> Result<(), EngineError> {
+    /// Replaces the old copy with the complete new copy, and removes the old copy unless it is to be kept.
+    fn replace_copy(&self, keep_old_as: Option<&Path>) -> Result<(), EngineError> {
         let DatabasePaths { dir, data, fresh, old, .. } = &*self.paths;
         self.paths.remove_copy(old)?;
         install_copy(dir, data, fresh, old)?;
         // The mark of an interrupted rewind belongs to the old copy.
         remove_file(&self.paths.rewind_mark)?;
         sync_dir(dir)?;
+        keep_old_as.map_or(Ok(()), |to| keep_old_copy(dir, fresh, old, to))?;
         self.paths.remove_copy(fresh)?;
         self.paths.remove_copy(old)
     }
