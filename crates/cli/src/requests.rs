@@ -47,8 +47,8 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         return change_primary(&client, &args.options, &before, &request, args.to.as_ref()).await;
     }
     let timeout = Duration::from_secs(args.options.timeout);
-    let ask = |node| Request::AcceptDataLoss { node, confirm: false };
-    let mut estimate = wait::until_accepted(&client, &ask(args.to.clone()), timeout).await?;
+    let ask = |node| Request::AcceptDataLoss { node, confirm: false, from_store: false };
+    let mut estimate = wait::until_accepted(&client, &ask(args.to.clone()), None, timeout).await?;
     // Confirm exactly the node that the estimate is about, and ask this node itself if possible. Without a
     // majority, only this node can continue, and it may know more of the other nodes' positions than the node
     // that answered first.
@@ -56,27 +56,33 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let url = node.as_ref().and_then(|n| before.api_url(n));
     let itself = url.map(|url| client.for_url(url)).transpose()?;
     let store_end = |accepted: &Accepted| accepted.estimate.as_ref()?.store_position.clone();
-    let mut in_store = store_end(&estimate);
+    let can_catch_up = |accepted: &Accepted| accepted.estimate.as_ref().is_some_and(|e| e.can_catch_up);
+    let (mut in_store, mut from_store) = (store_end(&estimate), can_catch_up(&estimate));
     if let Some(itself) = &itself
-        && let Ok(own) = wait::until_accepted(itself, &ask(node.clone()), timeout).await
+        && let Ok(own) = wait::until_accepted(itself, &ask(node.clone()), None, timeout).await
     {
         in_store = store_end(&own).or(in_store);
+        from_store |= can_catch_up(&own);
         if known_loss(&own) > known_loss(&estimate) {
             estimate = own;
         }
     }
+    // A later restore in place is refused in any case.
+    from_store &= !args.ignore_store && in_store.as_ref().is_some_and(|end| !end.ends_with('/'));
     match &estimate.estimate {
-        Some(estimate) => show_loss(estimate),
+        Some(estimate) => show_loss(estimate, in_store.as_deref().filter(|_| from_store)),
         None => print::note(format!("The possible data loss is not known. {}", estimate.message)),
     }
-    if let Some(end) = in_store.filter(|_| !args.ignore_store) {
+    if let Some(end) = in_store.filter(|_| !args.ignore_store && !from_store) {
         return Err(store_has_more(&end));
     }
-    let request = Request::AcceptDataLoss { node: node.clone(), confirm: true };
+    let request = Request::AcceptDataLoss { node: node.clone(), confirm: true, from_store };
     if let Some(consequence) = request.consequence(&before).filter(|_| !args.yes) {
         confirm(&before, consequence)?;
     }
-    let accepted = wait::until_accepted(itself.as_ref().unwrap_or(&client), &request, timeout).await?;
+    // A catch-up takes as long as a restore, and shows its progress.
+    let (limit, shown) = if from_store { (Duration::MAX, node.as_ref()) } else { (timeout, None) };
+    let accepted = wait::until_accepted(itself.as_ref().unwrap_or(&client), &request, shown, limit).await?;
     if !args.options.target.json {
         print::note(&accepted.message);
     }
@@ -161,13 +167,20 @@ fn print_result(options: &RequestArgs, status: &Status, text: &str) -> CliResult
     Ok(())
 }
 
-fn show_loss(e: &LossEstimate) {
+/// `taken` is the end of the store's log, if the node takes this log first.
+fn show_loss(e: &LossEstimate, taken: Option<&str>) {
     print::note(&e.text);
     if !e.text.contains(&e.position) {
         print::note(format!("  {} would become the primary; its data reaches {}", e.node, e.position));
     }
     if let Some(furthest) = &e.furthest_known {
         print::note(format!("  the furthest position ever reported is {furthest}"));
+    }
+    if let Some(end) = taken {
+        print::note(format!("  {} first takes the data from the store, up to {end}", e.node));
+        print::note("  this takes as long as a restore; --ignore-store skips it");
+        print::note("  lost: nothing that the store has");
+        return;
     }
     let mut lost = Vec::new();
     if let Some(bytes) = e.lost_bytes.filter(|b| *b > 0) {

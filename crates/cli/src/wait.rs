@@ -29,13 +29,16 @@ pub(crate) const TIMEOUT_HINT: &str =
 /// Checks from the status whether a request is done, if the cluster does not report that itself.
 pub(crate) type DonePredicate<'a> = &'a (dyn Fn(&Status) -> bool + Sync);
 
-/// Repeats a request while a node prepares it, and says what the node does.
+/// Repeats a request while a node prepares it, and says what the node does. `shown` is the node whose
+/// progress is shown.
 pub(crate) async fn until_accepted(
     client: &Client,
     request: &Request,
+    shown: Option<&NodeName>,
     timeout: Duration,
 ) -> CliResult<Accepted> {
     let (began, mut said) = (Instant::now(), String::new());
+    let mut progress = None;
     loop {
         match client.request(request).await {
             Err(ClientError::Refused(r)) if r.code == ErrorCode::NotYet && began.elapsed() < timeout => {
@@ -45,6 +48,12 @@ pub(crate) async fn until_accepted(
                 }
             }
             answer => return Ok(answer?),
+        }
+        if let Some(node) = shown
+            && let Ok(status) = client.status().await
+            && status.node(node).is_some_and(|node| node.progress.is_some())
+        {
+            progress.get_or_insert_with(|| ProgressDisplay::new([node.clone()])).show(&status);
         }
         sleep(REPEAT_INTERVAL).await;
     }

@@ -6,7 +6,6 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use rustix::process::Signal;
 use serde_json::Value;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::machine_lock::lock_machine;
@@ -208,21 +207,13 @@ fn in_place_on_three_machines_survives_a_kill_and_a_late_old_primary() -> Result
 }
 
 #[test]
-fn in_place_keeps_what_a_failover_with_data_loss_would_lose() -> Result<()> {
+fn in_place_keeps_what_only_the_store_has() -> Result<()> {
     with_cluster("restore-loss", Options::local(), |cluster, store| {
         add_step(cluster, "a")?;
         let (name, primary, standbys) = (name_of(cluster)?, cluster.primary()?, cluster.status()?.standbys());
-        cluster.signal(cluster.backend(&standbys[0], "walreceiver")?, Signal::STOP)?;
+        cluster.kill_node(&standbys[0])?;
         add_step(cluster, "b")?;
         cluster.kill_nodes(&[&primary, &standbys[1]])?;
-        wait_until("the refusal", SOON, || {
-            let asked = cluster.trine(&["failover", "--accept-data-loss"])?;
-            Ok(expect(&asked, 3, "--ignore-store").is_ok())
-        })?;
-        let refused = cluster.trine(&["failover", "--accept-data-loss", "--yes"])?;
-        expect(&refused, 3, "keeps this log, but needs a second node")?;
-        expect(&refused, 3, "--in-place --to latest --dry-run")?;
-        cluster.kill_node(&standbys[0])?;
 
         // A new cluster goes on after a piece of the log was out of reach, too.
         let new = Cluster::create("restore-new", &Options::local())?;

@@ -236,6 +236,7 @@ impl Node {
         let has_leader = self.consensus.leader().borrow().is_some();
         let is_needed = match task {
             SurvivorTask::ReadPosition => !has_leader,
+            SurvivorTask::CatchUp => !has_leader || self.state().leadership().is_none(),
         };
         is_needed && self.serving.epoch().is_none()
     }

@@ -148,8 +148,8 @@ impl Control for NodeControl {
                 let cluster = Arc::new(ActingControl { control, actor: person.clone() });
                 drill_runner::start_drill(node, person, cluster, database, standby, primary).await
             }
-            Request::AcceptDataLoss { node: to, confirm } => {
-                data_loss::accept(node, actor, to, confirm).await
+            Request::AcceptDataLoss { node: to, confirm, from_store } => {
+                data_loss::accept(node, actor, to, confirm, from_store).await
             }
         }
     }

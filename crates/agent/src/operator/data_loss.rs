@@ -2,30 +2,31 @@
 //! person sees an estimate of the loss first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine::OffsetUnit;
 use trine_protocol::{Actor, EpochState, Moment, NodeName, OperatorRequest, Position};
-use trine_store::Store;
 
 use super::request::{propose, read_state};
 use super::status::status;
+use super::store_log::{cancel_catch_up, check_catch_up, compare_with_store, require_store_log};
 use super::survivors::{RESPONSE_TIMEOUT, Survivors, reachable_positions, read_positions};
 use crate::node::Node;
 use crate::node::PositionHistory;
 use crate::restart::RestartReason;
 
-/// How long the store may take to say how far its log reaches.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Estimates the data loss. With `confirm`, also requests the election.
+/// Estimates the data loss. With `confirm`, also requests the election. With `from_store` besides, this node
+/// first takes from the store what it lacks, and the caller repeats the request meanwhile.
 pub(crate) async fn accept(
     node: &Arc<Node>,
     actor: Option<Actor>,
     to: Option<NodeName>,
     confirm: bool,
+    from_store: bool,
 ) -> Result<Accepted, ApiError> {
+    if confirm && from_store {
+        check_catch_up(node)?;
+    }
     let state = node.state();
     let mut present = reachable_positions(node).await;
     // For a moment, a primary that has just failed still counts as writable.
@@ -59,6 +60,15 @@ pub(crate) async fn accept(
         compare_with_store(node, position, &mut estimate).await;
         return Ok(Accepted { request: None, message: estimate.text.clone(), estimate: Some(estimate) });
     }
+    if !from_store {
+        cancel_catch_up(node);
+    } else if winner == *node.me() {
+        require_store_log(node, position).await?;
+    } else {
+        return Err(ApiError::wrong_use(format!(
+            "send this request to {winner}: only the node that continues can take the log of the store"
+        )));
+    }
     if !is_majority {
         // For a moment, consensus still reports a leader that has just failed.
         let mut leader = node.consensus.leader();
@@ -91,61 +101,6 @@ pub(crate) async fn accept(
     let asked = read_state(node).await?.new_request(OperatorRequest::Failover { to, accept_loss: true });
     let number = propose(node, actor, asked).await?;
     Ok(Accepted { request: Some(number), message: "accepted".to_owned(), estimate: Some(estimate) })
-}
-
-/// Adds to an estimate whether the store has log after `position`, or a later incarnation of the cluster.
-async fn compare_with_store(node: &Node, position: Position, estimate: &mut LossEstimate) {
-    if node.config.store.is_none() {
-        return;
-    }
-    let later = async {
-        let all = wait_for_store(node).await?.all_series().await.ok()?;
-        let later = node.config.later_series(node.config.incarnation, &all);
-        Some(later.last().map(|newest| newest.series.clone()))
-    };
-    let end = async {
-        let end = wait_for_store(node).await?.end_beyond(position).await.ok()?;
-        Some(end.map(|end| format!("epoch {} at {}", end.epoch, node.engine.offset_unit().format(end))))
-    };
-    let (later, end) = futures::future::join(
-        tokio::time::timeout(STORE_TIMEOUT, later),
-        tokio::time::timeout(STORE_TIMEOUT, end),
-    )
-    .await;
-    add_verdict(estimate, later.ok().flatten(), end.ok().flatten());
-}
-
-/// Waits until the node has opened its store.
-async fn wait_for_store(node: &Node) -> Option<Store> {
-    let open = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
-    Some(open.store)
-}
-
-/// `later` is the series of a later incarnation, and `end` is the end of a log that reaches further than the
-/// node. The outer `None` says that the store has not answered.
-fn add_verdict(estimate: &mut LossEstimate, later: Option<Option<String>>, end: Option<Option<String>>) {
-    let name = &estimate.node;
-    let verdict = match (later, end) {
-        (Some(Some(series)), _) => {
-            // The command line tells a folder from a position by the `/` at its end.
-            estimate.store_position = Some(format!("{series}/"));
-            format!(
-                "The cluster was restored in place without {name}, and has written to {series}/ in the \
-                 store. If the restored nodes still run, this failover makes a second primary"
-            )
-        }
-        (_, Some(Some(end))) => {
-            let verdict = format!(
-                "The store reaches further than {name}, to {end}. A restore in place keeps these commits, \
-                 but needs a second node. See `trine restore --in-place --to latest --dry-run`"
-            );
-            estimate.store_position = Some(end);
-            verdict
-        }
-        (Some(None), Some(None)) => format!("The store has nothing that {name} lacks"),
-        _ => "The store can't be read, and may have more: see `trine backup list`".to_owned(),
-    };
-    estimate.text = format!("{}. {verdict}", estimate.text);
 }
 
 /// Of the nodes that may lead, the one with the most data.
@@ -187,6 +142,7 @@ fn estimate_loss(
         lost_transactions: lost.filter(|_| unit == OffsetUnit::Transactions),
         lost_seconds: behind.map(|b| b.as_secs_f64()),
         store_position: None,
+        can_catch_up: false,
         text,
     }
 }
@@ -244,27 +200,9 @@ mod tests {
         let mut t = TestNode::new("n1").await;
         Arc::get_mut(&mut t.node).unwrap().claim = Some(Arc::new(FakeClaim));
         t.consensus.set_leader(None);
-        let refusal = accept(&t.node, None, None, true).await.unwrap_err();
+        let refusal = accept(&t.node, None, None, true, false).await.unwrap_err();
         assert!(refusal.message.contains("solo instance"), "{refusal}");
         assert!(t.node.restart.borrow().is_none());
-    }
-
-    #[test]
-    fn a_later_incarnation_in_the_store_comes_before_its_log() {
-        let check = |later: Option<Option<&str>>, end: Option<Option<&str>>, words: &str| {
-            let known = PositionHistory::default();
-            let mut estimate = estimate_loss(&known, OffsetUnit::Bytes, name(3), position(4, 0x100), at(9));
-            let [later, end] = [later, end].map(|answer| answer.map(|text| text.map(str::to_owned)));
-            add_verdict(&mut estimate, later, end);
-            assert!(estimate.text.contains(words), "{}", estimate.text);
-            estimate.store_position
-        };
-        for end in [None, Some(None), Some(Some("end"))] {
-            assert_eq!(check(Some(Some("c.r200")), end, "second primary").as_deref(), Some("c.r200/"));
-        }
-        assert_eq!(check(None, Some(Some("end")), "second node").as_deref(), Some("end"));
-        assert_eq!(check(Some(None), Some(None), "nothing that n3 lacks"), None);
-        assert_eq!(check(None, Some(None), "can't be read"), None);
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod patroni;
 mod preview;
 mod request;
 mod status;
+mod store_log;
 mod survivors;
 mod switchover;
 #[cfg(test)]

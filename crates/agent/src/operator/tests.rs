@@ -137,7 +137,9 @@ async fn a_node_goes_on_alone_only_after_the_loss_is_confirmed() {
     t.consensus.open();
     t.consensus.set_leader(None);
     let control = NodeControl(t.node.clone());
-    let accept = |confirm| control.request(Request::AcceptDataLoss { node: None, confirm }, actor());
+    let accept = |confirm| {
+        control.request(Request::AcceptDataLoss { node: None, confirm, from_store: false }, actor())
+    };
     let estimate = accept(false).await.unwrap().estimate.unwrap();
     assert_eq!(estimate.node, name("n1"));
     assert!(t.node.restart.borrow().is_none());

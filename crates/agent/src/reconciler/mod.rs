@@ -4,6 +4,7 @@
 //! goal changes. All operations of a run can be started again (see [`trine_engine::Engine`]).
 
 mod backoff;
+mod catch_up;
 mod create;
 mod follow;
 mod lead;
@@ -85,6 +86,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>) {
             survivor::run_tasks(&node).await;
             continue;
         }
+        survivor::forget_catch_up(&node);
         let goal = node.goal();
         let outcome = tokio::select! {
             outcome = reconcile(&node, &goal) => outcome,

@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 use trine_engine::{EngineError, Role, Sealed};
-use trine_platform::strip_os_error_codes;
+use trine_platform::{error_chain, strip_os_error_codes};
 
 use super::RETRY_DELAY;
+use super::catch_up::{CatchUpError, catch_up};
 use crate::lease::wait_stopped;
 use crate::node::{Node, SurvivorTask};
 
@@ -24,6 +25,7 @@ pub(super) async fn run_tasks(node: &Arc<Node>) {
         let work = async {
             match task {
                 SurvivorTask::ReadPosition => read_position(node).await,
+                SurvivorTask::CatchUp => take_store_log(node).await,
             }
         };
         tokio::select! {
@@ -37,6 +39,14 @@ pub(super) async fn run_tasks(node: &Arc<Node>) {
 
 pub(super) fn present_task(node: &Node) -> Option<SurvivorTask> {
     node.reconciler.borrow().survivor.task
+}
+
+/// Forgets the result of a catch-up once the cluster has a primary again.
+pub(super) fn forget_catch_up(node: &Node) {
+    let has_result = node.reconciler.borrow().survivor.caught_up.is_some();
+    if has_result && !node.allows(SurvivorTask::CatchUp) {
+        node.update_reconciler(|r| r.survivor.caught_up = None);
+    }
 }
 
 /// Waits until the node has another task. Ends the task when the cluster can do without it.
@@ -69,6 +79,30 @@ async fn read_position(node: &Node) {
             node.update_reconciler(|r| (r.survivor.task, r.survivor.position) = (None, Some(Err(why))));
         }
     }
+}
+
+/// Catches up with the store, and records the result.
+async fn take_store_log(node: &Node) {
+    // A position that this node has reported to an election no longer describes its copy.
+    node.set_sealed_copy(None);
+    node.update_reconciler(|r| r.sealed = r.sealed.map(|(epoch, _)| (epoch, None)));
+    let work = async {
+        let sealed = start_and_seal(node).await?;
+        node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
+        let end = catch_up(node, sealed).await?;
+        Ok::<_, CatchUpError>((end, start_and_seal(node).await?.position()))
+    };
+    let done = work.await.map_err(|error| strip_os_error_codes(&error_chain(&error)));
+    if let Err(why) = &done {
+        tracing::warn!(error = why, "can't take the log of the store");
+    }
+    node.inspect().await;
+    node.update_reconciler(|r| {
+        // Without a majority, the copy stays sealed. Otherwise this task ends at once, and an election seals.
+        r.survivor.task = done.is_ok().then_some(SurvivorTask::ReadPosition);
+        r.survivor.position = done.as_ref().ok().map(|(_, position)| Ok(*position));
+        r.survivor.caught_up = Some(done.map(|(end, _)| end));
+    });
 }
 
 async fn start_and_seal(node: &Node) -> Result<Sealed, EngineError> {

@@ -27,7 +27,7 @@ pub(crate) enum FetchError {
     Store(#[from] StoreError),
     #[error("the store is not open")]
     NotOpen,
-    #[error("{} has {} MiB free, but a copy from the store needs {} MiB", dir.display(), free >> 20, needed >> 20)]
+    #[error("{} has {} MiB free, but the copy needs {} MiB", dir.display(), free >> 20, needed >> 20)]
     NoSpace { dir: PathBuf, free: u64, needed: u64 },
     #[error("can't create {}", .0.display())]
     Create(PathBuf, #[source] io::Error),
@@ -118,7 +118,7 @@ fn create_folder(dir: PathBuf, path: PathBuf, needed: u64) -> Result<(), FetchEr
 fn remove_folder(path: &Path) {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(folder = %path.display(), %error, "can't remove an incomplete copy from the store");
+            tracing::warn!(folder = %path.display(), %error, "can't remove an incomplete copy");
         }
         _ => {}
     }

@@ -71,6 +71,11 @@ pub enum Request {
         /// `false`: only estimate the data loss, and change nothing.
         #[serde(default)]
         confirm: bool,
+        /// With `confirm`: the new primary first takes from the store what it lacks. Send the request to this
+        /// node, and repeat it while the answer is [`ErrorCode::NotYet`]. Only an agent whose estimate has
+        /// [`LossEstimate::can_catch_up`] is sure to know this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        from_store: bool,
     },
 }
 
@@ -149,6 +154,9 @@ pub struct LossEstimate {
     /// in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_position: Option<String>,
+    /// Whether `node` can take the log up to `store_position` before the failover. Only `node` says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_catch_up: bool,
     /// All of this in one sentence.
     pub text: String,
 }

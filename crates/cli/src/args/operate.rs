@@ -28,7 +28,7 @@ pub(crate) struct FailoverArgs {
     /// Do not ask for confirmation
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) yes: bool,
-    /// Continue although the store has commits that the new primary lacks
+    /// Do not take from the store the commits that the new primary lacks: they are lost
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) ignore_store: bool,
 }

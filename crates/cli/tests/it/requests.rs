@@ -149,6 +149,7 @@ impl Control for FakeCluster {
                 lost_transactions: None,
                 lost_seconds: None,
                 store_position: None,
+                can_catch_up: false,
                 text: "n1 and n2 do not answer".into(),
             };
             return Ok(Accepted { estimate: Some(estimate), ..Accepted::default() });
@@ -430,14 +431,17 @@ fn data_loss_needs_a_word() {
     }
     assert_eq!(
         api.requests(),
-        [Request::AcceptDataLoss { node: None, confirm: false }],
+        [Request::AcceptDataLoss { node: None, confirm: false, from_store: false }],
         "it went on without a word"
     );
     let (code, out, _) = api.says(&["failover", "--accept-data-loss", "--yes"]);
     assert_eq!((code, out.trim()), (Some(0), "n3 is the primary of epoch 5"));
     // The request must name exactly the node that the estimate was about.
     let last = api.requests().pop().unwrap();
-    assert_eq!(last, Request::AcceptDataLoss { node: Some("n3".parse().unwrap()), confirm: true });
+    assert_eq!(
+        last,
+        Request::AcceptDataLoss { node: Some("n3".parse().unwrap()), confirm: true, from_store: false }
+    );
 }
 
 #[test]

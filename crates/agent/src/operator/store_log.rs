@@ -1,0 +1,187 @@
+//! The store's part in a failover with data loss: whether it has more than the survivor, and the catch-up.
+
+use std::time::Duration;
+
+use trine_api::{ApiError, LossEstimate};
+use trine_protocol::Position;
+use trine_store::Store;
+
+use crate::node::{Node, SurvivorTask};
+
+/// How long the store may take to say how far its log reaches.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Adds to an estimate whether the store has log after `position`, or a later incarnation of the cluster.
+pub(super) async fn compare_with_store(node: &Node, position: Position, estimate: &mut LossEstimate) {
+    if node.config.store.is_none() {
+        return;
+    }
+    let is_own = estimate.node == *node.me();
+    let position = if is_own { position.max(caught_up(node).unwrap_or_default()) } else { position };
+    let later = async {
+        let all = wait_for_store(node).await?.all_series().await.ok()?;
+        let later = node.config.later_series(node.config.incarnation, &all);
+        Some(later.last().map(|newest| newest.series.clone()))
+    };
+    let (later, end) =
+        futures::future::join(tokio::time::timeout(STORE_TIMEOUT, later), end_beyond(node, position)).await;
+    let end = end.map(|end| end.map(|end| show(node, end)));
+    add_verdict(estimate, later.ok().flatten(), end, is_own && node.allows(SurvivorTask::CatchUp));
+}
+
+/// Refuses while this node catches up, and once after a catch-up has failed.
+pub(super) fn check_catch_up(node: &Node) -> Result<(), ApiError> {
+    let (mut runs, mut failure) = (false, None);
+    node.update_reconciler(|r| {
+        runs = r.survivor.task == Some(SurvivorTask::CatchUp);
+        failure = r.survivor.caught_up.take_if(|done| done.is_err()).and_then(Result::err);
+    });
+    match failure {
+        Some(why) => Err(ApiError::failed(cannot_take(node, &why))),
+        None if runs => Err(catching_up(node)),
+        None => Ok(()),
+    }
+}
+
+/// Succeeds if the store has nothing beyond `position`, the end of this node's copy. Otherwise begins a
+/// catch-up.
+///
+/// # Errors
+/// The catch-up has begun, or it is impossible.
+pub(super) async fn require_store_log(node: &Node, position: Position) -> Result<(), ApiError> {
+    let reached = caught_up(node);
+    let end = end_beyond(node, position.max(reached.unwrap_or_default())).await;
+    let end = end.ok_or_else(|| ApiError::failed(cannot_take(node, "the store can't be read")))?;
+    let Some(end) = end else { return Ok(()) };
+    if reached.is_some() {
+        node.update_reconciler(|r| r.survivor.caught_up = None);
+        return Err(ApiError::not_safe(format!(
+            "the store has got more log, up to {}, since {} has read it. Another node may still be a \
+             primary: stop the missing nodes, and run the command again",
+            show(node, end),
+            node.me()
+        )));
+    }
+    if !node.allows(SurvivorTask::CatchUp) {
+        return Err(ApiError::failed(cannot_take(node, "the cluster has elected a primary")));
+    }
+    node.update_reconciler(|r| r.survivor.task = Some(SurvivorTask::CatchUp));
+    Err(catching_up(node))
+}
+
+/// Ends a catch-up, because a person goes on without the store.
+pub(super) fn cancel_catch_up(node: &Node) {
+    node.update_reconciler(|r| {
+        if r.survivor.task == Some(SurvivorTask::CatchUp) {
+            (r.survivor.task, r.survivor.position) = (None, None);
+        }
+    });
+}
+
+fn catching_up(node: &Node) -> ApiError {
+    ApiError::not_yet(format!(
+        "{} makes a new copy from the store. Its old copy stays, in before-failover-NUMBER in its folder",
+        node.me()
+    ))
+}
+
+fn cannot_take(node: &Node, why: &str) -> String {
+    format!(
+        "{} can't take the log of the store: {why}. No failover has begun. Run the command again, or add \
+         --ignore-store to go on without this log",
+        node.me()
+    )
+}
+
+fn caught_up(node: &Node) -> Option<Position> {
+    node.reconciler.borrow().survivor.caught_up.clone()?.ok()
+}
+
+fn show(node: &Node, position: Position) -> String {
+    format!("epoch {} at {}", position.epoch, node.engine.offset_unit().format(position))
+}
+
+/// The end of the store's log, if it is beyond `position`. The outer `None`: the store has not answered.
+async fn end_beyond(node: &Node, position: Position) -> Option<Option<Position>> {
+    let end = async { wait_for_store(node).await?.end_beyond(position).await.ok() };
+    tokio::time::timeout(STORE_TIMEOUT, end).await.ok()?
+}
+
+/// Waits until the node has opened its store.
+async fn wait_for_store(node: &Node) -> Option<Store> {
+    let open = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
+    Some(open.store)
+}
+
+/// `later` is the series of a later incarnation, and `end` is the end of a log that reaches further than the
+/// node. The outer `None` says that the store has not answered.
+fn add_verdict(
+    estimate: &mut LossEstimate,
+    later: Option<Option<String>>,
+    end: Option<Option<String>>,
+    can_catch_up: bool,
+) {
+    let name = &estimate.node;
+    let verdict = match (later, end) {
+        (Some(Some(series)), _) => {
+            // The command line tells a folder from a position by the `/` at its end.
+            estimate.store_position = Some(format!("{series}/"));
+            format!(
+                "The cluster was restored in place without {name}, and has written to {series}/ in the \
+                 store. If the restored nodes still run, this failover makes a second primary"
+            )
+        }
+        (later, Some(Some(end))) => {
+            let verdict = format!("The store reaches further than {name}, to {end}");
+            estimate.store_position = Some(end);
+            // A later incarnation must be ruled out first.
+            estimate.can_catch_up = can_catch_up && later.is_some();
+            verdict
+        }
+        (Some(None), Some(None)) => format!("The store has nothing that {name} lacks"),
+        _ => "The store can't be read, and may have more: see `trine backup list`".to_owned(),
+    };
+    estimate.text = format!("{}. {verdict}", estimate.text);
+}
+
+#[cfg(test)]
+mod tests {
+    use trine_api::ErrorCode;
+
+    use super::*;
+    use crate::testing::{POSITION, TestNode, name};
+
+    #[test]
+    fn a_later_incarnation_in_the_store_comes_before_its_log() {
+        let check = |later: Option<Option<&str>>, end: Option<Option<&str>>, words: &str| {
+            let mut estimate = LossEstimate {
+                node: name("n3"),
+                position: String::new(),
+                furthest_known: None,
+                lost_bytes: None,
+                lost_transactions: None,
+                lost_seconds: None,
+                store_position: None,
+                can_catch_up: false,
+                text: String::new(),
+            };
+            let [later, end] = [later, end].map(|answer| answer.map(|text| text.map(str::to_owned)));
+            add_verdict(&mut estimate, later, end, true);
+            assert!(estimate.text.contains(words), "{}", estimate.text);
+            (estimate.store_position, estimate.can_catch_up)
+        };
+        for end in [None, Some(None), Some(Some("end"))] {
+            assert_eq!(check(Some(Some("c.r200")), end, "second primary"), (Some("c.r200/".into()), false));
+        }
+        assert_eq!(check(None, Some(Some("end")), "further"), (Some("end".into()), false));
+        assert_eq!(check(Some(None), Some(Some("end")), "further"), (Some("end".into()), true));
+        assert_eq!(check(Some(None), Some(None), "nothing that n3 lacks"), (None, false));
+        assert_eq!(check(None, Some(None), "can't be read"), (None, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_has_become_unreadable_stops_the_failover() {
+        let t = TestNode::new("n1").await;
+        assert_eq!(require_store_log(&t.node, POSITION).await.unwrap_err().code, ErrorCode::Failed);
+    }
+}

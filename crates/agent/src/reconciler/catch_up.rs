@@ -1,0 +1,73 @@
+//! Brings a survivor's copy to the end of the store's log, before a failover with data loss.
+//!
+//! # Invariants
+//! The new copy has a higher position than the old one, in the newest history of the store. So an election
+//! would prefer it to the old copy, and it has each acknowledged commit of the old copy. The old copy stays
+//! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
+
+use trine_engine::{EngineError, FetchedBackup, ReplicationStopped, Sealed};
+use trine_platform::error_chain;
+use trine_protocol::Position;
+use trine_store::{BackupId, RestorePlan};
+
+use crate::node::Node;
+use crate::store::{BackupFolder, FetchError, plan_latest};
+
+/// Why a survivor can't take the store's log.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CatchUpError {
+    #[error("somebody has reset the log of its copy, so the copy may have more than the store")]
+    LogReset,
+    #[error("its copy does not say which cluster it belongs to")]
+    NoIdentity,
+    #[error("the log that can be restored ends before its own log")]
+    NotFurther,
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// Replaces the `sealed` copy if the store reaches further. Returns the position that the copy has reached.
+pub(super) async fn catch_up(node: &Node, sealed: Sealed) -> Result<Position, CatchUpError> {
+    if sealed.is_log_reset() {
+        return Err(CatchUpError::LogReset);
+    }
+    let store = node.store.open.borrow().clone().ok_or(FetchError::NotOpen)?.store;
+    let own = sealed.position();
+    if store.end_beyond(own).await.map_err(FetchError::from)?.is_none() {
+        return Ok(own);
+    }
+    let identity = node.engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
+    node.progress.send_replace(trine_engine::Progress::default());
+    node.update_reconciler(|r| r.work = Some("copying the data from the store"));
+    let (mut damaged, mut damage): (Vec<BackupId>, _) = (Vec::new(), None);
+    let (folder, end, log) = loop {
+        let skipped = damaged.clone();
+        let planned = plan_latest(node, &store, move |backup| !skipped.contains(&backup.id)).await;
+        let RestorePlan { backup, point, log } = planned.map_err(|error| damage.take().unwrap_or(error))?;
+        if point.position <= own {
+            return Err(CatchUpError::NotFurther);
+        }
+        let log_bytes = if log.transactions.is_some() { 0 } else { log.to.saturating_sub(log.from) };
+        match BackupFolder::fetch(node, &store, &backup, log_bytes).await {
+            Ok(folder) => break (folder, point.position, log),
+            Err(FetchError::Store(error)) if error.is_damage() => {
+                let why = error_chain(&error);
+                tracing::warn!(backup = %backup.id, error = why, "trying an older base backup");
+                damaged.push(backup.id);
+                damage = Some(FetchError::Store(error));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    let old = node.config.dir.join(format!("before-failover-{}", node.clock.wall_ms()));
+    let fetched =
+        FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: Some(old.clone()) };
+    let cut_off = ReplicationStopped::of(&*node.engine).await;
+    // Nobody may have acknowledged the end of the store's log, so readers must not see it yet.
+    node.last_streaming.send_replace(None);
+    node.engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;
+    tracing::warn!(from = %own, to = %end, old_copy = %old.display(), "caught up with the store");
+    Ok(end)
+}
