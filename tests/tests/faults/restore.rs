@@ -6,7 +6,6 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use rustix::process::Signal;
 use serde_json::Value;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::machine_lock::lock_machine;
@@ -19,7 +18,11 @@ use trine_tests::{Cluster, Options, checks, wait_until};
 const SOON: Duration = Duration::from_secs(60);
 
 /// Runs `body` on a new cluster with a store. A failure shows the cluster's logs.
-fn with_cluster(name: &str, options: Options, body: fn(&Cluster, &TestStore) -> Result<()>) -> Result<()> {
+pub(crate) fn with_cluster(
+    name: &str,
+    options: Options,
+    body: fn(&Cluster, &TestStore) -> Result<()>,
+) -> Result<()> {
     let _lock = lock_machine()?;
     let store = TestStore::create(name)?;
     let cluster = Cluster::up(name, &store.options(options))?;
@@ -37,18 +40,24 @@ fn on_redis(cluster: &Cluster, command: Vec<&'static str>) -> Result<RedisReply>
     cluster.as_client(async move |dsn| RedisSession::connect(&dsn, SOON).await?.request(&command).await)
 }
 
-/// Commits a letter. Returns a time that has it.
-fn add_step(cluster: &Cluster, step: &'static str) -> Result<String> {
+/// Commits a letter.
+pub(crate) fn commit_step(cluster: &Cluster, step: &'static str) -> Result<()> {
     if cluster.is_on_volume() {
         on_redis(cluster, vec!["APPEND", "steps", step])?;
     } else {
         on_primary(cluster, "create table if not exists steps (step char(1) primary key)")?;
         on_primary(cluster, &format!("insert into steps values ('{step}')"))?;
     }
+    Ok(())
+}
+
+/// Commits a letter. Returns a time that has it.
+fn add_step(cluster: &Cluster, step: &'static str) -> Result<String> {
+    commit_step(cluster, step)?;
     wait_restorable(cluster)
 }
 
-fn check_steps(cluster: &Cluster, expected: &str) -> Result<()> {
+pub(crate) fn check_steps(cluster: &Cluster, expected: &str) -> Result<()> {
     let found = match cluster.test_database() {
         TestDatabase::Postgres => {
             on_primary(cluster, "select string_agg(step, '' order by step) from steps")?
@@ -198,21 +207,13 @@ fn in_place_on_three_machines_survives_a_kill_and_a_late_old_primary() -> Result
 }
 
 #[test]
-fn in_place_keeps_what_a_failover_with_data_loss_would_lose() -> Result<()> {
+fn in_place_keeps_what_only_the_store_has() -> Result<()> {
     with_cluster("restore-loss", Options::local(), |cluster, store| {
         add_step(cluster, "a")?;
         let (name, primary, standbys) = (name_of(cluster)?, cluster.primary()?, cluster.status()?.standbys());
-        cluster.signal(cluster.backend(&standbys[0], "walreceiver")?, Signal::STOP)?;
+        cluster.kill_node(&standbys[0])?;
         add_step(cluster, "b")?;
         cluster.kill_nodes(&[&primary, &standbys[1]])?;
-        wait_until("the refusal", SOON, || {
-            let asked = cluster.trine(&["failover", "--accept-data-loss"])?;
-            Ok(expect(&asked, 3, "--ignore-store").is_ok())
-        })?;
-        let refused = cluster.trine(&["failover", "--accept-data-loss", "--yes"])?;
-        expect(&refused, 3, "keeps this log, but needs a second node")?;
-        expect(&refused, 3, "--in-place --to latest --dry-run")?;
-        cluster.kill_node(&standbys[0])?;
 
         // A new cluster goes on after a piece of the log was out of reach, too.
         let new = Cluster::create("restore-new", &Options::local())?;

@@ -71,6 +71,11 @@ pub enum Request {
         /// `false`: only estimate the data loss, and change nothing.
         #[serde(default)]
         confirm: bool,
+        /// With `confirm`: the new primary first takes from the store what it lacks. Send the request to this
+        /// node, and repeat it while the answer is [`ErrorCode::NotYet`]. Only an agent whose estimate has
+        /// [`LossEstimate::can_catch_up`] is sure to know this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        from_store: bool,
     },
 }
 
@@ -149,6 +154,9 @@ pub struct LossEstimate {
     /// in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_position: Option<String>,
+    /// Whether `node` can take the log up to `store_position` before the failover. Only `node` says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_catch_up: bool,
     /// All of this in one sentence.
     pub text: String,
 }
@@ -167,6 +175,11 @@ impl ApiError {
     /// The request failed, or can't be done now.
     pub fn failed(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::Failed, message: message.into() }
+    }
+
+    /// The cluster prepares the request. The caller repeats it.
+    pub fn not_yet(message: impl Into<String>) -> Self {
+        Self { code: ErrorCode::NotYet, message: message.into() }
     }
 
     /// Too few voters answer, so nothing was changed.
@@ -203,6 +216,8 @@ pub enum ErrorCode {
     /// The node that was asked reaches too few voters for a safe decision. Another node may reach more. Exit
     /// code 3.
     NoMajority,
+    /// A node prepares the request, and nothing is decided yet. Repeat the request. Exit code 1.
+    NotYet,
     /// The cluster may have accepted the request. Check that before the request is repeated. Exit code 1.
     Unknown,
     /// The token is missing or wrong. Exit code 1.

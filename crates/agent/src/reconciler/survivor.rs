@@ -1,0 +1,127 @@
+//! Prepares a survivor for a failover with data loss.
+//!
+//! Only an election starts a database that has no primary to follow, and an election needs a majority. So a
+//! node that has restarted, or a primary that was fenced, has no position while the other nodes are lost.
+//! When a person asks, the node starts its database as a standby, and seals its copy. It promises nothing,
+//! and reports no seal: no election can use this position.
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+use trine_engine::{EngineError, Role, Sealed};
+use trine_platform::{error_chain, strip_os_error_codes};
+
+use super::RETRY_DELAY;
+use super::catch_up::{CatchUpError, catch_up};
+use crate::lease::wait_stopped;
+use crate::node::{Node, SurvivorTask};
+
+/// How often a survivor tries to start and to seal. The first try may meet a database that is being killed.
+const SEAL_ATTEMPTS: u32 = 3;
+
+/// Does the survivor's tasks. Returns when there is none.
+pub(super) async fn run_tasks(node: &Arc<Node>) {
+    while let Some(task) = present_task(node) {
+        let work = async {
+            match task {
+                SurvivorTask::ReadPosition => read_position(node).await,
+                SurvivorTask::CatchUp => take_store_log(node).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = wait_cancelled(node, task) => {}
+            () = work => {}
+        }
+        node.update_reconciler(|r| r.work = None);
+    }
+}
+
+pub(super) fn present_task(node: &Node) -> Option<SurvivorTask> {
+    node.reconciler.borrow().survivor.task
+}
+
+/// Forgets the result of a catch-up once the cluster has a primary again.
+pub(super) fn forget_catch_up(node: &Node) {
+    let has_result = node.reconciler.borrow().survivor.caught_up.is_some();
+    if has_result && !node.allows(SurvivorTask::CatchUp) {
+        node.update_reconciler(|r| r.survivor.caught_up = None);
+    }
+}
+
+/// Waits until the node has another task. Ends the task when the cluster can do without it.
+async fn wait_cancelled(node: &Node, task: SurvivorTask) {
+    let (mut leader, mut states) = (node.consensus.leader(), node.consensus.state());
+    let mut reconciler = node.reconciler.subscribe();
+    while present_task(node) == Some(task) {
+        if !node.allows(task) {
+            node.update_reconciler(|r| (r.survivor.task, r.survivor.position) = (None, None));
+            return;
+        }
+        tokio::select! {
+            Ok(()) = leader.changed() => {}
+            Ok(()) = states.changed() => {}
+            _ = reconciler.changed() => {}
+        }
+    }
+}
+
+/// Reads the position, and keeps the copy sealed. Returns only after a failure.
+async fn read_position(node: &Node) {
+    match start_and_seal(node).await {
+        Ok(sealed) => {
+            node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
+            std::future::pending().await
+        }
+        Err(error) => {
+            let why = strip_os_error_codes(&error.chain());
+            tracing::warn!(error = why, "can't read the position of this node's copy");
+            node.update_reconciler(|r| (r.survivor.task, r.survivor.position) = (None, Some(Err(why))));
+        }
+    }
+}
+
+/// Catches up with the store, and records the result.
+async fn take_store_log(node: &Node) {
+    // A position that this node has reported to an election no longer describes its copy.
+    node.set_sealed_copy(None);
+    node.update_reconciler(|r| r.sealed = r.sealed.map(|(epoch, _)| (epoch, None)));
+    let work = async {
+        let sealed = start_and_seal(node).await?;
+        node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
+        let end = catch_up(node, sealed).await?;
+        Ok::<_, CatchUpError>((end, start_and_seal(node).await?.position()))
+    };
+    let done = work.await.map_err(|error| strip_os_error_codes(&error_chain(&error)));
+    if let Err(why) = &done {
+        tracing::warn!(error = why, "can't take the log of the store");
+    }
+    node.inspect().await;
+    node.update_reconciler(|r| {
+        // Without a majority, the copy stays sealed. Otherwise this task ends at once, and an election seals.
+        r.survivor.task = done.is_ok().then_some(SurvivorTask::ReadPosition);
+        r.survivor.position = done.as_ref().ok().map(|(_, position)| Ok(*position));
+        r.survivor.caught_up = Some(done.map(|(end, _)| end));
+    });
+}
+
+async fn start_and_seal(node: &Node) -> Result<Sealed, EngineError> {
+    node.update_reconciler(|r| r.work = Some("starting the database, to read its position"));
+    let mut attempts = 1;
+    loop {
+        if node.inspect().await.role == Some(Role::Primary) {
+            node.engine.kill();
+            wait_stopped(node).await;
+        }
+        let sealed = match node.engine.start().await {
+            Ok(()) => node.engine.seal().await,
+            Err(error) => Err(error),
+        };
+        if sealed.is_ok() || attempts == SEAL_ATTEMPTS {
+            node.inspect().await;
+            return sealed;
+        }
+        attempts += 1;
+        sleep(RETRY_DELAY).await;
+    }
+}
