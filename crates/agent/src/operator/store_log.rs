@@ -26,7 +26,15 @@ pub(super) async fn compare_with_store(node: &Node, position: Position, estimate
     let (later, end) =
         futures::future::join(tokio::time::timeout(STORE_TIMEOUT, later), end_beyond(node, position)).await;
     let end = end.map(|end| end.map(|end| show(node, end)));
-    add_verdict(estimate, later.ok().flatten(), end, is_own && node.allows(SurvivorTask::CatchUp));
+    // A solo instance does not go on with the log of the instance that has claimed the store after it.
+    let can_catch_up = is_own && node.claim.is_none() && node.allows(SurvivorTask::CatchUp);
+    add_verdict(estimate, later.ok().flatten(), end, can_catch_up);
+    // A catch-up may make the store slow. A repeated command must not cancel the catch-up because of this.
+    let runs = node.reconciler.borrow().survivor.task == Some(SurvivorTask::CatchUp);
+    if can_catch_up && runs && estimate.store_position.is_none() {
+        estimate.store_position = Some("the end of the stored log".to_owned());
+        estimate.can_catch_up = true;
+    }
 }
 
 /// Refuses while this node catches up, and once after a catch-up has failed.
@@ -61,6 +69,9 @@ pub(super) async fn require_store_log(node: &Node, position: Position) -> Result
             show(node, end),
             node.me()
         )));
+    }
+    if node.claim.is_some() {
+        return Err(ApiError::failed(cannot_take(node, "it is a solo instance")));
     }
     if !node.allows(SurvivorTask::CatchUp) {
         return Err(ApiError::failed(cannot_take(node, "the cluster has elected a primary")));
