@@ -56,6 +56,10 @@ pub(crate) async fn accept(
         position,
         node.clock.now(),
     );
+    for reason in reasons {
+        // This node may have more data than the winner.
+        estimate.text = format!("{}. Left out: {reason}", estimate.text);
+    }
     if !confirm {
         compare_with_store(node, position, &mut estimate).await;
         return Ok(Accepted { request: None, message: estimate.text.clone(), estimate: Some(estimate) });

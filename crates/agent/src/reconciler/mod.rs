@@ -86,7 +86,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>) {
             survivor::run_tasks(&node).await;
             continue;
         }
-        survivor::forget_catch_up(&node);
+        survivor::forget_results(&node);
         let goal = node.goal();
         let outcome = tokio::select! {
             outcome = reconcile(&node, &goal) => outcome,

@@ -41,8 +41,16 @@ pub(super) fn present_task(node: &Node) -> Option<SurvivorTask> {
     node.reconciler.borrow().survivor.task
 }
 
-/// Forgets the result of a catch-up once the cluster has a primary again.
-pub(super) fn forget_catch_up(node: &Node) {
+/// Forgets the results of the tasks once the cluster can do without them. The copy may change from then on.
+pub(super) fn forget_results(node: &Node) {
+    let has_position = node.reconciler.borrow().survivor.position.is_some();
+    if has_position && !node.allows(SurvivorTask::ReadPosition) {
+        node.update_reconciler(|r| {
+            if r.survivor.task.is_none() {
+                r.survivor.position = None;
+            }
+        });
+    }
     let has_result = node.reconciler.borrow().survivor.caught_up.is_some();
     if has_result && !node.allows(SurvivorTask::CatchUp) {
         node.update_reconciler(|r| r.survivor.caught_up = None);
