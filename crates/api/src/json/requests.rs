@@ -68,7 +68,8 @@ pub enum Request {
         /// The new primary. `None`: the node with the most data.
         #[serde(default)]
         node: Option<NodeName>,
-        /// `false`: only estimate the data loss, and change nothing.
+        /// `false`: only estimate the data loss. Without a majority, a node may start its database as a
+        /// standby for this, and the answer is [`ErrorCode::NotYet`] meanwhile.
         #[serde(default)]
         confirm: bool,
         /// With `confirm`: the new primary first takes from the store what it lacks. Send the request to this
