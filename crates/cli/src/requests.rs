@@ -95,6 +95,14 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     };
     let status =
         wait::until_done(itself.as_ref().unwrap_or(&client), &accepted, is_done, None, timeout).await?;
+    if from_store
+        && let Some(caught_up) = &node
+        && status.primary != node
+    {
+        print::note(format!(
+            "warning: {caught_up} has taken the log of the store, but another node leads, which may lack it"
+        ));
+    }
     print_primary(&args.options, &status)
 }
 
