@@ -106,6 +106,7 @@ impl Folders {
             cluster: CLUSTER.to_owned(),
             cluster_id: CLUSTER.to_owned(),
             incarnation: 0,
+            autoscaling: None,
             node: me.name.clone(),
             listen: address(i),
             dir: self.path.join(me.name.as_str()),

@@ -40,7 +40,7 @@ async fn ship(store: &Store, history: &LogHistory, to: u64, time_ms: u64, byte: 
     let mut marks = Marks::default();
     marks.add(Mark { time_ms, offset: to });
     store.write_history(history).await?;
-    Ok(store.write_log(history.epoch, to - 16, &[byte; 16], &marks).await?)
+    Ok(store.write_log(history.epoch, to - 16, vec![byte; 16], &marks).await?)
 }
 
 /// Makes a backup that ends at an offset of the first epoch.

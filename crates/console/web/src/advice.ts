@@ -88,6 +88,10 @@ const ADVICE: Record<string, Advice> = {
         todo: "Check the other DNS server and the key. Until then, clients may not find the primary.",
     },
     store: { todo: "The backups are at risk. Check what the text names. The page Backups shows more." },
+    replicas: {
+        todo: "Read the log of the read replica that the text names. The page Nodes shows its state.",
+    },
+    autoscaling: { todo: "Check the hooks of [autoscaling] on NODE. The cluster tries again by itself." },
     "notifications-waiting": {
         todo: "Check the target that the text names. The agent tries again by itself.",
         command: "trine notify test",
