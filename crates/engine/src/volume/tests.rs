@@ -60,7 +60,7 @@ fn every_preset_is_right() {
 fn uris_are_what_clients_take() {
     let at = endpoints(["127.0.0.2:6432", "[fd00::1]:6432"]);
     let of = |name: &str| preset(name).unwrap().complete().unwrap().uris(&at, "app", "pw");
-    assert_eq!(of("redis"), ["redis://:pw@127.0.0.2:6432", "redis://:pw@[fd00::1]:6432"]);
+    assert_eq!(of("redis"), ["redis://default:pw@127.0.0.2:6432", "redis://default:pw@[fd00::1]:6432"]);
     let all = "postgresql://app:pw@127.0.0.2:6432,[fd00::1]:6432/app?target_session_attrs=any";
     assert_eq!(of("postgres"), [all]);
 }
