@@ -288,6 +288,10 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::BarrierCancelled`] when somebody cancelled the wait: nothing is proven then.
     async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError>;
 
+    /// On a primary: asks the standbys to report their progress now, because clients wait for it. A later
+    /// inspection has the answers. Does nothing where the standbys report each change by themselves.
+    fn request_progress(&self) {}
+
     /// On a primary: describes work of clients that a switchover would cut off. This is work that has run for
     /// seconds, is not expected to end within a few more seconds, and does not exist on any other node. The
     /// text is for the operator, who is asked to end the work. The switchover is cancelled because of it.

@@ -117,6 +117,7 @@ async fn check_replay_lag(node: &Node, target: &NodeName) -> Result<(), String> 
 
 /// Waits until `target` has, durably, everything that this primary has now, but not longer than `limit`.
 async fn wait_for_standby(node: &Node, target: &NodeName, limit: Duration) -> Result<(), String> {
+    node.engine.request_progress();
     let mut seen = node.inspect().await;
     let Some(end) = seen.position.map(|p| p.offset) else {
         return Err("the position of this primary is not known".to_owned());

@@ -206,6 +206,10 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.switchover_blocker().await }).await
     }
 
+    fn request_progress(&self) {
+        self.inner.standby_registry.request_progress();
+    }
+
     async fn prepare_stop(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.prepare_stop().await }).await
     }

@@ -165,7 +165,13 @@ impl StandbyRegistry {
         self.counted.subscribe()
     }
 
-    /// Watches for standbys that have connected to the database or have left.
+    /// Makes the primary repeat its reply to each standby. The standbys answer with their progress.
+    pub(super) fn request_progress(&self) {
+        self.changes.send_modify(|n| *n += 1);
+    }
+
+    /// Watches for standbys that have connected to the database or have left. It may also wake up without
+    /// such a change.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

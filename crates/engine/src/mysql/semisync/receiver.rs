@@ -11,7 +11,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use trine_protocol::{Epoch, NodeName};
 
 use crate::common::files::sync_all;
@@ -24,7 +24,7 @@ use crate::{EngineError, PeerConnector, PeerRequest};
 
 /// The pause before a broken connection is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How often a standby reports its progress. A switchover waits for these reports.
+/// How often a standby reads and reports its progress. It also does so after each reply of the primary.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 /// How many events a standby that does not acknowledge writes to its relay log before it flushes the log.
 const EVENTS_PER_FLUSH: u32 = 1000;
@@ -139,7 +139,7 @@ async fn forward_connection(mut receiver: TcpStream, route: &ReceiverRoute) -> i
 async fn report_progress(
     peers: Arc<dyn PeerConnector>,
     upstream: NodeName,
-    progress: watch::Receiver<StandbyProgress>,
+    mut progress: watch::Receiver<StandbyProgress>,
     replies: watch::Sender<Option<TunnelReply>>,
 ) {
     loop {
@@ -147,12 +147,13 @@ async fn report_progress(
             let stream = peers.open(&upstream, PeerRequest::Progress).await?;
             let (mut read, mut write) = tokio::io::split(stream);
             let send = async {
-                let mut ticks = interval(REPORT_INTERVAL);
-                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 loop {
-                    ticks.tick().await;
-                    let now = *progress.borrow();
+                    let now = *progress.borrow_and_update();
                     send_json(&mut write, &now).await?;
+                    // Each reading is reported at once. The reports go on if the readings hang.
+                    if let Ok(Err(closed)) = timeout(REPORT_INTERVAL * 2, progress.changed()).await {
+                        return Err(io::Error::other(closed));
+                    }
                 }
             };
             let listen = async {
@@ -175,7 +176,7 @@ async fn report_progress(
 /// standby and the standby has caught up. Stops the receiver if the standby has errant transactions.
 async fn reconcile_receiver(
     engine: Weak<Mysql>,
-    reply: watch::Receiver<Option<TunnelReply>>,
+    mut reply: watch::Receiver<Option<TunnelReply>>,
     acknowledges: Arc<AtomicBool>,
     progress: watch::Sender<StandbyProgress>,
     caught_up: u64,
@@ -184,10 +185,13 @@ async fn reconcile_receiver(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut own = None;
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Ok(()) = reply.changed() => {}
+        }
         let Some(engine) = engine.upgrade() else { return };
         let there = progress.borrow().received >= caught_up;
-        let wanted = reply.borrow().map(|t| t.counts && there);
+        let wanted = reply.borrow_and_update().map(|t| t.counts && there);
         let done = async {
             if let Some(wanted) = wanted.filter(|w| *w != acknowledges.load(Ordering::SeqCst)) {
                 engine.restart_receiver(wanted, &acknowledges).await?;
