@@ -5,6 +5,7 @@
 # A target that passes prints one line. An input that breaks a target ends the target's run. The script keeps
 # this input, and prints its path and the command that runs it again. KEEP=1 adds the inputs that reach more
 # code to fuzz/corpus. With FUZZ_BUDGET, the build and all targets together take about this many seconds.
+# With the argument --build, the script only builds the targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bash scripts/install.sh fuzz
@@ -16,6 +17,7 @@ export RUSTFLAGS="-Cpasses=sancov-module ${coverage[*]/#/-Cllvm-args=-sanitizer-
 # The targets use the same versions of the dependencies as trine.
 cp Cargo.lock fuzz/Cargo.lock
 cargo build --release --manifest-path fuzz/Cargo.toml --target "$host" --target-dir "$work"
+[ "${1:-}" != --build ] || exit 0
 
 # Runs one target.
 fuzz() {
