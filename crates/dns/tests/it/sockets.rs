@@ -47,6 +47,11 @@ struct Server {
 }
 
 async fn start(defect: Defect) -> Server {
+    start_with_patience(defect, WAIT_TIMEOUT).await
+}
+
+/// A thread that is busy for `patience` is replaced. Such a thread keeps its copy of the UDP socket.
+async fn start_with_patience(defect: Defect, patience: Duration) -> Server {
     let sockets = DnsSockets::open("127.0.0.1:0".parse().unwrap(), &TcpNetwork).await.unwrap();
     let (address, stop) = (sockets.local_addr().unwrap(), CancellationToken::new());
     let server = DnsServer::new(zone(), Arc::new(Source(Mutex::new(defect))));
@@ -55,7 +60,7 @@ async fn start(defect: Defect) -> Server {
     let ended = tokio::spawn(async move {
         tokio::select! {
             () = served => {}
-            () = threads.replace_hung_threads("dns", Duration::from_millis(100)) => {}
+            () = threads.replace_hung_threads("dns", patience) => {}
         }
     });
     Server { address, stop, ended }
@@ -84,7 +89,7 @@ async fn a_panic_costs_one_answer_and_both_ports_close_at_the_end() {
 #[tokio::test]
 async fn an_answer_that_never_ends_stops_no_others() {
     let (go_on, defect) = mpsc::channel();
-    let server = start(Some(defect)).await;
+    let server = start_with_patience(Some(defect), Duration::from_millis(100)).await;
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     client.connect(server.address).await.unwrap();
     client.send(&question("prod.db.test.", RecordType::A).to_vec().unwrap()).await.unwrap();
