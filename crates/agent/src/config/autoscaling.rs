@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::Deserialize;
 use toml::Spanned;
 use trine_autoscaling::{ScalingMetric, ScalingPolicy};
 
 use super::ConfigError;
 use super::check::Checker;
+use super::file::AutoscalingTable;
 
 /// The largest `autoscaling.max`, as in Amazon Aurora.
 const MAX_REPLICAS: i64 = 15;
@@ -33,25 +33,6 @@ pub struct ScalingHook {
     pub program: PathBuf,
     /// The arguments.
     pub args: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AutoscalingTable {
-    metric: Spanned<String>,
-    target: Spanned<i64>,
-    min: Option<Spanned<i64>>,
-    max: Spanned<i64>,
-    window_s: Option<Spanned<i64>>,
-    scale_out_cooldown_s: Option<Spanned<i64>>,
-    scale_in_cooldown_s: Option<Spanned<i64>>,
-    #[serde(default)]
-    disable_scale_in: bool,
-    up: Spanned<Vec<String>>,
-    down: Spanned<Vec<String>>,
-    hook_timeout_s: Option<Spanned<i64>>,
-    start_timeout_s: Option<Spanned<i64>>,
-    drain_timeout_s: Option<Spanned<i64>>,
 }
 
 impl Checker<'_> {

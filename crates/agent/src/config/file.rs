@@ -9,7 +9,6 @@ use trine_engine::volume::DatabaseTable;
 use trine_notify::NotificationSeverity;
 use trine_protocol::NodeName;
 
-use super::autoscaling::AutoscalingTable;
 use super::{ClientTls, ConfigError, Durability, Grade};
 
 #[derive(Deserialize)]
@@ -171,6 +170,25 @@ pub(super) struct DnsUpdateTable {
     pub(super) server: Spanned<String>,
     pub(super) key_name: Spanned<String>,
     pub(super) key_file: Spanned<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AutoscalingTable {
+    pub(super) metric: Spanned<String>,
+    pub(super) target: Spanned<i64>,
+    pub(super) min: Option<Spanned<i64>>,
+    pub(super) max: Spanned<i64>,
+    pub(super) window_s: Option<Spanned<i64>>,
+    pub(super) scale_out_cooldown_s: Option<Spanned<i64>>,
+    pub(super) scale_in_cooldown_s: Option<Spanned<i64>>,
+    #[serde(default)]
+    pub(super) disable_scale_in: bool,
+    pub(super) up: Spanned<Vec<String>>,
+    pub(super) down: Spanned<Vec<String>>,
+    pub(super) hook_timeout_s: Option<Spanned<i64>>,
+    pub(super) start_timeout_s: Option<Spanned<i64>>,
+    pub(super) drain_timeout_s: Option<Spanned<i64>>,
 }
 
 #[derive(Deserialize)]

@@ -10,6 +10,7 @@ use trine_protocol::{
     Change, ClusterState, CopyState, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Repair,
 };
 
+use super::redundancy::is_redundant;
 use super::store_copy::try_store_copy;
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
@@ -136,14 +137,6 @@ pub(super) async fn follow(
             Ok(Outcome::Reached(None))
         }
     }
-}
-
-/// Whether the cluster can do without this node's copy: the epoch is open, and every sync rule in force names
-/// standbys, but not this node. Then other nodes have every acknowledged commit.
-pub(super) fn is_redundant(state: &ClusterState, me: &NodeName) -> bool {
-    let rules = state.rules_in_force();
-    let enough = |r: &&trine_protocol::SyncRule| !r.standbys.is_empty() && r.nodes().all(|n| n != me);
-    state.leadership().is_some_and(|led| led.opened) && !rules.is_empty() && rules.iter().all(enough)
 }
 
 /// Refuses a copy that belongs to another cluster. Such data must be neither started nor replaced.

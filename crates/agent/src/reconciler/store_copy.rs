@@ -18,7 +18,7 @@ use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
 use trine_store::{BackupId, LogHistory, Manifest, RestorePlan, Store, StoreError};
 
-use super::follow::is_redundant;
+use super::redundancy::is_redundant;
 use crate::node::{Node, ShipOrder};
 use crate::peers::HistoryResponse;
 use crate::store::{BackupFolder, FetchError, plan_latest};
