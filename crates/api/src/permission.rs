@@ -1,4 +1,5 @@
-//! Who may use a route. A handler takes a [`Reader`], an [`Operator`] or a [`Replica`] as its first argument.
+//! Who may use a route. A handler takes a [`Reader`], an [`Operator`] or a [`ReplicaCaller`] as its first
+//! argument.
 //! For any other caller, the handler does not run, and the request's body is not read.
 
 use std::sync::Arc;
@@ -17,7 +18,7 @@ pub(crate) struct Reader;
 pub(crate) struct Operator;
 
 /// A caller who may report as a read replica: see [`ServerState::require_replica_token`].
-pub(crate) struct Replica;
+pub(crate) struct ReplicaCaller;
 
 impl FromRequestParts<Arc<ServerState>> for Reader {
     type Rejection = Response;
@@ -37,7 +38,7 @@ impl FromRequestParts<Arc<ServerState>> for Operator {
     }
 }
 
-impl FromRequestParts<Arc<ServerState>> for Replica {
+impl FromRequestParts<Arc<ServerState>> for ReplicaCaller {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {

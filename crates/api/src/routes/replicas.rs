@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use crate::answers::{error_response, json_response, read_json, respond};
 use crate::http_server::Caller;
-use crate::permission::{Operator, Replica};
+use crate::permission::{Operator, ReplicaCaller};
 use crate::server_state::ServerState;
 use crate::{ReplicaReport, ReplicaToken};
 
@@ -16,7 +16,7 @@ use crate::{ReplicaReport, ReplicaToken};
 pub(super) const MAX_REPORT_BYTES: usize = 8 * 1024;
 
 pub(super) async fn report(
-    _: Replica,
+    _: ReplicaCaller,
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     request: Request,
