@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 use trine_engine::{EngineError, ProcessState};
 use trine_protocol::{Epoch, NodeName, lease_for_holder, must_fence};
@@ -79,12 +80,21 @@ pub(crate) fn fence(node: &Arc<Node>, epoch: Epoch, reason: FenceReason, why: &s
         }
     });
     node.inspect_now.notify_one();
+    release_when_stopped(node, epoch);
+}
+
+/// Releases the lease of `epoch` as soon as no process of the database is left.
+///
+/// This is a task of its own, because the caller may be dropped first: the report of the stopped database
+/// begins the next epoch, and thereby ends the reconciler's run. Without the release, the next election waits
+/// until the lease runs out.
+pub(crate) fn release_when_stopped(node: &Arc<Node>, epoch: Epoch) -> JoinHandle<()> {
     let node = node.clone();
     tokio::spawn(async move {
         wait_stopped(&node).await;
         node.inspect().await;
         release(&node, epoch).await;
-    });
+    })
 }
 
 /// Lets the database end cleanly with `stop`, and then stops serving. If the database fails to end within

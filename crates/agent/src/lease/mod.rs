@@ -18,7 +18,9 @@ use crate::node::Node;
 
 pub(crate) use authorization::{check_renewal, may_release};
 pub(crate) use disk_probe::run_disk_probe;
-pub(crate) use fence::{ReleaseRequest, fence, release, run_fencing, stop_or_kill, wait_stopped};
+pub(crate) use fence::{
+    ReleaseRequest, fence, release, release_when_stopped, run_fencing, stop_or_kill, wait_stopped,
+};
 pub(crate) use holder::{RenewRequest, run_lease_renewal};
 pub(crate) use pulse::has_pulse;
 use pulse::run_pulse;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, SyncRule, SyncSetting};
 
 use super::{Outcome, ReconcileError, engine_error};
-use crate::lease::{fence, release, stop_or_kill, wait_stopped};
+use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
 use crate::node::{FenceReason, Node};
 use crate::operator::{take_over_differences, wait_drained, wait_for_successor};
 
@@ -159,8 +159,9 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
     });
     let started = Instant::now();
     stop_or_kill(node, STOP_TIMEOUT, node.engine.hand_over()).await;
+    // The node does not serve any more, so no later run comes back here.
+    let released = release_when_stopped(node, epoch);
     wait_stopped(node).await;
-    node.inspect().await;
     tracing::info!(%epoch, took = ?started.elapsed(), "handing over: the database has stopped");
-    release(node, epoch).await;
+    let _ = released.await;
 }

@@ -164,6 +164,30 @@ async fn a_database_has_more_time_for_its_clean_stop_than_the_length_of_a_lease(
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_lease_is_released_even_if_the_next_epoch_interrupts_a_switchover() {
+    let t = TestNode::new("n1").await;
+    tokio::spawn(run_reconciler(t.node.clone()));
+    elect(&t, 5, POSITION).await;
+    grant_lease(&t, 5);
+    wait_for(t.node.consensus.state(), |state| state.is_open()).await;
+    t.node.voter.renew(&name("n1"), Epoch(5), Duration::from_secs(50)).await.unwrap();
+    let flushed = Some(POSITION.offset);
+    let n2 = StandbyStatus { streaming: true, flushed, replayed: flushed, replay_lag: None };
+    t.engine.change(|seen| seen.standbys = [(name("n2"), n2)].into());
+    t.engine.fail("stop", EngineError::StopFailed("a test".to_owned()));
+    t.engine.hold("kill");
+    t.consensus.apply(Change::StartSwitchover { epoch: Epoch(5), target: name("n2") });
+    t.engine.called("kill").await;
+    t.consensus.begin_epoch(6);
+    wait_for(t.node.reconciler.subscribe(), |r| r.stepped_down.is_none()).await;
+    assert!(t.node.voter.lease_left() > Duration::from_secs(40), "the database still runs");
+    t.engine.hold("start");
+    t.engine.end();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(t.node.voter.lease_left(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_seed_creates_the_first_copy_and_only_if_consensus_answers() {
     for (me, copies) in [("n1", 1), ("n2", 0)] {
         let t = TestNode::new(me).await;
