@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Conn, OptsBuilder, Row};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::agent_sessions::{AgentSession, AgentSessions};
 use super::dialect_info::DialectInfo;
@@ -21,6 +21,9 @@ pub(super) const ADMIN: &str = "trine_admin";
 
 /// The user that a standby's receiver logs in as.
 pub(super) const REPLICATION: &str = "trine_replication";
+
+/// The error code for a connection that does not exist (`ER_NO_SUCH_THREAD`).
+pub(super) const NO_SUCH_THREAD: u16 = 1094;
 
 /// How long a login may take. After this time, the database counts as one that does not answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,6 +66,11 @@ impl MysqlSession {
         self
     }
 
+    /// Closes the connection at once. A session that is dropped closes its connection a moment later.
+    pub(super) async fn close(self) {
+        let _ = self.conn.disconnect().await;
+    }
+
     /// Whether the session can run another statement.
     pub(super) fn is_usable(&self) -> bool {
         !self.has_unread_answer
@@ -70,7 +78,7 @@ impl MysqlSession {
 
     /// Runs a statement.
     pub(super) async fn run(&mut self, action: &'static str, statement: &str) -> Result<(), EngineError> {
-        let done = until_answered(&mut self.has_unread_answer, self.conn.query_drop(statement)).await;
+        let done = until_answered(action, &mut self.has_unread_answer, self.conn.query_drop(statement)).await;
         done.map_err(EngineError::mysql(action))
     }
 
@@ -86,7 +94,7 @@ impl MysqlSession {
         statement: &str,
         number: u16,
     ) -> Result<(), EngineError> {
-        let done = until_answered(&mut self.has_unread_answer, self.conn.query_drop(statement)).await;
+        let done = until_answered(action, &mut self.has_unread_answer, self.conn.query_drop(statement)).await;
         match done {
             Err(mysql_async::Error::Server(e)) if e.code == number => Ok(()),
             other => other.map_err(EngineError::mysql(action)),
@@ -99,7 +107,7 @@ impl MysqlSession {
         action: &'static str,
         statement: &str,
     ) -> Result<Vec<Row>, EngineError> {
-        let rows = until_answered(&mut self.has_unread_answer, self.conn.query(statement)).await;
+        let rows = until_answered(action, &mut self.has_unread_answer, self.conn.query(statement)).await;
         rows.map_err(EngineError::mysql(action))
     }
 
@@ -126,7 +134,7 @@ impl MysqlSession {
         action: &'static str,
         statement: &str,
     ) -> Result<Option<Row>, EngineError> {
-        let row = until_answered(&mut self.has_unread_answer, self.conn.query_first(statement)).await;
+        let row = until_answered(action, &mut self.has_unread_answer, self.conn.query_first(statement)).await;
         row.map_err(EngineError::mysql(action))
     }
 
@@ -149,9 +157,12 @@ impl MysqlSession {
 
 /// Waits for the answer to a statement. `has_unread_answer` stays `true` if the caller is cancelled
 /// meanwhile.
-async fn until_answered<T>(has_unread_answer: &mut bool, answer: impl Future<Output = T>) -> T {
+async fn until_answered<T>(action: &str, has_unread_answer: &mut bool, answer: impl Future<Output = T>) -> T {
     *has_unread_answer = true;
+    let started = Instant::now();
     let answer = answer.await;
+    // Without the statement, which may contain a password.
+    tracing::trace!(action, took = ?started.elapsed(), "the database has answered");
     *has_unread_answer = false;
     answer
 }

@@ -76,6 +76,8 @@ impl StandbyRegistry {
     pub(super) fn open(&self, epoch: Epoch) {
         self.close();
         self.state().open = Some(epoch);
+        // Standbys that have waited for a reply get it now.
+        self.request_progress();
     }
 
     /// Lets no standby in any more, and makes those that are connected leave.
@@ -88,6 +90,11 @@ impl StandbyRegistry {
         }
         // The state is still locked here, so no standby can be let in by the previous rule.
         self.counted.send_replace(BTreeSet::new());
+    }
+
+    /// Returns whether standbys are let in.
+    pub(super) fn is_open(&self) -> bool {
+        self.state().open.is_some()
     }
 
     /// Lets a standby in. With `acknowledges`, its acknowledgements count. `None`: the database is not the

@@ -101,6 +101,8 @@ pub(super) struct RunningState {
     /// Whether the database has refused the agent's login after a start that had repaired the agent's
     /// account.
     pub(super) refuses: bool,
+    /// The process of the database whose tables in memory the agent has read.
+    pub(super) memory_tables_read: Option<u32>,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
 }

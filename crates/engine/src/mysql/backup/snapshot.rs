@@ -24,10 +24,9 @@ use crate::mysql::copy::{
 };
 use crate::mysql::dialect::Dialect;
 use crate::mysql::dialect::mariadb::last_in_list;
-use crate::mysql::failover::standby_sessions::NO_SUCH_THREAD;
 use crate::mysql::log_end::{LogEnd, epoch_of};
 use crate::mysql::paths::own;
-use crate::mysql::session::{MysqlSession, USER, literal};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, USER, literal};
 
 /// How often a standby is asked how far it has applied the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::EngineError;
-use crate::mysql::session::{MysqlSession, column};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, column};
 use crate::mysql::state::Mysql;
 
 /// If nothing was applied for this time and the applier waits for a lock, a client's session holds the lock.
@@ -18,9 +18,6 @@ pub(in crate::mysql) const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// How many sessions the log names, at most.
 const MAX_NAMED: usize = 5;
-
-/// The error code for a connection that does not exist (`ER_NO_SUCH_THREAD`).
-const NO_SUCH_THREAD: u16 = 1094;
 
 /// What the database was to do, for error messages.
 const ACTION: &str = "look for sessions that block its applier";

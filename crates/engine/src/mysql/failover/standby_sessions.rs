@@ -8,7 +8,7 @@
 
 use crate::EngineError;
 use crate::mysql::dialect::Dialect;
-use crate::mysql::session::{MysqlSession, REPLICATION, USER, column, literal};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, REPLICATION, USER, column, literal};
 use crate::mysql::state::Mysql;
 
 pub(in crate::mysql) const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
@@ -16,8 +16,6 @@ pub(in crate::mysql) const BEGIN_SESSION_CALL: &str = "call trine.begin_session(
 /// notices them.
 const EXCEPT_PRIVILEGED: &str = " and not exists (select 1 from mysql.global_priv \
     where user = substring_index(user(), '@', 1) and json_value(priv, '$.access') & (1 << 33))";
-/// The error code for a connection that does not exist (`ER_NO_SUCH_THREAD`).
-pub(in crate::mysql) const NO_SUCH_THREAD: u16 = 1094;
 
 /// Returns the statements that create the procedure and let every user call it. A privilege of the empty user
 /// name is a privilege of every user.

@@ -120,6 +120,13 @@ impl Maintenance {
             engine.restore_epochs(&mut session, epoch).await?;
         }
         if begun && !self.events {
+            if let Err(error) = engine.create_begin_session().await {
+                tracing::warn!(
+                    error = %error.chain(),
+                    "can't create trine.begin_session: statements of readers on a standby may make a new \
+                     copy necessary"
+                );
+            }
             engine.start_events(&mut session).await?;
             self.events = true;
         }

@@ -186,10 +186,10 @@ impl Mysql {
                 }
                 other => self.record_refusal(other)?,
             }
-        }
-        self.wait_until_up().await?;
-        if begins && let Err(e) = self.save_variables().await {
-            tracing::debug!(error = %e.chain(), "can't save the settings of this start");
+            self.wait_until_up().await?;
+            if let Err(e) = self.save_variables().await {
+                tracing::debug!(error = %e.chain(), "can't save the settings of this start");
+            }
         }
         if self.leading().is_none() {
             self.apply_relay_log().await?;
@@ -309,7 +309,7 @@ impl Mysql {
     async fn apply_relay_log(&self) -> Result<(), EngineError> {
         match self.config.dialect {
             Dialect::MariaDb => {
-                self.read_memory_tables().await?;
+                self.read_memory_tables_once().await?;
                 self.mariadb_apply_relay_log().await
             }
             Dialect::MySql => self.mysql_apply_relay_log().await,

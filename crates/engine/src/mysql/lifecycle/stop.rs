@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::common::files::remove_file;
 use crate::mysql::dialect::Dialect;
-use crate::mysql::session::{MysqlSession, column};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, USER, column};
 use crate::mysql::state::Mysql;
 use crate::{EngineError, ProcessState};
 
@@ -17,6 +17,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 const FEW_PAGES: u64 = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the threads of closed sessions get to end. Nothing shows the end of the last one.
+const SESSION_END_PAUSE: Duration = Duration::from_millis(1);
 
 /// How a primary is ended once it takes no more writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,7 +80,10 @@ impl Mysql {
             return Ok(());
         }
         if self.leading().is_some() {
-            self.refuse_writes().await?;
+            let session = self.refuse_writes().await?;
+            if let Ok(Err(error)) = timeout(POLL_INTERVAL, self.end_own_sessions(session)).await {
+                tracing::debug!(error = error.chain(), "can't end the agent's sessions before the shutdown");
+            }
         } else {
             self.close_receiver_proxy().await;
             if let Err(error) = self.prepare_standby_shutdown().await {
@@ -109,12 +114,31 @@ impl Mysql {
         }
     }
 
-    /// Refuses new writes. Returns once the commits under way are acknowledged.
-    async fn refuse_writes(&self) -> Result<(), EngineError> {
+    /// Refuses new writes. Returns once the commits under way are acknowledged, with the session that has
+    /// refused the writes.
+    async fn refuse_writes(&self) -> Result<MysqlSession, EngineError> {
         const ACTION: &str = "refuse new writes";
         let mut session = self.session().await?;
         session.run(ACTION, "set session lock_wait_timeout = 2").await?;
-        session.run(ACTION, self.info().forbid_writes).await
+        session.run(ACTION, self.info().forbid_writes).await?;
+        Ok(session)
+    }
+
+    /// Ends all sessions of the agent, and `session` last.
+    ///
+    /// The shutdown would end them too. But if MariaDB finds a session, it sleeps for 20 ms
+    /// (`close_connections`, `sql/mysqld.cc`), and clients wait for the next primary meanwhile.
+    async fn end_own_sessions(&self, mut session: MysqlSession) -> Result<(), EngineError> {
+        let list = self.info().process_list;
+        let asked = format!("select id from {list} where user = '{USER}' and id <> connection_id()");
+        let rows = session.rows("list its connections", &asked).await?;
+        for id in rows.iter().filter_map(|row| column::<u64>(row, 0)) {
+            let kill = format!("kill connection {id}");
+            session.run_ignoring("end a connection", &kill, NO_SUCH_THREAD).await?;
+        }
+        session.close().await;
+        sleep(SESSION_END_PAUSE).await;
+        Ok(())
     }
 
     async fn prepare_standby_shutdown(&self) -> Result<(), EngineError> {

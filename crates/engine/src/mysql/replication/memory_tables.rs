@@ -12,8 +12,19 @@ use crate::mysql::session::{MysqlSession, column};
 use crate::mysql::state::Mysql;
 
 impl Mysql {
-    /// Reads each table in memory once. Called on a database that was just started and is not the primary.
-    pub(crate) async fn read_memory_tables(&self) -> Result<(), EngineError> {
+    /// Reads each table in memory, once after each start of the database. The database is not the primary.
+    ///
+    /// The search opens the definitions of all tables. So a seal, which clients wait for, must not repeat it.
+    pub(crate) async fn read_memory_tables_once(&self) -> Result<(), EngineError> {
+        let process = Some(self.database_pid()?);
+        if self.running().memory_tables_read != process {
+            self.read_memory_tables().await?;
+            self.running().memory_tables_read = process;
+        }
+        Ok(())
+    }
+
+    async fn read_memory_tables(&self) -> Result<(), EngineError> {
         const ACTION: &str = "read the tables in memory";
         let mut session = self.new_session().await?;
         let asked = "select table_schema, table_name from information_schema.tables where engine = 'MEMORY' \

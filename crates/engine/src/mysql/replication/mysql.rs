@@ -6,14 +6,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::EngineError;
-use crate::mysql::session::{MysqlSession, REPLICATION, column, literal};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, REPLICATION, column, literal};
 use crate::mysql::state::Mysql;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The error code of a database that is not set up to follow anybody (`ER_REPLICA_NOT_CONFIGURED`).
 const REPLICA_NOT_CONFIGURED: u16 = 1200;
-/// The error code for a connection that does not exist (`ER_NO_SUCH_THREAD`).
-const NO_SUCH_THREAD: u16 = 1094;
 
 impl Mysql {
     /// Applies what the database had received before it was started again. MySQL keeps its relay log.

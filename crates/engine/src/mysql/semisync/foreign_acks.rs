@@ -23,9 +23,8 @@ use std::sync::atomic::Ordering;
 use mysql_async::Row;
 
 use crate::guard::tail;
-use crate::mysql::failover::standby_sessions::NO_SUCH_THREAD;
 use crate::mysql::observe::inspect::LOG_TAIL_BYTES;
-use crate::mysql::session::{MysqlSession, REPLICATION, column};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, REPLICATION, column};
 use crate::mysql::state::Mysql;
 use crate::{EngineError, Finding};
 

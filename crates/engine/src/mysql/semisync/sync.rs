@@ -14,7 +14,7 @@ use trine_protocol::Epoch;
 
 use crate::mysql::dialect::{Dialect, mariadb, mysql};
 use crate::mysql::log_end;
-use crate::mysql::session::{MysqlSession, literal};
+use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, literal};
 use crate::mysql::state::Mysql;
 use crate::{EngineError, SyncSetting};
 
@@ -25,8 +25,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// applying what it has received. Its return is the best end of a wait of commits.
 const STANDBY_RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The error code for a connection that does not exist (`ER_NO_SUCH_THREAD`).
-const NO_SUCH_THREAD: u16 = 1094;
 
 impl Mysql {
     pub(in crate::mysql) async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
@@ -125,20 +123,7 @@ impl Mysql {
     pub(in crate::mysql) async fn barrier(this: &Arc<Self>, epoch: Epoch) -> Result<(), EngineError> {
         let database = this.database_pid()?;
         let engine = Arc::clone(this);
-        let pass = || async move {
-            engine.pass_barrier(epoch).await?;
-            let later = Arc::clone(&engine);
-            engine.threads.spawn(async move {
-                if let Err(error) = later.create_begin_session().await {
-                    tracing::warn!(
-                        error = %error.chain(),
-                        "can't create trine.begin_session: statements of readers on a standby may make a \
-                         new copy necessary"
-                    );
-                }
-            });
-            Ok(())
-        };
+        let pass = || async move { engine.pass_barrier(epoch).await };
         this.barriers.pass(epoch, database, pass).await
     }
 
@@ -147,9 +132,10 @@ impl Mysql {
         if self.must_be_primary("pass a barrier")? != epoch {
             return failed("it is the primary of another epoch");
         }
-        self.wait_for_standby(epoch).await?;
-        // A new connection: if the barrier is interrupted, its connection must not be used again.
+        // A new connection: if the barrier is interrupted, its connection must not be used again. The login
+        // comes first, while a standby connects.
         let mut session = self.new_session().await?;
+        self.wait_for_standby(epoch).await?;
         let alone = self.running().sync == Some(SyncSetting::Alone);
         let before = self.unacknowledged_count(&mut session).await?;
         if self.is_own_log_reset(&mut session).await? {

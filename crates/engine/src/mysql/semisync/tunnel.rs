@@ -190,11 +190,12 @@ impl Mysql {
             loop {
                 moved.mark_unchanged();
                 let counts = counted.borrow_and_update().contains(from);
-                send_json(
-                    &mut write,
-                    &TunnelReply { counts, others: this.standby_registry.can_acknowledge_without(from) },
-                )
-                .await?;
+                // A former primary lets no standby in, whatever the standby believes. A reply would only make
+                // the standby restart its receiver, and the standby's seal would wait for the restart.
+                if this.standby_registry.is_open() {
+                    let others = this.standby_registry.can_acknowledge_without(from);
+                    send_json(&mut write, &TunnelReply { counts, others }).await?;
+                }
                 let changed = tokio::select! { changed = counted.changed() => changed,
                 changed = moved.changed() => changed };
                 if changed.is_err() {
