@@ -4,15 +4,21 @@
 The measurements change between the two clusters every few seconds, so a slow minute of the machine slows
 down both. This has less noise than `trine-bench compare`. But an idle cluster's work slows down both builds.
 
-Usage, as root: side_by_side.py switchovers|commits PROGRAM_A PROGRAM_B [PAIRS]
+Usage, as root: side_by_side.py MEASUREMENTS ENGINE PROGRAM_A PROGRAM_B [PAIRS]
 
-switchovers: the pause of one client of MariaDB that inserts a row every 5 ms. Needs the package PyMySQL.
-commits: pgbench (tpcb-like, scale 10, 8 clients, 2 s) through the endpoint of PostgreSQL's primary.
+MEASUREMENTS, separated by commas:
+  switchovers  the pause of one client that writes every 5 ms, and its steps by the agents' logs
+  commits      the commits a second of 8 clients, through the endpoint of the primary's node
+ENGINE: postgres, mariadb, mysql (run scripts/mysql-for-tests.sh first) or redis
+
+The clients need the Python packages psycopg2 and PyMySQL, and pgbench, mariadb-slap or redis-benchmark.
 """
 
 import json
+import os
 import random
 import re
+import socket
 import statistics
 import subprocess
 import sys
@@ -20,9 +26,20 @@ import tempfile
 import threading
 import time
 import tomllib
+from datetime import datetime
 from pathlib import Path
 
 PORTS = ["api", "peer", "writer", "reader", "database"]
+HOST = "127.0.0.1"
+MYSQL = Path(os.environ.get("TRINE_TEST_MYSQL", "/var/cache/trine-mysql"), "quick")
+
+# The steps of a switchover, and the line of an agent's log that ends each. The first step begins with the
+# last write before the pause. The last step ends with the first write after the pause.
+STEPS = [
+    ("transactions end, the successor has the log, the database stops", ": the database has stopped"),
+    ("the seals, the election and the promotion", " promoted "),
+    ("a standby connects, the barrier passes, the client writes", None),
+]
 
 
 def run(*command):
@@ -33,29 +50,48 @@ def run(*command):
 
 
 class Cluster:
-    def __init__(self, program, folder, first_port):
-        self.program, self.folder, self.first_port = program, folder, first_port
+    def __init__(self, engine, program, folder, first_port):
+        self.engine, self.program, self.folder, self.first_port = engine, program, folder, first_port
+        self.port = first_port + PORTS.index("writer")
+        self.steps = []
 
     def trine(self, *arguments):
         return run(self.program, *arguments, "--dir", self.folder)
 
-    def start(self, engine):
-        ports = [f"--set=ports.{name}={self.first_port + n}" for n, name in enumerate(PORTS)]
-        self.trine("local", "up", "--engine", engine, *ports)
+    def start(self):
+        arguments = [f"--set=ports.{name}={self.first_port + n}" for n, name in enumerate(PORTS)]
+        if self.engine == "mysql":
+            arguments.append(f'--set=engine.bin_dir="{MYSQL}"')
+        self.trine("local", "up", "--engine", self.engine, *arguments)
         self.password = tomllib.loads((self.folder / "n1/secrets.toml").read_text())["app_password"]
-        self.host, self.port = "127.0.0.1", self.first_port + PORTS.index("writer")
-        if engine == "postgres":
-            self.uri = f"postgresql://app:{self.password}@{self.host}:{self.port}/app?sslmode=disable"
+        self.uri = f"postgresql://app:{self.password}@{HOST}:{self.port}/app?sslmode=disable"
+        if self.engine == "postgres":
             run("pgbench", "-i", "-q", "-s", "10", self.uri)
-        else:
+        if self.engine != "redis":
             self.connect().cursor().execute("create table t (id serial primary key)")
         self.wait_healthy()
 
     def connect(self):
+        if self.engine == "postgres":
+            import psycopg2
+
+            session = psycopg2.connect(self.uri)
+            session.autocommit = True
+            return session
+        if self.engine == "redis":
+            session = socket.create_connection((HOST, self.port)).makefile("rwb")
+            ask_redis(session, f"auth {self.password}")
+            return session
         import pymysql
 
         login = {"user": "app", "password": self.password, "database": "app"}
-        return pymysql.connect(host=self.host, port=self.port, autocommit=True, **login)
+        return pymysql.connect(host=HOST, port=self.port, autocommit=True, ssl_disabled=True, **login)
+
+    def write(self, session):
+        if self.engine == "redis":
+            ask_redis(session, "incr t")
+        else:
+            session.cursor().execute("insert into t values (default)")
 
     def wait_healthy(self):
         status = [self.program, "status", "--json", "--dir", self.folder]
@@ -64,12 +100,19 @@ class Cluster:
 
     def commits(self):
         """Returns the commits a second."""
-        return float(re.search(r"tps = ([\d.]+)", run("pgbench", "-n", "-c8", "-j2", "-T2", self.uri))[1])
+        if self.engine == "postgres":
+            return float(re.search(r"tps = ([\d.]+)", run("pgbench", "-n", "-c8", "-j2", "-T2", self.uri))[1])
+        count, port, started = 800, str(self.port), time.monotonic()
+        if self.engine == "redis":
+            run("redis-benchmark", "-p", port, "-a", self.password, "-c", "8", "-n", str(count), "incr", "t")
+        else:
+            login = ["-h", HOST, "-P", port, "-uapp", f"-p{self.password}", "--skip-ssl"]
+            work = ["--create-schema=app", "--no-drop", "--query=insert into t values (default)"]
+            run("mariadb-slap", *login, *work, "--concurrency=8", f"--number-of-queries={count}")
+        return count / (time.monotonic() - started)
 
     def switchovers(self):
         """Returns the longest pause around one switchover, in milliseconds."""
-        import pymysql
-
         times, stop = [], threading.Event()
 
         def write():
@@ -77,10 +120,11 @@ class Cluster:
             while not stop.is_set():
                 try:
                     session = session or self.connect()
-                    session.cursor().execute("insert into t values ()")
-                    times.append(time.monotonic())
+                    self.write(session)
+                    times.append(time.time())
                     time.sleep(0.005)
-                except pymysql.Error:
+                # Each client library has errors of its own.
+                except Exception:
                     session = None
                     time.sleep(0.001)
 
@@ -88,6 +132,8 @@ class Cluster:
         writer.start()
         # The switchover must not always meet the agents' timers in the same phase.
         time.sleep(random.uniform(0.3, 0.4))
+        if not times:
+            sys.exit(f"the client of {self.program} can't write")
         self.trine("switchover")
         enough = len(times) + 3
         while len(times) < enough:
@@ -95,30 +141,59 @@ class Cluster:
         stop.set()
         writer.join()
         self.wait_healthy()
-        return 1000 * max(later - earlier for earlier, later in zip(times, times[1:]))
+        begin, end = max(zip(times, times[1:]), key=lambda pause: pause[1] - pause[0])
+        self.record_steps(begin, end)
+        return 1000 * (end - begin)
+
+    def record_steps(self, begin, end):
+        lines = [line for log in self.folder.glob("n*/log/agent.log") for line in log.open()]
+        moments = [begin]
+        for _, text in STEPS[:-1]:
+            found = (datetime.fromisoformat(line.split()[0]).timestamp() for line in lines if text in line)
+            moments.append(max(found, default=begin))
+        moments.append(end)
+        self.steps.append([1000 * (later - earlier) for earlier, later in zip(moments, moments[1:])])
 
 
-def main(what, program_a, program_b, pairs="30"):
+def ask_redis(session, command):
+    session.write(f"{command}\r\n".encode())
+    session.flush()
+    if session.readline()[:1] not in (b"+", b":"):
+        raise ConnectionError("Redis has not answered")
+
+
+def measure(what, a, b, pairs):
+    figures = {a: [], b: []}
+    for pair in range(pairs):
+        for cluster in (a, b) if pair % 2 else (b, a):
+            figures[cluster].append(getattr(cluster, what)())
+    low, median, high = statistics.quantiles(x / y for x, y in zip(figures[a], figures[b]))
+    for name, values in zip("AB", figures.values()):
+        print(f"{a.engine}, {what}, {name}: median {statistics.median(values):.0f}, most {max(values):.0f}")
+    print(f"A / B in {pairs} pairs: median {median:.2f}, quartiles {low:.2f} and {high:.2f}")
+    if what == "switchovers":
+        for (step, _), of_a, of_b in zip(STEPS, zip(*a.steps), zip(*b.steps)):
+            print(f"  A {statistics.median(of_a):4.0f}  B {statistics.median(of_b):4.0f}  {step}")
+
+
+def main(measurements, engine, program_a, program_b, pairs="30"):
     with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
         Path(work).chmod(0o755)
-        a, b = Cluster(program_a, Path(work, "a"), 7400), Cluster(program_b, Path(work, "b"), 7500)
-        figures = {a: [], b: []}
+        a = Cluster(engine, program_a, Path(work, "a"), 7400)
+        b = Cluster(engine, program_b, Path(work, "b"), 7500)
         try:
-            for cluster in figures:
-                cluster.start("postgres" if what == "commits" else "mariadb")
-            for pair in range(int(pairs)):
-                for cluster in (a, b) if pair % 2 else (b, a):
-                    figures[cluster].append(getattr(cluster, what)())
+            a.start()
+            b.start()
+            # The commits come first: after a switchover, the endpoint's node may not be the primary.
+            for what in sorted(measurements.split(",")):
+                measure(what, a, b, int(pairs))
         finally:
-            for cluster in figures:
+            for cluster in (a, b):
                 if cluster.folder.exists():
                     cluster.trine("local", "down", "--wipe")
-    low, median, high = statistics.quantiles(x / y for x, y in zip(figures[a], figures[b]))
-    print(f"{what}: A {statistics.median(figures[a]):.0f}, B {statistics.median(figures[b]):.0f} (medians)")
-    print(f"A / B in {pairs} pairs: median {median:.2f}, quartiles {low:.2f} and {high:.2f}")
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (4, 5) or sys.argv[1] not in ("switchovers", "commits"):
+    if len(sys.argv) not in (5, 6) or not set(sys.argv[1].split(",")) <= {"switchovers", "commits"}:
         sys.exit(__doc__)
     main(*sys.argv[1:])
