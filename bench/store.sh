@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures base backups and restores beside pgBackRest, and what the shipping of the log costs.
+# Measures base backups and restores beside pgBackRest, clones, and what the shipping of the log costs.
 # Needs root. Usage: bench/store.sh TRINE [SCALE] [ROUNDS]    (pgbench's scale 130 is 2 GB)
 #
 # Both tools write to a directory on the same disk, with zstd and encryption. pgBackRest has two processes,
@@ -13,6 +13,8 @@ cd "$work"
 as_postgres() { setpriv --reuid=postgres --regid=postgres --clear-groups "$@"; }
 clean_up() {
     as_postgres "$bin/pg_ctl" -D "$work/new/n1/data" -m immediate stop >/dev/null 2>&1 || true
+    [ -z "${single:-}" ] || { kill "$single"; wait "$single"; } || true
+    "$trine" local down --dir "$work/clone" --wipe >/dev/null 2>&1 || true
     "$trine" local down --dir "$work/c" --wipe >/dev/null 2>&1 || true
     rm -rf "$work"
 }
@@ -23,7 +25,8 @@ agents() { status '*[n["agent_pid"] for n in j["nodes"]]'; }
 # The processor time of all three agents, in hundredths of a second.
 ticks() { for pid in $pids; do cat "/proc/$pid/stat"; done | awk '{ sum += $14 + $15 } END { print sum }'; }
 resident() { for pid in $pids; do awk '/^VmHWM/ { printf "%d ", $2 / 1024 }' "/proc/$pid/status"; done; }
-bytes() { du -sb "$1" | cut -f 1; }
+# The space on the disk: the files of a clone are sparse, and are also seen through their mount.
+bytes() { du -sxB1 "$1" | cut -f 1; }
 # Usage: measure NAME FOLDER COMMAND...   Counts the agents' time for `trine backup`.
 measure() {
     local name=$1 folder=$2 size before TIMEFORMAT='%R %U %S'
@@ -40,6 +43,20 @@ new_cluster() {
     rm -rf new
     "$trine" init --cluster new --out new --node n1=127.0.0.1,a \
         --node n2=127.0.0.2,b --node n3=127.0.0.3,c >/dev/null
+}
+query() { psql -XAt "$1" -c 'select abalance from pgbench_accounts where aid = 77777'; }
+clone_and_query() { query "$("$trine" clone --of c --dir clone --json | json 'j["writer"]')"; }
+# The same result as a clone: a cluster of one node that answers.
+restore_and_query() {
+    local password
+    "$trine" init --cluster one --out one --node n1=127.0.0.9,a
+    "$trine" restore --from "$work/store" --key-file c/ca/store.key --config one/n1/trine.toml
+    "$trine" agent --config one/n1/trine.toml &
+    single=$!
+    password=$(sed -n 's/^app_password = "\(.*\)"/\1/p' one/n1/secrets.toml)
+    until query "postgresql://app:$password@127.0.0.9:6432/app"; do
+        kill -0 "$single" && sleep 0.05 || return
+    done
 }
 pgbackrest=(as_postgres pgbackrest --stanza=s --repo1-path="$work/repo" --log-level-file=off
     --lock-path="$work/repo" --repo1-cipher-type=aes-256-cbc)
@@ -63,6 +80,13 @@ data=$(echo store/*/data)
 
 printf '\n| | seconds | processor seconds | MB written |\n|---|---:|---:|---:|\n'
 for _ in $(seq "$rounds"); do measure "trine: full" "$data" "$trine" backup --dir c --full; done
+for _ in $(seq "$rounds"); do
+    mkdir clone one
+    measure "trine: clone, to the first query" clone clone_and_query
+    "$trine" local down --dir clone --wipe 2>/dev/null
+    measure "trine: restore into one node, to the first query" one restore_and_query
+    kill "$single" && wait "$single" && single= && rm -rf one
+done
 for _ in $(seq "$rounds"); do new_cluster && measure "trine: restore, with recovery" new restore; done
 echo 'local all all trust' >new/n1/data/pg_hba.conf
 as_postgres "$bin/pg_ctl" -D new/n1/data -l repo/log \

@@ -181,6 +181,16 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Like [`Self::create`], for a local cluster of one node.
+    ///
+    /// # Errors
+    /// Something is missing on this machine.
+    pub fn create_single(name: &str, options: &Options) -> Result<Self> {
+        let mut cluster = Self::create(name, options)?;
+        cluster.nodes.truncate(1);
+        Ok(cluster)
+    }
+
     fn local_up(&self, options: &Options) -> Result<()> {
         let engine = options.engine();
         let mut arguments = vec!["local", "up"];
@@ -400,6 +410,8 @@ impl Drop for Cluster {
         for n in &self.nodes {
             // A killed agent may leave its volume mounted, and a mounted directory can't be removed.
             let _ = trine_volume::detach_stale_mounts(&n.data());
+            // The clone of a volume has a second mount.
+            let _ = trine_volume::detach_stale_mounts(&n.dir.join("volume"));
         }
         if !self.keep && std::env::var_os("TRINE_TEST_KEEP").is_none() {
             let _ = fs::remove_dir_all(&self.dir);

@@ -1,6 +1,7 @@
 //! What can be typed.
 
 mod backup;
+mod clone;
 mod cluster;
 mod database;
 mod local;
@@ -17,6 +18,7 @@ pub(crate) use backup::{
     BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
     StoreArgs, VerifyBackupArgs,
 };
+pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
 pub(crate) use local::{
@@ -35,6 +37,7 @@ pub(crate) use solo::SoloArgs;
 pub(crate) use store::{AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, RemoveHoldArgs, StoreCommand};
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
+use clone::CLONE_HELP;
 use database::{IMPORT_HELP, SQL_HELP};
 use observe::{ALARMS_HELP, AVAILABILITY_HELP, CONSOLE_HELP, DOCTOR_HELP, VERIFY_HELP};
 use operate::DRILL_HELP;
@@ -109,6 +112,12 @@ pub(crate) enum CliCommand {
     /// Restore any time from the store, into a new cluster or in place
     #[command(long_about = RESTORE_HELP)]
     Restore(RestoreArgs),
+    /// Start a writable copy of a cluster in seconds, from its store
+    #[command(long_about = CLONE_HELP)]
+    Clone(CloneArgs),
+    /// Serve the files of a clone (started by the agent)
+    #[command(hide = true)]
+    CloneFiles(CloneFilesArgs),
     /// Look after the store of the backups: its key, holds, expiry and copies
     #[command(subcommand)]
     Store(StoreCommand),

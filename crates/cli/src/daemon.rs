@@ -9,10 +9,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use trine_agent::{AgentError, Config, SECRETS_FILE, Secrets};
+use trine_clone::{CloneFolder, CloneStage};
 use trine_engine::EngineError;
 use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_priority, wait_until_hung};
 
 use crate::args;
+use crate::clone_files::{self, CloneFiles};
 use crate::create::{self, io_failure};
 use crate::failure::{CliResult, Exit, Failure, error_chain};
 use crate::{log, print};
@@ -25,6 +27,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) fn agent(path: &Path) -> CliResult {
     let config = Config::load(path)?;
     start_log()?;
+    let shutdown = CancellationToken::new();
+    // The agent stops if the server of a clone's files ends. This server gets no real-time priority.
+    let clone = if CloneFolder::of_node(&config.dir).exists() {
+        CloneFiles::start(&config.dir, CloneStage::Running, &config.copy_dir(), shutdown.clone())?
+    } else {
+        None
+    };
     // On a busy machine, the lease of a healthy primary could run out because it is renewed too late.
     match set_thread_priority(ThreadPriority::Control) {
         GrantedPriority::RealTime | GrantedPriority::Normal => {}
@@ -34,17 +43,24 @@ pub(crate) fn agent(path: &Path) -> CliResult {
         ),
     }
     let AgentRuntimes { heartbeat, control } = AgentRuntimes::start(&config)?;
-    let shutdown = CancellationToken::new();
     let ended = control.block_on(async {
         stop_on_signals(&shutdown)?;
         CliResult::Ok(trine_agent::run(config, heartbeat.handle().clone(), None, shutdown.clone()).await)
     });
     log::finish();
+    clone.map_or(Ok(()), CloneFiles::stop)?;
     let ended = ended?;
     if matches!(ended, Err(AgentError::Restored { .. })) && !shutdown.is_cancelled() {
         start_anew();
     }
     ended.map_err(failure)
+}
+
+/// `trine clone-files`.
+pub(crate) fn clone_files(args: &args::CloneFilesArgs) -> CliResult {
+    start_log()?;
+    raise_file_limit();
+    clone_files::serve(args)
 }
 
 /// Replaces this process by a new one with the same id and arguments. Returns only if this fails.

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use trine_agent::{ConfigError, SwitchError};
 use trine_api::{ClientError, ErrorCode};
+use trine_clone::CloneError;
 pub(crate) use trine_platform::error_chain;
 use trine_store::StoreError;
 
@@ -91,6 +92,12 @@ impl From<SwitchError> for Failure {
             }
             _ => Self::failed(message),
         }
+    }
+}
+
+impl From<CloneError> for Failure {
+    fn from(e: CloneError) -> Self {
+        Self::failed(error_chain(&e))
     }
 }
 

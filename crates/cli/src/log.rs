@@ -13,7 +13,7 @@ use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
 /// The environment variable with the log filter, for example `info`. The format is that of `RUST_LOG`.
-const FILTER_VARIABLE: &str = "TRINE_LOG";
+pub(crate) const FILTER_VARIABLE: &str = "TRINE_LOG";
 
 /// The maximum number of lines that wait to be written.
 const MAX_QUEUED_LINES: usize = 4096;

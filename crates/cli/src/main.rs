@@ -5,6 +5,7 @@ mod args;
 mod availability;
 mod backup;
 mod client;
+mod clone_files;
 mod confirm;
 mod connect;
 mod console;
@@ -76,6 +77,7 @@ fn run(command: CliCommand) -> CliResult {
                 settings => solo::run(&args.instance, settings),
             }
         }
+        CliCommand::CloneFiles(args) => daemon::clone_files(&args),
         CliCommand::Init(args) => create::init(&args),
         CliCommand::Cert(args) => create::cert(&args),
         CliCommand::Guard { .. } => Err(Failure::wrong_use("the guard is started by the agent")),
@@ -121,6 +123,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         }
         CliCommand::Backup(args) => backup::backup(&args).await,
         CliCommand::Restore(args) => backup::restore(&args).await,
+        CliCommand::Clone(args) => backup::clone(&args).await,
         CliCommand::Store(command) => backup::store(&command).await,
         CliCommand::Import(args) => import::import(&args).await,
         CliCommand::Sql(args) => sql::sql(&args).await,
@@ -129,6 +132,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Node(NodeCommand::Rebuild(args)) => requests::rebuild(&args).await,
         CliCommand::Node(NodeCommand::Replace(args)) => requests::replace(&args).await,
         CliCommand::Agent(_)
+        | CliCommand::CloneFiles(_)
         | CliCommand::Init(_)
         | CliCommand::Cert(_)
         | CliCommand::Guard { .. }

@@ -42,6 +42,7 @@ mod retention;
 mod store;
 mod verify;
 
+pub use base::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
 pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
 pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget};

@@ -41,7 +41,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fuser::{Config, Session, SessionACL};
+use fuser::{Config, Filesystem, Session, SessionACL};
 use tokio::sync::watch;
 
 pub use error::MountError;
@@ -95,11 +95,22 @@ impl Mount {
         at: &Path,
         options: &MountOptions,
     ) -> Result<Self, MountError> {
+        Self::open_filesystem(|at| MountedVolume::new(backend, at, options), at, options)
+    }
+
+    /// Like [`Mount::open`], for any file system. `create` gets the path without symbolic links.
+    ///
+    /// # Errors
+    /// See [`MountError`]. Nothing is mounted then.
+    pub fn open_filesystem<F: Filesystem>(
+        create: impl FnOnce(&Path) -> io::Result<F>,
+        at: &Path,
+        options: &MountOptions,
+    ) -> Result<Self, MountError> {
         detach_stale_mounts(at)?;
         let at = mount_point(at)?;
         let allow_other = options.allow_other.unwrap_or_else(|| rustix::process::geteuid().is_root());
-        let mounted =
-            MountedVolume::new(backend, &at, options).map_err(|error| MountError::threads(&at, error))?;
+        let mounted = create(&at).map_err(|error| MountError::threads(&at, error))?;
         let device = device::mount(&at, &options.source, allow_other)?;
         // From here on, every error closes the device, which ends the mount.
         let opened = mountinfo::topmost_mount(&at).ok_or_else(|| MountError::Gone { at: at.clone() });
@@ -111,8 +122,8 @@ impl Mount {
         mount
     }
 
-    fn start<S: MountBackend>(
-        mounted: MountedVolume<S>,
+    fn start(
+        mounted: impl Filesystem,
         device: OwnedFd,
         at: &Path,
         minor: u32,

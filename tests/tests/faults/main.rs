@@ -12,6 +12,7 @@ mod adopt;
 mod alarms;
 mod availability;
 mod bad_input;
+mod clone;
 mod containers;
 mod copies;
 mod disk_faults;

@@ -197,7 +197,7 @@ pub(crate) enum RestoreTo {
     Event(u64),
 }
 
-fn parse_restore_to(text: &str) -> Result<RestoreTo, String> {
+pub(super) fn parse_restore_to(text: &str) -> Result<RestoreTo, String> {
     let Some(number) = text.strip_prefix("event:") else { return parse_target(text).map(RestoreTo::Target) };
     number.parse().map(RestoreTo::Event).map_err(|_| "use a number of `trine events`: event:17".to_owned())
 }

@@ -1,4 +1,4 @@
-//! `trine backup`, `trine restore` and `trine store`.
+//! `trine backup`, `trine restore`, `trine clone` and `trine store`.
 //!
 //! Only a new backup needs the cluster. All other commands read the store themselves, so that they work when
 //! all nodes are lost.
@@ -20,7 +20,7 @@ use crate::args::{BackupArgs, BackupCommand, HoldCommand, StoreCommand};
 use crate::failure::CliResult;
 
 pub(crate) use open::{only_series, open_all};
-pub(crate) use restore::restore;
+pub(crate) use restore::{clone, restore};
 pub(crate) use volume::with_preset;
 
 /// `trine backup` and its subcommands.

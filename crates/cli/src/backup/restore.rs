@@ -1,5 +1,6 @@
 //! `trine restore`: makes the first copy of a new cluster from the store, or sets a cluster back.
 
+mod clone;
 mod estimate;
 mod event;
 mod in_place;
@@ -17,6 +18,7 @@ use trine_platform::BootClock;
 use trine_protocol::Position;
 use trine_store::{Catalog, RestorePlan, RestoreTarget, Store, StoreError};
 
+pub(crate) use self::clone::clone;
 use self::job::RestoreJob;
 use super::list::describe_windows;
 use super::open::open_url;
@@ -49,7 +51,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     print::note(job.describe());
     let (summary, old) = (job.summary(Value::Null), args.delta.as_slice());
     if let Some(dir) = &args.dir {
-        let set = volume::local_settings(store.descriptor(), args)?;
+        let set = volume::local_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,
@@ -58,7 +60,14 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
             // The folders of the nodes are removed after a failure.
             restore_into(config, job, &config.dir.with_file_name(RESTORE_FOLDER), old).await
         };
-        return local::up_with_data(dir, store.descriptor().engine.clone(), &set, args.json, fill).await;
+        return local::up_with_data(
+            dir,
+            (store.descriptor().engine.clone(), local::NODES),
+            &set,
+            args.json,
+            fill,
+        )
+        .await;
     }
     if let Some(path) = &args.config {
         let config = Config::load(path)?;

@@ -10,7 +10,6 @@ use trine_agent::{Config, EngineKind, SECRETS_FILE, Secrets};
 use trine_engine::volume::{PRESETS, PRESETS_WITH_STORED_PASSWORD};
 use trine_store::Descriptor;
 
-use crate::args::RestoreArgs;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
 use crate::print;
@@ -18,11 +17,15 @@ use crate::print;
 const DESCRIBE_HINT: &str = "give each key of the old [database] with --set database.KEY=VALUE; or run \
     `trine init --engine volume --config FILE` with this table in FILE, and restore with --config";
 
-/// The settings of the local cluster that `trine restore --dir` creates.
-pub(super) fn local_settings(old: &Descriptor, args: &RestoreArgs) -> CliResult<Vec<String>> {
-    let settings = with_preset(old, &args.set)?;
+/// The settings of the local cluster that `trine restore --dir` or `trine clone` creates.
+pub(super) fn local_settings(
+    old: &Descriptor,
+    set: &[String],
+    password_file: Option<&Path>,
+) -> CliResult<Vec<String>> {
+    let settings = with_preset(old, set)?;
     if let Some(preset) = old.preset.as_deref().filter(|preset| PRESETS_WITH_STORED_PASSWORD.contains(preset))
-        && args.password_file.is_none()
+        && password_file.is_none()
     {
         return Err(Failure::wrong_use(format!("the preset {preset} keeps the password of app in its data"))
             .hint("write the old password into a file, and add --password-file FILE"));

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
+use trine_clone::CloneFolder;
 
 use crate::args::DownArgs;
 use crate::create::io_failure;
-use crate::failure::{CliResult, Failure};
+use crate::failure::{CliResult, Failure, error_chain};
 use crate::print;
 
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, canonical_path};
@@ -29,7 +30,7 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
     let dir = canonical_path(&args.dir)?;
     if let Some(record) = ClusterRecord::read(&dir)?.filter(|r| !r.complete && args.wipe) {
         // The creation of the cluster was interrupted, so no process has run.
-        return wipe(&LocalCluster::of(dir, record));
+        return wipe(&LocalCluster::of(dir, record)).await;
     }
     let cluster = LocalCluster::open(&args.dir)?;
     let lock = cluster.lock()?;
@@ -40,7 +41,7 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
         print::note(format!("stopped {}; had to kill {}", cluster.dir.display(), killed.join(", ")));
     }
     drop(lock);
-    if args.wipe { wipe(&cluster) } else { Ok(()) }
+    if args.wipe { wipe(&cluster).await } else { Ok(()) }
 }
 
 /// Stops all nodes of a local cluster, and unmounts the volumes that killed agents have left.
@@ -157,7 +158,7 @@ fn find_processes(nodes: &[&LocalNode], seen: &mut Vec<(Process, Component)>) ->
 }
 
 /// Removes all files that `trine local up` has created, and the folder if it is then empty.
-pub(crate) fn wipe(cluster: &LocalCluster) -> CliResult {
+pub(crate) async fn wipe(cluster: &LocalCluster) -> CliResult {
     let gone = |result: io::Result<()>, path: &Path| match result {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_failure("remove", path, &e)),
         _ => Ok(()),
@@ -166,6 +167,9 @@ pub(crate) fn wipe(cluster: &LocalCluster) -> CliResult {
         // Unmount the volume first. A live volume shows the node's data a second time. The mount point of a
         // volume whose server has ended can't be removed.
         super::mounts::unmount_all(&node.dir)?;
+        if let Err(error) = CloneFolder::of_node(&node.dir).release().await {
+            print::note(format!("! {}", error_chain(&error)));
+        }
         gone(fs::remove_dir_all(&node.dir), &node.dir)?;
     }
     let _ = fs::remove_dir(cluster.replicas_dir());

@@ -23,6 +23,8 @@ use crate::settings;
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, StartedAgent, canonical_path};
 use super::{access, down, names, ports, replica, scale};
 
+/// The number of nodes of a local cluster, except a clone.
+pub(crate) const NODES: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// How long the started processes may take to stop after a failure.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,15 +35,15 @@ pub(crate) async fn up(args: &UpArgs) -> CliResult {
         Some(data) => daemon::adopt_into(seed, data).await,
         None => Ok(()),
     };
-    create_and_start(args, adopt).await
+    create_and_start(args, NODES, adopt).await
 }
 
 /// Creates a new cluster whose first copy `fill` makes, and starts it. The cluster gets free ports, because
-/// the cluster that the data comes from may run on this machine. The other arguments are those of `trine
-/// local up`.
+/// the cluster that the data comes from may run on this machine. `nodes` is at most [`NODES`]. The other
+/// arguments are those of `trine local up`.
 pub(crate) async fn up_with_data(
     dir: &Path,
-    engine: String,
+    (engine, nodes): (String, usize),
     set: &[String],
     json: bool,
     fill: impl AsyncFnOnce(&Config) -> CliResult,
@@ -51,12 +53,12 @@ pub(crate) async fn up_with_data(
         return Err(Failure::not_safe(message).hint("use a new or an empty folder"));
     }
     let set = [ports::free_ports().as_slice(), set].concat();
-    start_with_data(&UpArgs { engine: Some(engine), set, ..restore_args(dir, json) }, fill).await
+    start_with_data(&UpArgs { engine: Some(engine), set, ..restore_args(dir, json) }, nodes, fill).await
 }
 
 /// Starts a cluster that was restored in place, and waits until it is healthy.
 pub(crate) async fn start_restored(dir: &Path, json: bool) -> CliResult {
-    start_with_data(&restore_args(dir, json), async |_| Ok(())).await
+    start_with_data(&restore_args(dir, json), NODES, async |_| Ok(())).await
 }
 
 fn restore_args(dir: &Path, json: bool) -> UpArgs {
@@ -74,8 +76,12 @@ fn restore_args(dir: &Path, json: bool) -> UpArgs {
     }
 }
 
-async fn start_with_data(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliResult) -> CliResult {
-    create_and_start(args, fill).await.map_err(|failure| match LocalCluster::open(&args.dir) {
+async fn start_with_data(
+    args: &UpArgs,
+    nodes: usize,
+    fill: impl AsyncFnOnce(&Config) -> CliResult,
+) -> CliResult {
+    create_and_start(args, nodes, fill).await.map_err(|failure| match LocalCluster::open(&args.dir) {
         Ok(_) => {
             let dir = args.dir.display();
             failure.hint(format!("the data is restored; go on with: trine local up --dir {dir}"))
@@ -85,7 +91,11 @@ async fn start_with_data(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliRe
 }
 
 /// `fill` may make the first copy of a new cluster, on the seed node.
-async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliResult) -> CliResult {
+async fn create_and_start(
+    args: &UpArgs,
+    nodes: usize,
+    fill: impl AsyncFnOnce(&Config) -> CliResult,
+) -> CliResult {
     let dir = canonical_path(&args.dir)?;
     let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
     let record = ClusterRecord::read(&dir)?;
@@ -101,10 +111,10 @@ async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliR
         Some(record) => {
             // An earlier call was interrupted while it created the files. No process has run yet.
             let half = LocalCluster::of(dir.clone(), record);
-            down::wipe(&half)?;
-            create_cluster(args, &dir, &overrides, fill).await?
+            down::wipe(&half).await?;
+            create_cluster(args, &dir, nodes, &overrides, fill).await?
         }
-        None => create_cluster(args, &dir, &overrides, fill).await?,
+        None => create_cluster(args, &dir, nodes, &overrides, fill).await?,
     };
     let mut started = Vec::new();
     let done = tokio::select! {
@@ -130,7 +140,7 @@ async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliR
     // data is never removed.
     let has_data = cluster.nodes.iter().any(|n| n.dir.join("data").exists());
     if is_new && refused && !has_data {
-        down::wipe(&cluster)?;
+        down::wipe(&cluster).await?;
         return Err(Failure { hint: None, ..failure });
     }
     Err(failure)
@@ -140,6 +150,7 @@ async fn create_and_start(args: &UpArgs, fill: impl AsyncFnOnce(&Config) -> CliR
 async fn create_cluster(
     args: &UpArgs,
     dir: &Path,
+    nodes: usize,
     overrides: &Table,
     fill: impl AsyncFnOnce(&Config) -> CliResult,
 ) -> CliResult<LocalCluster> {
@@ -154,6 +165,7 @@ async fn create_cluster(
         .iter()
         .zip(["a", "b", "c"])
         .zip(1..)
+        .take(nodes)
         .map(|((name, zone), n)| {
             Ok(NodeSpec {
                 name: name.parse::<NodeName>().map_err(|e| Failure::with_cause("node", &e))?,
@@ -198,7 +210,7 @@ async fn create_cluster(
         None => Err(Failure::failed("no node may lead, so no node can have the first copy")),
     };
     if let Err(failure) = filled {
-        down::wipe(&LocalCluster::of(dir.to_owned(), record))?;
+        down::wipe(&LocalCluster::of(dir.to_owned(), record)).await?;
         return Err(failure);
     }
     record.complete = true;

@@ -7,6 +7,7 @@
 mod delta;
 mod frame;
 mod index;
+mod layout;
 mod manifest;
 mod packer;
 mod parent;
@@ -14,6 +15,7 @@ mod reader;
 mod target_tree;
 mod writer;
 
+pub use layout::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub(crate) use manifest::IndexParts;
 pub use manifest::{BackupId, Manifest};
 pub(crate) use reader::check_index;

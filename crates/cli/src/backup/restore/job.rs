@@ -48,8 +48,13 @@ impl RestoreJob {
 
     /// The plan, for people.
     pub(super) fn describe(&self) -> String {
+        self.describe_as("restore")
+    }
+
+    /// Like [`describe`](Self::describe), for the command `what`.
+    pub(super) fn describe_as(&self, what: &str) -> String {
         let (descriptor, plan) = (self.store.descriptor(), &self.plan);
-        let mut lines = vec![format!("restore of {}", descriptor.cluster)];
+        let mut lines = vec![format!("{what} of {}", descriptor.cluster)];
         lines.extend(descriptor.preset.iter().map(|name| format!("  preset       {}", name.escape_debug())));
         if let RestoreTarget::Time(time_ms) = self.target {
             lines.push(format!("  asked for    {}", local_time::with_zone(time_ms)));

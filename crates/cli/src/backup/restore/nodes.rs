@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use trine_agent::{Config, IncarnationSwitch, NodeLock};
+use trine_clone::CloneFolder;
 use trine_solo::SoloFolder;
 
 use crate::args::RestoreArgs;
@@ -68,6 +69,10 @@ impl Nodes {
                     node.node
                 ))
                 .hint("run the command as this user: the agent must own the new files"));
+            }
+            if CloneFolder::of_node(&node.dir).exists() {
+                return Err(Failure::not_safe(format!("{} is a clone whose data is mounted", node.node))
+                    .hint("wait until `trine clone status` shows all data, and restart the clone"));
             }
             IncarnationSwitch::check(node)?;
         }
