@@ -143,7 +143,7 @@ fn mysql_family(options: Options) -> Result<()> {
     let _lock = lock_machine()?;
     let fill = "insert into hot \
                 with recursive g(id) as (select 1 union all select id + 1 from g where id < 100) \
-                select a.id * 100 + b.id, 0, repeat(md5(a.id * b.id), 30) from g a, g b";
+                select a.id * 100 + b.id, 0, repeat(sha2(a.id * b.id, 256), 15) from g a, g b";
     let create = ["create table hot (id int primary key, n int, pad text)", fill];
     let parent = Parent::up("clone-my", options, &create)?;
     let changes = ["update hot set n = n + 1 where id % 100 = 0", "delete from hot where id % 7 = 0"];
