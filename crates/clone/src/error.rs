@@ -45,6 +45,11 @@ pub enum CloneError {
         /// The reason.
         why: String,
     },
+    /// The folder is a copy, and the hold belongs to its original.
+    #[error(
+        "the hold {0} stays for the original of this copy: if that is gone, use `trine store hold remove`"
+    )]
+    HoldOfOriginal(String),
     /// A read has failed while the copy was prepared.
     #[error("can't read the base backup: {0}")]
     Unreadable(String),

@@ -203,13 +203,16 @@ impl CloneFolder {
     /// clone is hydrated, or is given up. Does nothing if the folder has no key.
     ///
     /// # Errors
-    /// [`CloneError::HoldStays`], or a file can't be read or removed.
+    /// [`CloneError::HoldStays`], [`CloneError::HoldOfOriginal`], or a file can't be read or removed.
     pub async fn release(&self) -> Result<(), CloneError> {
         let key = self.path.join(KEY);
         if !key.exists() || !self.path.join(SOURCE).exists() {
             return Ok(());
         }
         if let Some(name) = self.source()?.hold {
+            if !self.is_hydrated() && matches!(self.read_layout(), Err(CloneError::Copied(_))) {
+                return Err(CloneError::HoldOfOriginal(name));
+            }
             let remove = async {
                 match self.open_store().await?.remove_hold(&name).await {
                     Err(StoreError::NoSuchHold(_)) => Ok(()),

@@ -31,7 +31,7 @@ pub enum CloneStage {
     /// An engine replays the log in [`CloneFolder::scratch`]. Nothing is durable before the server has
     /// stopped, and an outage of the store is an error.
     Preparing,
-    /// A node runs on [`CloneFolder::copy`], and the clone is hydrated.
+    /// A node runs on [`CloneFolder::copy`], while the hydration fetches the rest.
     Running,
 }
 
@@ -70,7 +70,8 @@ impl CloneServer {
             return Err(CloneError::Incomplete(folder.path().to_owned()));
         }
         let root = DiskFile::open(CWD, root.as_os_str()).map_err(CloneError::file("open", &root))?;
-        let files = Arc::new(SparseFiles::open(&folder)?);
+        let files = SparseFiles::open(&folder)?;
+        let files = Arc::new(if is_running { files } else { files.without_noted_changes() });
         let max_retries = (!is_running).then_some(PREPARING_RETRIES);
         let fetcher = Arc::new(Fetcher::new(files.clone(), folder.clone(), max_retries));
         let mut tasks = JoinSet::new();

@@ -36,6 +36,8 @@ pub(crate) struct SparseFiles {
     missing_bytes: AtomicU64,
     /// What the database has changed since the last flush, by inode.
     changed: Mutex<HashMap<u64, (Arc<DiskFile>, Change)>>,
+    /// `false`: `changed` stays empty.
+    notes_changes: bool,
     /// Held during a flush of `changed`, so that a second flush does not end before the first.
     flushing: Mutex<()>,
     journal: Mutex<Journal>,
@@ -100,10 +102,17 @@ impl SparseFiles {
             has_links: AtomicBool::new(true),
             missing_bytes: AtomicU64::new(missing_bytes),
             changed: Mutex::default(),
+            notes_changes: true,
             flushing: Mutex::default(),
             journal: Mutex::new(journal),
             has_failed: AtomicBool::new(false),
         })
+    }
+
+    /// For a caller that uses only [`flush_disk`](Self::flush_disk). A changed file would otherwise stay open
+    /// for ever, and keep its space after its removal.
+    pub(crate) fn without_noted_changes(self) -> Self {
+        Self { notes_changes: false, ..self }
     }
 
     pub(crate) fn missing_bytes(&self) -> u64 {
@@ -211,7 +220,7 @@ impl SparseFiles {
 
     /// Includes a file or a folder in the next flush.
     pub(crate) fn note(&self, file: &Arc<DiskFile>, change: Change) {
-        if file.has_content {
+        if self.notes_changes && file.has_content {
             let mut changed = lock(&self.changed);
             let (_, noted) = changed.entry(file.inode).or_insert_with(|| (file.clone(), change));
             *noted = change.max(*noted);

@@ -173,11 +173,15 @@ async fn a_read_waits_for_an_outage_and_fails_for_damage() {
 }
 
 #[tokio::test]
-async fn a_copy_of_the_folder_is_refused() {
+async fn a_copy_of_the_folder_is_refused_and_leaves_the_hold() {
     let fixture = Fixture::new(&mut StdRng::seed_from_u64(0)).await;
     let other = tempfile::tempdir().unwrap();
     let copied =
         std::process::Command::new("cp").arg("-r").args([fixture.folder.path(), other.path()]).status();
     assert!(copied.unwrap().success());
-    assert!(matches!(SparseFiles::open(&CloneFolder::of_node(other.path())), Err(CloneError::Copied(_))));
+    let copy = CloneFolder::of_node(other.path());
+    assert!(matches!(SparseFiles::open(&copy), Err(CloneError::Copied(_))));
+    let source = CloneSource { hold: Some("held".into()), ..copy.source().unwrap() };
+    fs::write(copy.path().join("source.json"), serde_json::to_vec(&source).unwrap()).unwrap();
+    assert!(matches!(copy.release().await, Err(CloneError::HoldOfOriginal(_))));
 }

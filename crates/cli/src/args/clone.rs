@@ -12,7 +12,7 @@ Start a writable copy of a cluster in seconds, from its store.
 
 A clone is a new local cluster of one node, with its own ports and passwords. It answers before it has its \
 data: what a query reads is fetched from the store, and the rest follows in the background. The parent \
-notices nothing. Until the clone has all data, it needs FUSE and the parent's store, where a hold keeps its \
+need not run. Until the clone has all data, it needs FUSE and the parent's store, where a hold keeps its \
 base backup.
 
   trine clone --of PARENT_DIR --dir DIR
