@@ -119,8 +119,18 @@ fn retry() -> RetryConfig {
 #[async_trait]
 impl Bucket for ObjectBucket {
     async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
-        let created = self.objects.put_opts(&Path::from(name), content.into(), PutMode::Create.into()).await;
-        created.map(drop).map_err(bucket_error)
+        let path = Path::from(name);
+        match self.objects.put_opts(&path, content.into(), PutMode::Create.into()).await {
+            // S3 answers 409 while another request for this name is under way, and writes nothing. A caller
+            // that reads the object back would take its absence for damage.
+            Err(Error::AlreadyExists { .. })
+                if !self.is_directory
+                    && matches!(self.objects.head(&path).await, Err(Error::NotFound { .. })) =>
+            {
+                Err(BucketError::Failed("the server reports a conflict with another request".to_owned()))
+            }
+            created => created.map(drop).map_err(bucket_error),
+        }
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
