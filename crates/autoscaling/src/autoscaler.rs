@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use trine_protocol::{Moment, NodeName};
 
+use crate::early_losses::EarlyLosses;
 use crate::load::LoadWindow;
 use crate::managed::ManagedReplica;
 use crate::{ObservedPhase, ReaderLoad, RemovalReason, ScalingPolicy, is_managed};
@@ -73,6 +74,7 @@ pub struct Autoscaler {
     last_scale_out: Option<Moment>,
     last_change: Option<Moment>,
     failed_start: Option<FailedStart>,
+    early_losses: EarlyLosses,
 }
 
 /// The latest replica that has not started.
@@ -96,6 +98,7 @@ impl Autoscaler {
             last_scale_out: None,
             last_change: None,
             failed_start: None,
+            early_losses: EarlyLosses::default(),
         }
     }
 
@@ -106,14 +109,21 @@ impl Autoscaler {
         }
         self.last_change = Some(now);
         if record == ScalingRecord::Removed {
-            self.managed.remove(name);
+            // Each node counts, so the next leader goes on with the same pause.
+            if let Some(replica) = self.managed.remove(name)
+                && replica.removal(now, &self.policy) == Some(RemovalReason::Lost)
+                && !replica.is_proven()
+            {
+                self.early_losses.add(now, replica.known_since);
+            }
             self.removed.insert(name.clone(), now);
         } else if !self.removed.contains_key(name) {
             let replica = self.managed.entry(name.clone()).or_insert_with(|| ManagedReplica::new(now));
             if record == ScalingRecord::Requested {
                 self.last_scale_out = Some(now);
             } else {
-                (replica.is_confirmed, replica.heard_at) = (true, Some(now));
+                replica.is_confirmed = true;
+                replica.hear(now);
                 self.failed_start = None;
             }
         }
@@ -132,15 +142,24 @@ impl Autoscaler {
                 self.others.extend((!leaves).then_some(*phase));
             } else if !self.removed.contains_key(name) && has_room {
                 let replica = self.managed.entry(name.clone()).or_insert_with(|| ManagedReplica::new(now));
-                (replica.report, replica.heard_at) = (Some((*phase, *connections)), Some(now));
+                replica.report = Some((*phase, *connections));
+                replica.hear(now);
                 // A replica that has restarted during its drain must drain again.
                 replica.draining_since = leaves.then(|| replica.draining_since.unwrap_or(now));
                 replica.leaving_since = replica.leaving_since.or(replica.draining_since);
             }
         }
-        if self.awaited().is_empty() && self.desired() <= self.staying() {
+        if !self.lacks_replicas() {
             self.failed_start = None;
+            if self.managed.values().all(ManagedReplica::is_proven) {
+                self.early_losses = EarlyLosses::default();
+            }
         }
+    }
+
+    /// Whether fewer replicas report than the load needs, or than are expected.
+    fn lacks_replicas(&self) -> bool {
+        !self.awaited().is_empty() || self.desired() > self.staying()
     }
 
     /// Returns what is to be done next. `is_steady`: the cluster is in no failover, and lacks no node.
@@ -158,7 +177,8 @@ impl Autoscaler {
     }
 
     fn scale_out(&self, now: Moment) -> Option<ScalingAction> {
-        if self.failed_start.as_ref().is_some_and(|failed| now.since(failed.at) < failed.pause) {
+        let has_failed = self.failed_start.as_ref().is_some_and(|failed| now.since(failed.at) < failed.pause);
+        if has_failed || self.early_losses.is_pausing(now) {
             return None;
         }
         let is_cool = self.last_scale_out.is_none_or(|at| now.since(at) >= self.policy.scale_out_cooldown);
@@ -260,6 +280,8 @@ impl Autoscaler {
             let (name, _) = self.managed.iter().find(|(_, replica)| is_lost(replica))?;
             Some(format!("the read replica {name} no longer reports, and is replaced soon"))
         };
-        self.failed_start.as_ref().map(|failed| failed.why.clone()).or_else(failed_removal).or_else(lost)
+        let early_losses = || self.early_losses.problem().filter(|_| self.lacks_replicas());
+        let failed_start = self.failed_start.as_ref().map(|failed| failed.why.clone());
+        failed_start.or_else(failed_removal).or_else(early_losses).or_else(lost)
     }
 }

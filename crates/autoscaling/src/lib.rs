@@ -6,6 +6,7 @@
 //! its autoscaler. So the next leader knows each replica that may exist, also one that has never reported.
 
 mod autoscaler;
+mod early_losses;
 mod load;
 mod managed;
 mod policy;

@@ -13,6 +13,9 @@ pub const MANAGED_PREFIX: &str = "auto-";
 /// After this time without a report, a replica counts as lost. Its process restarts faster.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
+/// A replica that has reported for this long works. Its loss says nothing about the next one.
+const PROVEN_AFTER: Duration = Duration::from_secs(600);
+
 /// The shortest drain. Within this time, each node has heard that the replica drains, or has stopped using
 /// the replica because of its silence.
 const MIN_DRAIN: Duration = Duration::from_secs(4);
@@ -74,6 +77,8 @@ impl fmt::Display for RemovalReason {
 pub(crate) struct ManagedReplica {
     /// When this node first heard of the replica.
     pub(crate) known_since: Moment,
+    /// The first sign of life that this node knows of.
+    first_heard_at: Option<Moment>,
     /// The latest sign of life. `None`: the replica has never reported.
     pub(crate) heard_at: Option<Moment>,
     /// Whether consensus knows that the replica has reported.
@@ -92,6 +97,17 @@ pub(crate) struct ManagedReplica {
 impl ManagedReplica {
     pub(crate) fn new(now: Moment) -> Self {
         Self { known_since: now, ..Self::default() }
+    }
+
+    /// Takes in a sign of life.
+    pub(crate) fn hear(&mut self, now: Moment) {
+        self.first_heard_at.get_or_insert(now);
+        self.heard_at = Some(now);
+    }
+
+    /// Whether the replica has reported for a long time.
+    pub(crate) fn is_proven(&self) -> bool {
+        self.first_heard_at.zip(self.heard_at).is_some_and(|(first, last)| last.since(first) >= PROVEN_AFTER)
     }
 
     /// Whether the replica serves, or is expected to.

@@ -211,6 +211,27 @@ fn failing_hooks_are_a_problem_until_they_work() {
     assert_eq!((world.machines.len(), world.nodes[0].problem()), (1, None));
 }
 
+#[test]
+fn replicas_that_end_after_their_first_report_come_ever_more_slowly() {
+    let mut world = World::new(ScalingPolicy { min: 2, ..POLICY });
+    let end_all = |world: &mut World| world.machines.values_mut().for_each(|phase| *phase = None);
+    for round in 0..720 {
+        world.leader = round / 100 % 3;
+        world.run(5);
+        end_all(&mut world);
+    }
+    let machines: usize = world.additions().into_iter().sum();
+    assert!(machines <= 22, "{machines} machines in an hour");
+    assert!(world.nodes[world.leader].problem().unwrap().contains("times in a row"));
+
+    // Replicas that have worked for long are replaced at once.
+    world.run(1500);
+    assert_eq!((world.machines.len(), world.nodes[world.leader].problem()), (2, None));
+    end_all(&mut world);
+    world.run(70);
+    assert!(world.machines.values().filter(|phase| phase.is_some()).count() == 2);
+}
+
 proptest! {
     #[test]
     fn no_history_leaves_too_many_machines_or_removes_those_of_people(

@@ -10,9 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use trine_api::{Client, ReplicaReport};
 use trine_tests::checks::select;
+use trine_tests::cluster::TestDatabase;
 use trine_tests::scenario::wait_event;
 use trine_tests::store::{TestStore, wait_restorable};
-use trine_tests::{Cluster, Options, process, scenario, wait_until};
+use trine_tests::{Cluster, Options, on_both, process, scenario, scenario_on, wait_until};
 
 const LONG: Duration = Duration::from_secs(90);
 
@@ -141,6 +142,76 @@ fn replicas_serve_the_reader_endpoint_and_are_scaled_without_errors() -> Result<
         })?;
         wait_until("no replica in the status", LONG, || Ok(replicas(cluster)?.is_empty()))?;
         cluster.wait_healthy().map(drop)
+    });
+    Ok(())
+}
+
+on_both!(a_replica_serves_the_reader_endpoint_and_leaves_without_errors);
+
+fn a_replica_serves_the_reader_endpoint_and_leaves_without_errors(database: TestDatabase) {
+    // Only a replica has no binary log.
+    const READ: &str = "select @@log_bin, max(step) from steps";
+    let store = TestStore::create(&format!("routing-{database:?}")).unwrap();
+    scenario_on(database, "routing", store.options(Options::local()), |s| {
+        let cluster = &s.cluster;
+        let write = |statement: &str| select(cluster, &cluster.writers()?, statement, LONG);
+        let see_step = |step: &str| {
+            write(&format!("insert into steps values ('{step}')"))?;
+            cluster.nodes().iter().try_for_each(|node| {
+                let (uri, wanted) =
+                    (reader_at(cluster, &node.name)?, ["0", step].map(|v| Some(v.to_owned())));
+                let what = format!("the step {step} on r1, through {}", node.name);
+                wait_until(&what, LONG, || Ok(select(cluster, &uri, READ, LONG)?[0] == wanted))
+            })
+        };
+        write("create table steps (step char(1) primary key)")?;
+        wait_restorable(cluster)?;
+        cluster.trine_ok(&["local", "scale", "1"])?;
+        see_step("a")?;
+        let (before, lost) = (cluster.status()?, cluster.primary()?);
+        cluster.kill_node(&lost)?;
+        cluster.wait_new_primary(before.epoch)?;
+        cluster.start_node(&lost)?;
+        cluster.wait_healthy()?;
+        see_step("b")?;
+
+        let uri = reader_at(cluster, "n1")?;
+        std::thread::scope(|scope| {
+            let removal = scope.spawn(|| cluster.trine_ok(&["local", "scale", "0"]));
+            while !removal.is_finished() {
+                select(cluster, &uri, READ, LONG).context("a client has got an error")?;
+            }
+            removal.join().expect("the removal")
+        })?;
+        wait_until("no replica in the status", LONG, || Ok(replicas(cluster)?.is_empty()))
+    });
+}
+
+#[test]
+fn nodes_with_different_autoscaling_are_not_healthy() -> Result<()> {
+    let store = TestStore::create("scaling-differs")?;
+    let settings = ["metric=connections", "target=50", "max=2"];
+    let options = settings.iter().fold(Options::local(), |all, one| all.set(&format!("autoscaling.{one}")));
+    scenario("scaling-differs", &store.options(options), |s| {
+        let cluster = &s.cluster;
+        let same = fs::read_to_string(cluster.config("n1"))?;
+        let changes: [(fn(&mut toml::Table), _); 2] = [
+            (
+                |config| config["autoscaling"]["max"] = 3.into(),
+                "n2 does not have the same [autoscaling] as n1",
+            ),
+            (|config| drop(config.remove("autoscaling")), "n1 does not have the same [autoscaling] as n2"),
+        ];
+        for (change, problem) in changes {
+            cluster.kill_node("n1")?;
+            cluster.edit_config("n1", change)?;
+            cluster.start_node("n1")?;
+            wait_until(problem, LONG, || Ok(cluster.trine_ok(&["status", "--json"])?.contains(problem)))?;
+            ensure!(!cluster.status()?.is_healthy());
+        }
+        cluster.kill_node("n1")?;
+        fs::write(cluster.config("n1"), same)?;
+        cluster.start_node("n1")
     });
     Ok(())
 }

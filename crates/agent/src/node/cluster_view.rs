@@ -24,6 +24,9 @@ pub(crate) struct FullReport {
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<NodeProblem>,
+    /// The fingerprint of the node's `[autoscaling]`. `None`: the node has no such table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) autoscaling: Option<u64>,
 }
 
 /// The reports that the controller has. Each node gets them as the answer to its own report.

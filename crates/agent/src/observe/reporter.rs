@@ -194,7 +194,8 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     // The only alarms of a standby are about its replay.
     let is_replay_stuck = seen.role == Some(Role::Standby) && seen.alarm.is_some();
     let problems = all_problems(node, &seen, &reconciler);
-    FullReport { report, status, readable, is_replay_stuck, problems }
+    let autoscaling = node.config.autoscaling.as_ref().map(|config| config.fingerprint());
+    FullReport { report, status, readable, is_replay_stuck, problems, autoscaling }
 }
 
 fn standbys(seen: &Inspection, epoch: Epoch) -> BTreeMap<trine_protocol::NodeName, Position> {
