@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::Signal;
 use tokio::runtime::{Builder, Runtime};
+use trine_tests::docker::{self, Docker};
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::redis::{RedisReply, RedisSession};
 use trine_tests::replica::TestReplica;
@@ -229,4 +230,39 @@ fn preset_sqlite() -> Result<()> {
 #[test]
 fn preset_firebird() -> Result<()> {
     follows("firebird", false)
+}
+
+#[test]
+fn preset_redis_in_a_container() -> Result<()> {
+    let Ok(docker) = Docker::ready().inspect_err(|e| println!("NOT TRIED: {e:#}")) else { return Ok(()) };
+    let _lock = lock_machine()?;
+    let store = TestStore::create("v-box")?;
+    let options = Options::local().volume("redis").set("database.user=\"999:999\"");
+    let options = options.in_container(docker.clone(), docker::REDIS, "{run}/redis.sock");
+    let cluster = Cluster::up("v-box", &store.options(options.clone()))?;
+    let mut replica = new_replica(&cluster, &store)?;
+    replica.arguments.extend(options.set.iter().map(|setting| format!("--set={setting}")));
+    let push = |uri: &str| Session::open(&cluster, uri)?.request(&["RPUSH", "ledger", "0"]);
+    let mut reader = Reader { cluster: &cluster, uri: replica.uri.clone(), seen: 0 };
+    wait_restorable(&cluster)?;
+    replica.start()?;
+
+    // The second round begins after a kill, which leaves two containers behind.
+    for is_killed in [true, false] {
+        replica.wait_state("serving")?;
+        reader.catch_up()?;
+        let mut old = Session::open(&cluster, &replica.uri)?;
+        let length = old.length()?;
+        push(&cluster.writers()?)?;
+        reader.catch_up()?;
+        ensure!(old.length()? == length && docker.containers_below(&replica.dir)?.len() == 2);
+        ensure!(push(&replica.uri).is_err_and(|error| error.to_string().starts_with("NOREPLICAS")));
+        if is_killed {
+            replica.end(Signal::KILL)?;
+            replica.start()?;
+        }
+    }
+    stop(&mut replica)?;
+    ensure!(docker.containers_below(&replica.dir)?.is_empty() && replica.copies() == 1);
+    Ok(())
 }

@@ -135,8 +135,13 @@ pub(crate) async fn kill(nodes: &[&LocalNode]) -> CliResult<usize> {
 /// so they must be ended separately when the guard was killed.
 fn end_containers(nodes: &[&LocalNode]) -> CliResult<usize> {
     let mut count = 0;
-    for node in nodes {
-        count += trine_engine::volume::end_containers(&node.dir).map_err(|left| {
+    // Each view of a read replica has a container of its own.
+    let folders = |node: &LocalNode| {
+        let views = fs::read_dir(trine_replica::ReplicaFolder::path_in(&node.dir)).into_iter().flatten();
+        views.flatten().map(|entry| entry.path()).chain([node.dir.clone()]).collect::<Vec<_>>()
+    };
+    for (node, dir) in nodes.iter().flat_map(|node| folders(node).into_iter().map(move |dir| (node, dir))) {
+        count += trine_engine::volume::end_containers(&dir).map_err(|left| {
             Failure::failed(format!(
                 "the container of {} can't be ended: processes {left:?} are left",
                 node.name

@@ -21,6 +21,7 @@ const NAMES: [&str; MAX_VIEWS] = ["view-a", "view-b"];
 #[derive(Clone, Debug)]
 pub(super) struct ViewSlot {
     config: Arc<VolumeConfig>,
+    name: &'static str,
     folder: PathBuf,
 }
 
@@ -28,7 +29,7 @@ impl ViewSlot {
     /// All slots of the replica with this configuration.
     pub(super) fn all(config: &Arc<VolumeConfig>) -> [Self; MAX_VIEWS] {
         let dir = &config.spec.placeholders.dir;
-        NAMES.map(|name| Self { config: Arc::clone(config), folder: dir.join(name) })
+        NAMES.map(|name| Self { config: Arc::clone(config), name, folder: dir.join(name) })
     }
 
     /// Ends what an earlier view or an earlier process has left here: a database, a dead mount, and blocks.
@@ -77,17 +78,14 @@ impl ViewSlot {
     /// Resolves the database's description for this slot.
     fn spec(&self, port: u16) -> Result<DatabaseSpec, EngineError> {
         let node = &self.config.spec;
-        if node.container.is_some() {
-            return Err(EngineError::Config(
-                "a read replica can't run a database in a container: install the database on this machine, \
-                 and remove database.image from the replica's settings"
-                    .to_owned(),
-            ));
-        }
         let mut description = (*node.description).clone();
         description.args.extend(node.description.replica_args.iter().cloned());
         let [data, run, log] = ["data", "run/db", "log/db"].map(|name| self.folder.join(name));
-        let spec = description.resolve(Placeholders { data, run, log, port, ..node.placeholders.clone() })?;
+        let mut placeholders = Placeholders { data, run, log, port, ..node.placeholders.clone() };
+        // The name is in the name and the labels of a container. A start removes all containers with its
+        // labels, and must spare that of the other view.
+        placeholders.names.1 = format!("{}-{}", placeholders.names.1, self.name);
+        let spec = description.resolve(placeholders)?;
         // The end of one view kills all processes in these folders.
         if spec.process_folders().iter().any(|folder| !folder.starts_with(&self.folder)) {
             return Err(EngineError::Config(
