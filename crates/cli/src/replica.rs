@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +13,9 @@ use toml::{Table, Value};
 use trine_agent::{Config, EngineKind, Secrets};
 use trine_engine::{EngineError, ReplicaOptions};
 use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority};
-use trine_replica::{Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, replaces};
+use trine_replica::{
+    Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, inherit_access_rules, replaces,
+};
 use trine_store::{Descriptor, Store, StoreUrl};
 use trine_transport::{Authority, Identity};
 
@@ -26,7 +30,7 @@ const MAX_STATUS_AGE: Duration = Duration::from_secs(15);
 /// Runs a read replica until a signal stops it.
 pub(crate) fn run(args: &AgentArgs) -> CliResult {
     let runtime = daemon::start_runtime("replica", ThreadPriority::Work)?;
-    let ended = runtime.block_on(async {
+    let must_restart = runtime.block_on(async {
         let settings = prepare(args).await?;
         let link = replica_link::open(&args.replica, &settings).await?;
         daemon::start_log()?;
@@ -41,12 +45,28 @@ pub(crate) fn run(args: &AgentArgs) -> CliResult {
         if let Some(link) = link {
             let _ = link.await;
         }
-        ended.map_err(failure)
+        match ended {
+            Err(ReplicaError::AccessChanged) if shutdown.is_cancelled() => Ok(false),
+            Err(ReplicaError::AccessChanged) => {
+                tracing::info!("the cluster has new rules for clients: the replica starts again");
+                Ok(true)
+            }
+            ended => ended.map(|()| false).map_err(failure),
+        }
     });
     log::finish();
     // A thread may wait for a store that hangs.
     runtime.shutdown_background();
-    ended
+    if must_restart? { Err(restart()) } else { Ok(()) }
+}
+
+/// Replaces this process by a new start with the same arguments. The process keeps its id, so no service
+/// manager is needed. Returns only after a failure.
+fn restart() -> Failure {
+    let mut arguments = std::env::args_os();
+    // After an upgrade, the path of the running program names a deleted file. The first argument does not.
+    let error = Command::new(arguments.next().unwrap_or_default()).args(arguments).exec();
+    Failure::with_cause(ReplicaError::AccessChanged.to_string(), &error)
 }
 
 /// Checks the arguments against the store. Only then is the replica's folder changed.
@@ -57,7 +77,9 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
     let url = url.map_err(|why| Failure::wrong_use(format!("--store: {why}")))?;
     let key_file = solo::absolute(place.key_file.as_deref().unwrap_or(Path::new("")))?;
     let store = open_store(&url, &key_file, place.cluster.as_deref()).await?;
-    let config = configure(args, store.descriptor(), &key_file, &dir)?;
+    let mut config = configure(args, store.descriptor(), &key_file, &dir)?;
+    let access = store.access_rules().await?;
+    access.iter().for_each(|rules| inherit_access_rules(&mut config, rules));
     let store_config = config.store.clone().ok_or_else(|| Failure::wrong_use("--store is missing"))?;
     if config.engine.kind == EngineKind::Volume && (1..=own.refresh_ms).contains(&own.max_staleness_ms) {
         return Err(Failure::wrong_use("the replica would get stale before each refresh")
@@ -65,7 +87,10 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
     }
     let secrets = secrets(own, &config)?;
     local::check_access(&config, &dir)?;
+    local::check_protected(&config, &dir)?;
     let folder = ReplicaFolder::lock(&dir).map_err(failure)?;
+    // In a folder such as /var/tmp, the database's user may have made a missing folder meanwhile.
+    local::check_protected(&config, &dir)?;
     let identity = Arc::new(create_identity(&config, own.tls_dir.as_deref())?);
     let engine = trine_agent::engine(&config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let database = engine.replica(ReplicaOptions {
@@ -77,6 +102,7 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
         config,
         store_config,
         store,
+        access,
         folder,
         database: database.ok_or_else(unsupported)?,
         identity,

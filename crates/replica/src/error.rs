@@ -66,6 +66,9 @@ pub enum ReplicaError {
     /// The threads for the sessions can't be started.
     #[error("can't start a thread")]
     Threads(#[source] io::Error),
+    /// The cluster has new rules for clients. They apply from the replica's next start on.
+    #[error("the cluster has changed engine.hba or endpoint.tls: start the replica again")]
+    AccessChanged,
     /// The cluster ships its log into another folder of the store now.
     #[error(
         "the log in the store's folder {old}/ has ended: after a restore in place or a failover with data \

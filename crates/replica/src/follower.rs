@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_agent::{StoreConfig, load_store_keys};
+use trine_agent::StoreConfig;
 use trine_engine::{EngineError, OffsetUnit, ReplicaDatabase};
 use trine_platform::{Clock, error_chain};
 use trine_protocol::{Moment, Position};
 use trine_store::{BackupId, LogTail, Store, StoreError, TailRead};
 
+use crate::access::reopen;
 use crate::copy::{make_copy, newest_backup};
 use crate::folder::CopyRecord;
 use crate::{ReplicaError, ReplicaFolder, ReplicaHandle};
@@ -264,8 +265,7 @@ impl Follower {
     }
 
     async fn reopen_store(&mut self) -> Result<(), ReplicaError> {
-        let (keys, series) = (load_store_keys(&self.config.key_file)?, &self.store.descriptor().series);
-        self.store = Store::open(self.config.url.bucket()?, series, keys).await?;
+        self.store = reopen(&self.store, &self.config).await?;
         Ok(())
     }
 }

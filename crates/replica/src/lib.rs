@@ -11,6 +11,7 @@
 //! | `cluster/` | reports to the nodes, and serves the sessions of their reader endpoints |
 //! | `follower.rs` | gives the log to the database, and decides when the copy is replaced |
 //! | `copy.rs` | makes a copy from a base backup |
+//! | `access.rs` | applies the cluster's rules for clients, and notices new ones |
 //! | `series.rs` | finds the series that has replaced this one |
 //! | `handle.rs`, `session.rs` | what the tasks share, and the sessions that others forward |
 //! | `condition.rs`, `freshness.rs` | the state for people; the staleness, without input or output |
@@ -21,6 +22,7 @@
 //!   also after a crash, whether a new history lacks something that the copy may have.
 //! - The staleness is that of the data which a new session sees. An unknown staleness exceeds each limit.
 
+mod access;
 mod cluster;
 mod condition;
 mod copy;
@@ -34,6 +36,7 @@ mod replica;
 mod series;
 mod session;
 
+pub use access::inherit_access_rules;
 pub use cluster::{ClusterLink, ClusterLinkError};
 pub use condition::{ReplicaCondition, ReplicaPhase};
 pub use error::ReplicaError;

@@ -8,9 +8,10 @@ use tokio_util::sync::CancellationToken;
 use trine_agent::{Config, StoreConfig};
 use trine_engine::{OffsetUnit, ReplicaDatabase};
 use trine_platform::{Blocking, Clock};
-use trine_store::Store;
+use trine_store::{AccessRules, Store};
 use trine_transport::Identity;
 
+use crate::access::{NO_RULES, wait_for_change};
 use crate::follower::{Attempts, Follower};
 use crate::port::ClientPort;
 use crate::series::{cluster_id_of, wait_for_end};
@@ -28,6 +29,9 @@ pub struct ReplicaSettings {
     pub store_config: StoreConfig,
     /// The series that the replica follows.
     pub store: Store,
+    /// The cluster's rules for clients, which `config` has [inherited](crate::inherit_access_rules). `None`:
+    /// the store has none yet, and the replica serves nobody.
+    pub access: Option<AccessRules>,
     /// The replica's folder.
     pub folder: ReplicaFolder,
     /// The database.
@@ -77,7 +81,8 @@ impl Replica {
     /// needs worker threads.
     ///
     /// # Errors
-    /// [`ReplicaError::SeriesEnded`], or a failure that only a person can repair. The database is stopped.
+    /// [`ReplicaError::SeriesEnded`], [`ReplicaError::AccessChanged`], or a failure that only a person can
+    /// repair. The database is stopped.
     pub async fn run(self, shutdown: &CancellationToken) -> Result<(), ReplicaError> {
         let Self { settings, handle } = self;
         let ReplicaSettings { config, store_config, store, folder, database, identity, clock, .. } = settings;
@@ -91,12 +96,17 @@ impl Replica {
             database: database.clone(),
             folder: folder.clone(),
             store: store.clone(),
-            config: store_config,
+            config: store_config.clone(),
             clock,
             attempts: Attempts::default(),
         };
+        let access = settings.access.as_ref();
+        if access.is_none() {
+            handle.set_problem(Some(NO_RULES.to_owned()));
+        }
         let ended = tokio::select! {
-            error = follower.run() => Err(error),
+            error = follower.run(), if access.is_some() => Err(error),
+            error = wait_for_change(store.clone(), &store_config, access) => Err(error),
             error = wait_for_end(&store) => Err(error),
             () = drain(&handle, shutdown, settings.drain_timeout) => Ok(()),
         };

@@ -14,6 +14,7 @@
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
 //! | `holds/NAME.ID` | a [`Hold`] |
 //! | `boundaries/ID` | what lies before this boundary has expired |
+//! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
 //! | `claims/NUMBER`, `secrets/solo` | only in a group of one: who may lead, and the passwords |
 //!
 //! # Invariants
@@ -25,6 +26,7 @@
 //!   never wrong data.
 //! - Nothing is deleted before a boundary has taken it out of the [`Catalog`], or a longer piece has its log.
 
+mod access;
 mod base;
 mod bucket;
 mod catalog;
@@ -42,6 +44,7 @@ mod retention;
 mod store;
 mod verify;
 
+pub use access::AccessRules;
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
 pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
 pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget};

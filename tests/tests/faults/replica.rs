@@ -1,6 +1,7 @@
 //! Read replicas of real clusters.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -120,6 +121,43 @@ fn postgres_follows_and_makes_a_new_copy_after_a_gap() -> Result<()> {
             check_refused(replica.query_at(&own, STEPS), "own accounts").map(|()| true)
         })
     });
+    Ok(())
+}
+
+#[test]
+fn a_replica_refuses_whom_the_nodes_refuse() -> Result<()> {
+    const NODES: [&str; 3] = ["n1", "n2", "n3"];
+    let _lock = lock_machine()?;
+    let store = TestStore::create("replica-door")?;
+    let options = store.options(Options::local()).set(r#"engine.hba=["local postgres app reject"]"#);
+    let cluster = Cluster::up("replica-door", &options)?;
+    let weaker = r#"--set=engine.hba=["local all all scram-sha-256"]"#;
+    let mut replica = TestReplica::new(&cluster, &store, &[weaker])?;
+
+    let above = replica.dir.parent().context("no parent")?.to_owned();
+    fs::set_permissions(&above, PermissionsExt::from_mode(0o777))?;
+    replica.start()?;
+    ensure!(replica.wait_ended()?.code() == Some(2) && replica.log().contains("who can change"));
+    fs::set_permissions(&above, PermissionsExt::from_mode(0o755))?;
+
+    replica.start()?;
+    replica.wait_result("select 1", "1")?;
+    let rejected = replica.uri.replace(":6433/app", ":6433/postgres");
+    check_refused(replica.query_at(&rejected, "select 1"), "pg_hba.conf rejects")?;
+
+    cluster.kill_nodes(&NODES)?;
+    for node in NODES {
+        cluster.edit_config(node, |config| {
+            let endpoint = config.entry("endpoint").or_insert_with(|| toml::Table::new().into());
+            endpoint.as_table_mut().unwrap().insert("tls".into(), "require".into());
+        })?;
+        cluster.start_node(node)?;
+    }
+    wait_until("a session without TLS to be refused", SOON, || {
+        check_refused(replica.query_at(&replica.uri, "select 1"), "only encrypted").map(|()| true)
+    })?;
+    replica.wait_state("serving")?;
+    ensure!(replica.end(Signal::TERM)?.success() && replica.copies() == 1);
     Ok(())
 }
 

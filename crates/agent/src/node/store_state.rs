@@ -58,6 +58,7 @@ pub(crate) enum StoreTask {
     Backup,
     Verification,
     Expiry,
+    AccessRules,
 }
 
 /// A store that has passed its test.

@@ -8,6 +8,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
 use trine_store::{LogHistory, Mark, Marks};
 
+use super::access::publish_rules;
 use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order};
 use super::takeover::Takeover;
 use super::{Context, series_name};
@@ -37,6 +38,7 @@ pub(super) async fn coordinate(cx: &Context) {
         }
         node.store.shipping.send_replace(None);
         node.store.set_problem(StoreTask::Coordinator, None);
+        node.store.set_problem(StoreTask::AccessRules, None);
     }
 }
 
@@ -72,7 +74,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     let order = first_order(node, (&history).into(), takeover.shipper().clone());
     let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
     node.store.shipping.send_replace(Some(Shipping::new(order, mark, node.clock.now())));
-    tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover));
+    tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover), publish_rules(cx, history.epoch));
 }
 
 /// Takes over what the last order of an earlier epoch says, as far as this log contains that epoch.

@@ -11,6 +11,7 @@
 //!
 //! A node that needs a new copy reads the store, too (`fetch.rs`).
 
+mod access;
 mod admission;
 mod backup;
 mod catalog_view;

@@ -1,4 +1,4 @@
-//! Checks that the database can access the cluster's folder.
+//! Checks that the database can access the cluster's folder, and can't replace the folder of a replica.
 //!
 //! The check happens before any file is created, because the database itself only reports "permission
 //! denied".
@@ -6,11 +6,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use trine_agent::{Config, EngineKind, Secrets};
 
 use crate::failure::{CliResult, Failure, error_chain};
+
+/// How many links are followed in one path, as in the kernel.
+const MAX_LINKS: u32 = 40;
+/// In a folder with this bit, only the owners of the folder and of an entry can replace the entry.
+const STICKY: u32 = 0o1000;
 
 /// A user of this machine.
 struct User {
@@ -64,6 +69,17 @@ pub(crate) fn check(config: &Config, dir: &Path) -> CliResult {
     Ok(())
 }
 
+/// Checks that the database's user can't put another folder into the place of `dir`. Root would write to that
+/// folder, and delete in it.
+pub(crate) fn check_protected(config: &Config, dir: &Path) -> CliResult {
+    let user = config.database_user().and_then(User::find).filter(|user| user.uid != 0);
+    let Some(user) = user.filter(|_| rustix::process::geteuid().is_root()) else { return Ok(()) };
+    let Some(open) = user.changeable_part(dir, MAX_LINKS) else { return Ok(()) };
+    let (name, open) = (&user.name, open.display());
+    Err(Failure::wrong_use(format!("the database runs as user {name}, who can change {open}"))
+        .hint("use a --dir below folders that only root can change, such as /var/lib/trine"))
+}
+
 /// Checks that the programs and the user of the database exist, and that volumes can be mounted.
 fn check_database(config: &Config) -> CliResult {
     // The node's own secrets do not exist yet. The check does not use their values.
@@ -99,6 +115,21 @@ impl User {
         Some(Self { name: name.to_owned(), uid, groups })
     }
 
+    /// An existing folder or link on the way to `path` that this user can change.
+    fn changeable_part(&self, path: &Path, links_left: u32) -> Option<PathBuf> {
+        path.ancestors().find_map(|part| {
+            let meta = fs::symlink_metadata(part).ok()?;
+            if meta.uid() == self.uid || (meta.is_symlink() && links_left == 0) {
+                return Some(part.to_owned());
+            }
+            if meta.is_symlink() {
+                return self.changeable_part(&part.parent()?.join(fs::read_link(part).ok()?), links_left - 1);
+            }
+            let bit = if self.groups.contains(&meta.gid()) { 0o020 } else { 0o002 };
+            (meta.mode() & bit != 0 && meta.mode() & STICKY == 0).then(|| part.to_owned())
+        })
+    }
+
     fn may_enter(&self, owner: u32, group: u32, mode: u32) -> bool {
         let bit = if owner == self.uid {
             0o100
@@ -114,6 +145,24 @@ impl User {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_that_the_user_can_change_is_found_also_behind_links() {
+        use std::os::unix::fs::{PermissionsExt, symlink};
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().join(name);
+        let set_mode = |mode| fs::set_permissions(at("open"), PermissionsExt::from_mode(mode)).unwrap();
+        fs::create_dir_all(at("open/own")).unwrap();
+        symlink("open/own", at("link")).unwrap();
+        let stranger = User { name: "p".into(), uid: 54_321, groups: BTreeSet::new() };
+        let found = |user: &User| user.changeable_part(&at("link/new/dir"), MAX_LINKS);
+        for (mode, expected) in [(0o755, None), (0o777, Some(at("open"))), (0o1777, None)] {
+            set_mode(mode);
+            assert_eq!(found(&stranger), expected, "{mode:o}");
+        }
+        let owner = User { uid: rustix::process::geteuid().as_raw(), ..stranger };
+        assert_eq!(found(&owner), Some(at("link")));
+    }
 
     #[test]
     fn the_narrowest_class_decides() {

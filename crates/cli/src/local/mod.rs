@@ -13,7 +13,7 @@ mod replica;
 mod scale;
 mod up;
 
-pub(crate) use access::check as check_access;
+pub(crate) use access::{check as check_access, check_protected};
 pub(crate) use cluster::LocalCluster;
 pub(crate) use down::{down, running_process, stop_all};
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};

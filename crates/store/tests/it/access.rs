@@ -1,0 +1,24 @@
+//! The rules for clients that read replicas take from the store.
+
+use trine_protocol::Epoch;
+use trine_store::AccessRules;
+
+use crate::fixture::Fixture;
+
+#[tokio::test]
+async fn the_newest_primary_decides_and_damage_never_brings_older_rules_back() {
+    let f = Fixture::new().await;
+    let (weak, strict) = (AccessRules::default(), AccessRules { requires_tls: true, hba: Vec::new() });
+    let names = || f.bucket.names().into_iter().filter(|name| name.contains("/access/")).collect::<Vec<_>>();
+    assert_eq!(f.store.access_rules().await.unwrap(), None);
+    for (epoch, rules) in [(1, &weak), (2, &weak), (3, &strict), (2, &weak), (4, &strict)] {
+        f.store.publish_access_rules(Epoch(epoch), rules).await.unwrap();
+    }
+    assert_eq!((f.store.access_rules().await.unwrap().as_ref(), names().len()), (Some(&strict), 2));
+
+    let newest = names().pop().unwrap();
+    f.bucket.state().objects.insert(newest, (vec![0; 99].into(), 0));
+    assert!(f.store.access_rules().await.unwrap_err().is_damage());
+    f.store.publish_access_rules(Epoch(3), &strict).await.unwrap();
+    assert_eq!(f.store.access_rules().await.unwrap(), Some(strict));
+}
