@@ -60,6 +60,10 @@ pub struct Cluster {
     versions: Mutex<BTreeMap<String, PathBuf>>,
 }
 
+/// The variables with the credentials for the S3 of the tests, which accepts any.
+pub const S3_CREDENTIALS: [(&str, &str); 2] =
+    [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test")];
+
 /// The database's port, on every node.
 pub const DATABASE_PORT: u16 = 6500;
 /// The port on which the nodes call each other.
@@ -181,7 +185,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn local_up(&self, options: &Options) -> Result<()> {
+    /// Runs `trine local up`.
+    ///
+    /// # Errors
+    /// The command fails. The error contains its output.
+    pub fn local_up(&self, options: &Options) -> Result<()> {
         let engine = options.engine();
         let mut arguments = vec!["local", "up"];
         arguments.extend(engine.iter().map(String::as_str));
@@ -327,7 +335,7 @@ impl Cluster {
     /// Runs `trine … --dir DIR`, and returns the output.
     fn local(&self, arguments: &[&str]) -> Result<String> {
         let mut c = self.command();
-        c.args(arguments).arg("--dir").arg(&self.dir);
+        c.args(arguments).envs(S3_CREDENTIALS).arg("--dir").arg(&self.dir);
         namespace::run(&mut c)
     }
 

@@ -100,6 +100,16 @@ pub fn processor_seconds(pid: u32) -> Result<f64> {
     Ok(f64::from(ticks) / 100.0)
 }
 
+/// The resident memory of a process that no file backs, in MiB.
+///
+/// # Errors
+/// The process is gone.
+pub fn anonymous_mib(pid: u32) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    Ok(kib.context("/proc/PID/status")?.trim().parse::<f64>()? / 1024.0)
+}
+
 /// Sends a signal to a process. If the process is already gone, this is not an error.
 ///
 /// # Errors

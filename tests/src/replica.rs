@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::{HEALTHY_WITHIN, Node, client_binary};
-use crate::store::TestStore;
+use crate::store::{S3_CREDENTIALS, TestStore};
 use crate::{Cluster, namespace, process, wait_for};
 
 /// A replica in the network of a cluster's clients. Dropping the value kills its processes, and prints its
@@ -50,7 +50,7 @@ impl<'a> TestReplica<'a> {
         let mut command = self.cluster.command();
         command.args(["agent", "--replica", "--store", &self.store.url, "--address", Self::ADDRESS]);
         command.arg("--key-file").arg(self.store.key_file()).arg("--dir").arg(&self.dir);
-        command.args(&self.arguments).stdin(Stdio::null());
+        command.args(&self.arguments).envs(S3_CREDENTIALS).stdin(Stdio::null());
         command
     }
 
@@ -64,12 +64,20 @@ impl<'a> TestReplica<'a> {
         Ok(())
     }
 
+    /// The id of the replica's own process.
+    ///
+    /// # Errors
+    /// The replica was never started.
+    pub fn pid(&self) -> Result<u32> {
+        Ok(self.child.as_ref().context("no replica runs")?.id())
+    }
+
     /// Sends a signal to the replica's own process, and waits for its end.
     ///
     /// # Errors
     /// The process does not end.
     pub fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
-        process::signal(self.child.as_ref().context("no replica runs")?.id(), signal)?;
+        process::signal(self.pid()?, signal)?;
         self.wait_ended()
     }
 

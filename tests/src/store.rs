@@ -11,15 +11,12 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::Value;
 use trine_platform::{BootClock, Clock};
 
+pub use crate::cluster::S3_CREDENTIALS;
 use crate::cluster::test_root;
 use crate::{Cluster, Options, namespace, postgres, process, wait_for, wait_until};
 
 /// The time limit for the store to catch up. The limit only ends a test that hangs.
 const STORED_WITHIN: Duration = Duration::from_secs(90);
-
-/// The variables with the credentials for [`S3Server`], which accepts any.
-pub const S3_CREDENTIALS: [(&str, &str); 2] =
-    [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test")];
 
 /// A store, and a copy of its key outside the cluster. Dropping the value removes both.
 #[derive(Debug)]

@@ -16,6 +16,12 @@ pub fn now_ns() -> u64 {
     BootClock.now().as_nanos()
 }
 
+/// The seconds from one value of [`now_ns`] to another. 0 if the second value is earlier.
+#[must_use]
+pub fn seconds_between(from_ns: u64, to_ns: u64) -> f64 {
+    Duration::from_nanos(to_ns.saturating_sub(from_ns)).as_secs_f64()
+}
+
 /// Calls `check` until it returns a value. An error of `check` counts as "not yet". If the deadline passes,
 /// the message contains the error of the last call.
 ///

@@ -40,6 +40,7 @@ mod service;
 mod solo;
 mod store;
 mod store_copies;
+mod store_endurance;
 mod store_input;
 mod store_mysql;
 mod store_verification;
