@@ -214,7 +214,14 @@ fn failing_hooks_are_a_problem_until_they_work() {
 #[test]
 fn replicas_that_end_after_their_first_report_come_ever_more_slowly() {
     let mut world = World::new(ScalingPolicy { min: 2, ..POLICY });
-    let end_all = |world: &mut World| world.machines.values_mut().for_each(|phase| *phase = None);
+    // A machine that ends before its first report would be a failed start, not a loss.
+    let end_all = |world: &mut World| {
+        for (name, phase) in &mut world.machines {
+            if world.records.contains(&(name.clone(), ScalingRecord::Started)) {
+                *phase = None;
+            }
+        }
+    };
     for round in 0..720 {
         world.leader = round / 100 % 3;
         world.run(5);

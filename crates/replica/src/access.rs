@@ -16,7 +16,7 @@ const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The problem of a replica that has started without rules.
 pub(crate) const NO_RULES: &str =
-    "the primary has not put its rules for clients into the store yet: the replica waits for them";
+    "the store lacks the cluster's rules for clients: start the cluster, or upgrade trine on its primary";
 
 /// Adds the cluster's rules to the replica's own settings. The first line of `pg_hba.conf` that matches
 /// counts, so the cluster's lines come first.

@@ -112,7 +112,10 @@ impl Replica {
         };
         closing.cancel();
         let _ = served.await;
-        handle.drain();
+        // The autoscaling removes a replica that drains, and this one comes back.
+        if !matches!(ended, Err(ReplicaError::AccessChanged)) {
+            handle.drain();
+        }
         handle.close();
         handle.publish(0);
         let stopped = database.stop().await;

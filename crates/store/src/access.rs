@@ -30,16 +30,14 @@ impl Store {
     /// if the store has these rules already.
     ///
     /// # Errors
-    /// The storage fails.
+    /// The storage fails, or the rules of a later epoch can't be read. No replica starts while they exist.
     pub async fn publish_access_rules(&self, epoch: Epoch, rules: &AccessRules) -> Result<(), StoreError> {
         let mut number = 0;
         if let Some(newest) = self.newest_access_version().await? {
-            if newest.0 > epoch {
-                return Ok(());
-            }
+            let is_later = newest.0 > epoch;
             match self.read_json::<AccessRules>(&object_name(newest)).await {
-                Ok(found) if found == *rules => return Ok(()),
-                Err(error) if !error.is_damage() => return Err(error),
+                Ok(found) if is_later || found == *rules => return Ok(()),
+                Err(error) if is_later || !error.is_damage() => return Err(error),
                 _ => number = newest.1.saturating_add(1),
             }
         }

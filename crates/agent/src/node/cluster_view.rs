@@ -24,7 +24,8 @@ pub(crate) struct FullReport {
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<NodeProblem>,
-    /// The fingerprint of the node's `[autoscaling]`. `None`: the node has no such table.
+    /// The fingerprint of the node's `[autoscaling]`. 0: the node has no such table. `None`: the node runs an
+    /// older version, which does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) autoscaling: Option<u64>,
 }

@@ -194,7 +194,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     // The only alarms of a standby are about its replay.
     let is_replay_stuck = seen.role == Some(Role::Standby) && seen.alarm.is_some();
     let problems = all_problems(node, &seen, &reconciler);
-    let autoscaling = node.config.autoscaling.as_ref().map(|config| config.fingerprint());
+    let autoscaling = node.config.autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
     FullReport { report, status, readable, is_replay_stuck, problems, autoscaling }
 }
 

@@ -36,9 +36,8 @@ pub(super) async fn observe(node: &Node) {
 /// leader can't do so, because it may have none.
 fn other_settings(node: &Node) -> Option<String> {
     let view = node.cluster_view.borrow();
-    let mut reports = view.reports.iter().map(|(name, report)| (name, report.autoscaling));
-    let (me, own) =
-        reports.clone().find(|(_, table)| table.is_some()).filter(|(name, _)| *name == node.me())?;
+    let mut reports = view.reports.iter().filter_map(|(name, report)| Some((name, report.autoscaling?)));
+    let (me, own) = reports.clone().find(|(_, table)| *table != 0).filter(|(name, _)| *name == node.me())?;
     let (other, _) = reports.find(|(_, table)| *table != own)?;
     Some(format!("{other} does not have the same [autoscaling] as {me}: make it the same on all nodes"))
 }

@@ -19,6 +19,7 @@ async fn the_newest_primary_decides_and_damage_never_brings_older_rules_back() {
     let newest = names().pop().unwrap();
     f.bucket.state().objects.insert(newest, (vec![0; 99].into(), 0));
     assert!(f.store.access_rules().await.unwrap_err().is_damage());
+    assert!(f.store.publish_access_rules(Epoch(2), &weak).await.unwrap_err().is_damage());
     f.store.publish_access_rules(Epoch(3), &strict).await.unwrap();
     assert_eq!(f.store.access_rules().await.unwrap(), Some(strict));
 }
