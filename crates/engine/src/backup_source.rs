@@ -167,6 +167,15 @@ pub trait Snapshot: Send {
     /// A file can't be read, or the database was stopped or promoted. The snapshot is useless then.
     async fn next_chunk(&mut self) -> Result<Option<FileChunk>, EngineError>;
 
+    /// Takes a buffer for the next chunk. A new buffer would cost a page fault for each of its pages.
+    fn reuse(&mut self, buffer: Vec<u8>);
+
+    /// What the database's own checksums say is damaged in the files of a complete snapshot, as a text for
+    /// people. `None`: nothing was found, or the engine does not look.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     /// The range of the log whose replay makes the files consistent. `None`: the snapshot is not complete.
     fn log_range(&self) -> Option<std::ops::Range<u64>>;
 }

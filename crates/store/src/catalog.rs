@@ -161,7 +161,8 @@ impl Catalog {
         self.cover.runs().filter_map(window).collect()
     }
 
-    /// Chooses the newest base backup from which the log leads to `target`.
+    /// Chooses the newest base backup from which the log leads to `target`. A backup with
+    /// [damage](Manifest::damage) is the last resort.
     ///
     /// # Errors
     /// [`StoreError::OutsideWindows`]: the target is too early, too late, or in a gap. With
@@ -187,7 +188,9 @@ impl Catalog {
             let log = LogReader::new(&self.store, &self.history, self.cover.between(backup.start, to)?);
             Some(RestorePlan { backup: backup.clone(), point, log })
         };
-        self.backups.iter().rev().filter(usable).find_map(plan).ok_or(StoreError::OutsideWindows)
+        let mut backups: Vec<&Manifest> = self.backups.iter().rev().filter(usable).collect();
+        backups.sort_by_key(|backup| backup.damage.is_some());
+        backups.into_iter().find_map(plan).ok_or(StoreError::OutsideWindows)
     }
 
     async fn plan_backup(&self, name: &str) -> Result<RestorePlan, StoreError> {

@@ -39,6 +39,7 @@ mod semisync_repairs;
 mod service;
 mod solo;
 mod store;
+mod store_backups;
 mod store_copies;
 mod store_input;
 mod store_mysql;

@@ -206,12 +206,9 @@ fn a_base_backup_resumes_after_an_outage_of_the_store() -> Result<()> {
     let cluster = Cluster::up("store-resume", &store.options(Options::local()).set("store.backup_mb_s=8"))?;
     wait_restorable(&cluster).with_context(|| cluster.describe())?;
     add_step(&cluster, "a")?;
-    let primary = cluster.primary()?;
-    let mut standbys = NODES.into_iter().filter(|name| *name != primary);
-    let (node, other) = standbys.next().zip(standbys.next()).context("no standbys")?;
+    let node = &cluster.status()?.standbys().pop().context("no standby")?;
     let data = fs::read_dir(store.objects())?.next().context("an empty store")??.path().join("data");
     let away = store.objects().with_file_name("away");
-    let chains = fs::read_dir(&data)?.count();
     // A file in the place of the folder fails each write of a backup, and none of the log.
     fs::rename(&data, &away)?;
     fs::write(&data, "")?;
@@ -224,13 +221,9 @@ fn a_base_backup_resumes_after_an_outage_of_the_store() -> Result<()> {
         let link = store.objects().with_file_name("link");
         std::os::unix::fs::symlink(&away, &link)?;
         fs::rename(&link, &data)?;
-        wait_until("the backup to go on", SOON, || Ok(fs::read_dir(&data)?.count() > chains))?;
-        cluster.trine_ok(&["switchover", "--to", other])?;
         backup.join().map_err(|_| anyhow::anyhow!("the thread has panicked"))?
     })?;
 
-    // The switchover does not interrupt the backup, so only the outage is tested as an interruption.
-    println!("interruptions: {}", cluster.node(node).agent_log().matches("waits to resume").count());
     store.json(&cluster, &["backup", "verify"])?;
     ensure!(store.restored_value(&cluster, "name:resumed", STEPS)? == "a");
     Ok(())

@@ -44,6 +44,8 @@ pub(crate) struct StoreState {
     pub(crate) shipping: watch::Sender<Option<Shipping>>,
     /// On the primary: sends the next order before the end of the interval.
     pub(crate) ship_now: Notify,
+    /// On the primary: takes the next sample of the log's end at once.
+    pub(crate) sample_now: Notify,
     /// The present problems, as texts for people, by the task that has found them.
     pub(crate) problems: watch::Sender<BTreeMap<StoreTask, String>>,
 }
@@ -56,6 +58,7 @@ pub(crate) enum StoreTask {
     Shipper,
     Database,
     Backup,
+    Damage,
     Verification,
     Expiry,
 }

@@ -163,6 +163,10 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             }
             response_body(&())
         }
+        "store/ship-now" => {
+            node.store.ship_now.notify_one();
+            response_body(&())
+        }
         "store/sample" => response_body(&next_sample(node).await),
         "engine/examine" => response_body(&own_findings(node).await),
         "engine/verify" => response_body(&start_verification(node)),

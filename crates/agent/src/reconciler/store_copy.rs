@@ -122,7 +122,7 @@ async fn make_copy(
     let cut_off = ReplicationStopped::of(&*node.engine).await;
     let store = wait_stored(node, history, shipping_timeout).await?;
     let me = node.me().to_string();
-    let first = plan(node, &store, move |backup| backup.node != me).await?;
+    let first = plan(node, &store, move |backup| backup.node != me && backup.damage.is_none()).await?;
     let log_bytes = match first.log.transactions {
         Some(count) => count.saturating_mul(TRANSACTION_BYTES),
         None => first.log.to.saturating_sub(first.log.from),

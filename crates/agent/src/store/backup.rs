@@ -14,10 +14,6 @@ use super::coordinator::next_sample;
 use super::resume::{RESUME_PAUSE, ResumeWait};
 use crate::node::{Node, ShipOrder};
 
-/// After this time, the next backup is a full one, in milliseconds: a week. Backups expire chain by chain.
-const MAX_CHAIN_AGE_MS: u64 = 7 * 86_400_000;
-/// A chain may grow to this multiple of its full backup. This bounds what a restore reads.
-const MAX_CHAIN_GROWTH: u64 = 2;
 /// How long the primary may take to name the end of its log.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a checkpoint on the primary may take.
@@ -54,8 +50,12 @@ pub(super) async fn make_backup(
     let store = present_store(node)?;
     // A directory that is not mounted lists no backups, so a backup seems to be due.
     store.check_present().await?;
+    // The shipper learns from the orders that another node makes a backup, which may be shorter than an
+    // interval.
+    request_order(node).await;
     let started_ms = node.clock.wall_ms();
-    let parent = if request.full { None } else { choose_parent(store.backups().await?, started_ms) };
+    let earlier = if request.full { Vec::new() } else { store.backups().await? };
+    let parent = earlier.into_iter().rfind(|backup| backup.name.is_none());
     let new = NewBackup { name: request.name, node: node.me().to_string(), started_ms, parent };
     let mut writer = BaseWriter::begin(&store, new).await?;
     let made = match store_with_resume(cx, store, &mut writer, progress).await {
@@ -78,6 +78,9 @@ pub(super) async fn make_backup(
     let text = format!("{} has made the {kind} base backup {name}", node.me());
     tracing::info!(id = %made.id, kind, size = made.size, stored = made.stored_bytes, "made a base backup");
     node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+    if let Some(text) = describe_damage(&made) {
+        node.spawn_record_event(EventKind::Failure, text, Evidence::new());
+    }
     Ok(made)
 }
 
@@ -138,9 +141,9 @@ async fn store_files(
     let mut next = snapshot.next_chunk().await?;
     while let Some(chunk) = next {
         read += chunk.bytes.as_ref().map_or(0, Vec::len) as u64;
-        // One thread reads the next chunk while another one compresses this chunk.
+        // One thread reads the next chunk while this chunk is hashed.
         let (read_ahead, added) = tokio::join!(snapshot.next_chunk(), writer.add(chunk));
-        added?;
+        snapshot.reuse(added?);
         next = read_ahead?;
         progress(read);
         let due = Duration::from_secs_f64(read as f64 / cx.config.backup_rate as f64);
@@ -152,26 +155,38 @@ async fn store_files(
     let (end, finished_ms) = primary_sample(node).await?;
     let range = snapshot.log_range().filter(|range| end.epoch == before.epoch && range.end <= end.offset);
     let start = range.ok_or(BackupError::PrimaryChanged)?.start;
+    writer.set_damage(snapshot.damage());
     drop(snapshot);
     writer.flush().await?;
     wait_until_stored(node, store, start, end).await?;
     Ok((start, end, finished_ms))
 }
 
-/// The newest backup without a name, unless its chain is too old or too large.
-fn choose_parent(mut backups: Vec<Manifest>, now_ms: u64) -> Option<Manifest> {
-    backups.retain(|backup| backup.name.is_none());
-    let newest = backups.last()?;
-    let full = backups.iter().find(|backup| backup.id == newest.chain)?;
-    let goes_on = now_ms.abs_diff(full.started_ms) < MAX_CHAIN_AGE_MS
-        && newest.chain_bytes <= full.stored_bytes.saturating_mul(MAX_CHAIN_GROWTH);
-    goes_on.then(|| newest.clone())
+/// What is damaged in a backup, and what to do.
+pub(super) fn describe_damage(backup: &Manifest) -> Option<String> {
+    let Manifest { node, id, damage, .. } = backup;
+    Some(format!(
+        "the base backup {id} has found damage in the files of {node} ({}): run `trine node rebuild {node}`, \
+         then `trine backup --node {node}`",
+        damage.as_ref()?
+    ))
 }
 
 /// A standby's backup begins at the primary's last checkpoint. After a gap, only a new checkpoint helps.
 async fn request_checkpoint(node: &Node) {
     if let Some(primary) = node.state().primary().filter(|primary| *primary != node.me()) {
         let _: Result<(), _> = node.peers.call(primary, "store/checkpoint", &(), CHECKPOINT_TIMEOUT).await;
+    }
+}
+
+/// Asks the primary to send its next order at once. After a failure, the order only comes later.
+async fn request_order(node: &Node) {
+    match node.state().primary() {
+        None => {}
+        Some(primary) if primary == node.me() => node.store.ship_now.notify_one(),
+        Some(primary) => {
+            let _: Result<(), _> = node.peers.call(primary, "store/ship-now", &(), SAMPLE_TIMEOUT).await;
+        }
     }
 }
 
@@ -200,8 +215,16 @@ async fn wait_until_stored(node: &Node, store: &Store, start: u64, end: Position
         order.log.epoch >= end.epoch && (order.stored >= Some(end.offset) || !order.history.contains(end))
     };
     let mut orders = node.store.order.subscribe();
-    let order =
-        orders.wait_for(|order| order.as_ref().is_some_and(is_decided)).await.ok().and_then(|o| o.clone());
+    let order = loop {
+        let order = orders.borrow_and_update().clone();
+        if order.as_ref().is_some_and(is_decided) {
+            break order;
+        }
+        // One order ships the log, and the next one says so. Neither needs to wait for its interval.
+        request_order(node).await;
+        // The sender belongs to `node`, so it outlives this call.
+        let _ = orders.changed().await;
+    };
     let history = order.map(|order| order.history).filter(|history| history.contains(end));
     if store.has_log(&history.ok_or(BackupError::PrimaryChanged)?, start, end.offset).await? {
         return Ok(());

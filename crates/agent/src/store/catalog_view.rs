@@ -48,6 +48,7 @@ impl CatalogView<'_> {
             stored_bytes: backup.stored_bytes,
             has_log: self.0.is_restorable(backup),
             verified: verified.map(|v| TestRestoreView { time_ms: v.time_ms, version: v.version.clone() }),
+            damage: backup.damage.clone(),
         }
     }
 

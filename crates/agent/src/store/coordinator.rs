@@ -108,7 +108,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
 async fn sample(cx: &Context, epoch: Epoch) {
     let node = &cx.node;
     loop {
-        sleep(SAMPLE_INTERVAL).await;
+        let _ = timeout(SAMPLE_INTERVAL, node.store.sample_now.notified()).await;
         if let Ok(end) = cx.source.log_end().await
             && end.epoch == epoch
         {
@@ -130,6 +130,7 @@ pub(crate) async fn next_sample(node: &Node) -> Option<(Position, u64)> {
     let mut latest = shipping.borrow_and_update().as_ref()?.clone();
     // The first new sample may have been read before this call.
     for _ in 0..2 {
+        node.store.sample_now.notify_one();
         let is_new = |now: &Option<Shipping>| now.as_ref().is_none_or(|now| now.sample.1 != latest.sample.1);
         latest = timeout(ANSWER_WITHIN, shipping.wait_for(is_new)).await.ok()?.ok()?.clone()?;
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use trine_api::{ApiError, BackupRequest, BackupStatus};
 use trine_platform::error_chain;
 use trine_protocol::Moment;
-use trine_store::{Manifest, Store, StoreError};
+use trine_store::{Store, StoreError};
 
 use super::Context;
-use super::backup::{BackupError, make_backup};
+use super::backup::{BackupError, describe_damage, make_backup};
 use super::queries::store_config;
 use crate::node::{BackupSurvey, Node, ShipOrder, StoreTask};
 
@@ -82,6 +82,7 @@ pub(super) async fn make_backups(cx: &Context) {
             schedule = Schedule::default();
             state.survey.send_replace(None);
             state.set_problem(StoreTask::Backup, None);
+            state.set_problem(StoreTask::Damage, None);
             state.set_problem(StoreTask::Expiry, None);
         }
         state.is_backing_up.send_replace(false);
@@ -103,7 +104,9 @@ async fn make_requested(cx: &Context, request: BackupRequest) -> bool {
             update(&|status| {
                 status.id = Some(made.id.to_string());
                 status.stored_bytes = made.stored_bytes;
+                status.damage.clone_from(&made.damage);
             });
+            cx.node.report_now.notify_one();
             expire(cx).await;
             true
         }
@@ -141,7 +144,7 @@ impl Schedule {
     async fn make_if_due(&mut self, cx: &Context, order: &ShipOrder) -> Result<(), BackupError> {
         let (state, clock) = (&cx.node.store, &cx.node.clock);
         let (Ok(open), Some(stored)) = (state.store_of(&order.log), order.stored) else { return Ok(()) };
-        let mut checked = self.check_log(&open.store, order, stored, clock.now()).await?;
+        let mut checked = self.check_log(&cx.node, &open.store, order, stored).await?;
         // A time in the future would make each new backup useless.
         let useless_before = cx.source.last_replay_barrier().await.filter(|ms| *ms <= clock.wall_ms());
         checked.survey.started_ms = checked.survey.started_ms.filter(|ms| Some(*ms) >= useless_before);
@@ -157,6 +160,7 @@ impl Schedule {
             let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
             (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
             state.survey.send_replace(Some(checked.survey.clone()));
+            state.set_problem(StoreTask::Damage, describe_damage(&made));
             expire(cx).await;
         }
         self.checked = Some(checked);
@@ -164,20 +168,25 @@ impl Schedule {
     }
 
     /// Finds the newest backup without a name, if the store has the whole log from this backup on. Lists only
-    /// the log that was not checked before.
+    /// the log that was not checked before. Reports the damage that the newest backup has found.
     async fn check_log(
         &mut self,
+        node: &Node,
         store: &Store,
         order: &ShipOrder,
         stored: u64,
-        now: Moment,
     ) -> Result<CheckedLog, StoreError> {
+        let now = node.clock.now();
         let newest = match self.checked.take().filter(|checked| checked.survey.log == order.log) {
             Some(checked) if now.since(checked.at) < CHECK_INTERVAL => return Ok(checked),
-            Some(checked) => checked.survey.started_ms.zip(Some(checked.offset)),
-            None => {
-                let is_usable = |b: &Manifest| b.name.is_none() && order.history.contains(b.end);
-                store.backups().await?.into_iter().rfind(is_usable).map(|b| (b.started_ms, b.start))
+            Some(checked) if !node.store.has_problem(StoreTask::Damage) => {
+                checked.survey.started_ms.zip(Some(checked.offset))
+            }
+            _ => {
+                let mut backups = store.backups().await?;
+                backups.retain(|backup| order.history.contains(backup.end));
+                node.store.set_problem(StoreTask::Damage, backups.last().and_then(describe_damage));
+                backups.iter().rfind(|backup| backup.name.is_none()).map(|b| (b.started_ms, b.start))
             }
         };
         let mut survey = BackupSurvey { log: order.log.clone(), started_ms: None };

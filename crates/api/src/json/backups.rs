@@ -87,6 +87,9 @@ pub struct BackupView {
     pub has_log: bool,
     /// The latest test restore. `None`: the backup was never verified.
     pub verified: Option<TestRestoreView>,
+    /// Which pages are damaged, by the database's own checksums.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 /// A test restore that has passed.

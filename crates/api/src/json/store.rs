@@ -69,6 +69,9 @@ pub struct BackupStatus {
     pub id: Option<String>,
     /// Why the backup has failed.
     pub problem: Option<String>,
+    /// Which pages of a complete backup are damaged, by the database's own checksums.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 impl BackupStatus {

@@ -12,7 +12,7 @@ use crate::failure::{CliResult, Failure};
 use crate::print;
 use crate::progress::bytes_bar;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the node may be silent about the backup. Its agent has restarted then, or its machine is lost.
 const MAX_SILENCE: Duration = Duration::from_secs(15);
 
@@ -29,7 +29,9 @@ pub(super) async fn create(args: &BackupArgs) -> CliResult {
     let (node, url) = node.and_then(|node| Some((node, status.api_url(node)?))).ok_or_else(|| {
         Failure::wrong_use("the cluster has no such node").hint("`trine status` lists the nodes")
     })?;
-    let accepted = client.for_url(url)?.start_backup(&request).await?;
+    // The other nodes learn of the backup's end later.
+    let client = client.for_url(url)?;
+    let accepted = client.start_backup(&request).await?;
     print::note(format!("{node} makes the backup; it goes on if you press Ctrl-C"));
     let ended = wait(&client, node, accepted.requested_ms).await?;
     if args.target.json {
@@ -39,6 +41,10 @@ pub(super) async fn create(args: &BackupArgs) -> CliResult {
         BackupStatus { problem: Some(problem), .. } => {
             Err(Failure::failed(format!("the backup has failed: {problem}")))
         }
+        BackupStatus { damage: Some(damage), .. } => Err(Failure::failed(format!(
+            "the backup is complete, but the files of {node} are damaged: {damage}"
+        ))
+        .hint(format!("run `trine node rebuild {node}`, then `trine backup --node {node}`"))),
         _ if args.target.json => Ok(()),
         BackupStatus { id, read_bytes, stored_bytes, .. } => {
             let name = request.name.or(id).unwrap_or_default();

@@ -39,6 +39,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
             print::bytes(backup.stored_bytes),
             if catalog.is_restorable(backup) { "" } else { " no log" },
         ));
+        backup.damage.iter().for_each(|damage| print::line(format!("  ! {damage}")));
     }
     for hold in catalog.holds() {
         let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);

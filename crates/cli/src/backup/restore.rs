@@ -147,6 +147,9 @@ pub(super) async fn fetch_files(
     folder: &Path,
     old: &[PathBuf],
 ) -> CliResult<Result<(), StoreError>> {
+    if let Some(damage) = &plan.backup.damage {
+        print::note(format!("! the base backup {} has damaged pages: {damage}", plan.backup.id));
+    }
     create_folder(folder, 0o700)?;
     let bar = bytes_bar("base backup", Some(plan.backup.size));
     let fetched = store.restore_files(&plan.backup, folder, old, &|bytes| bar.inc(bytes)).await;

@@ -168,6 +168,12 @@ impl Snapshot for CopySnapshot {
         }
     }
 
+    fn reuse(&mut self, buffer: Vec<u8>) {
+        if let Some(files) = &mut self.files {
+            files.reuse(buffer);
+        }
+    }
+
     fn log_range(&self) -> Option<Range<u64>> {
         let files = self.files.as_ref()?;
         Some(first_needed(files.start())..files.end()?)

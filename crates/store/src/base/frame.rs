@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use zstd::bulk::Compressor;
 
-/// A frame is compressed when it has this many bytes.
+/// A frame has at most this many bytes.
 pub(super) const FRAME_BYTES: usize = 1 << 20;
 
 /// The memory for one frame after the other. New buffers for each frame would cost a page fault for each of
@@ -21,7 +21,15 @@ pub(super) struct Frame {
 
 impl Frame {
     pub(super) fn new(level: i32) -> Self {
-        Self { content: Vec::with_capacity(FRAME_BYTES), compressed: Vec::new(), level, compressor: None }
+        Self { content: Vec::new(), compressed: Vec::new(), level, compressor: None }
+    }
+
+    /// Adds a block, and returns its offset in the frame.
+    pub(super) fn push(&mut self, block: &[u8]) -> usize {
+        let at = self.content.len();
+        self.content.reserve_exact(FRAME_BYTES.saturating_sub(at));
+        self.content.extend_from_slice(block);
+        at
     }
 
     /// Compresses the content, and empties it. This blocks.
@@ -31,7 +39,7 @@ impl Frame {
             None => self.compressor.insert(Compressor::new(self.level)?),
         };
         self.compressed.clear();
-        self.compressed.reserve(zstd::compress_bound(self.content.len()));
+        self.compressed.reserve_exact(zstd::compress_bound(self.content.len().max(FRAME_BYTES)));
         compressor.compress_to_buffer(&self.content, &mut self.compressed)?;
         self.content.clear();
         Ok(())

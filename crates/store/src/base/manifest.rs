@@ -6,7 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use trine_protocol::Position;
 
-use super::{BASES, DATA};
+use super::sources::Sources;
+use super::{BASES, DATA, INDEX};
 use crate::StoreError;
 use crate::keyring::random_hex;
 
@@ -70,8 +71,14 @@ pub struct Manifest {
     pub size: u64,
     /// The bytes that this backup has added to the store.
     pub stored_bytes: u64,
-    /// The bytes that this backup and all its ancestors have added to the store.
-    pub chain_bytes: u64,
+    /// What the database's own checksums say is damaged in the files, as a text for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+    /// The bytes that this backup and all its ancestors have added to the store. Older versions need this.
+    pub(crate) chain_bytes: u64,
+    /// `None`: an older version has made the backup, which may refer to any backup of its chain.
+    #[serde(default)]
+    pub(crate) sources: Option<Sources>,
     pub(crate) index_parts: IndexParts,
     /// The seed of the blocks' hashes. It is the same in the whole chain, and unknown to the database's
     /// clients, who could otherwise write two pages with the same hash.
@@ -122,6 +129,6 @@ impl Manifest {
     }
 
     pub(super) fn index_name(&self, part: u32) -> String {
-        self.chain.data_name(&self.id, "index", part)
+        self.chain.data_name(&self.id, INDEX, part)
     }
 }

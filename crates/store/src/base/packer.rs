@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::BackupId;
-use super::frame::Frame;
+use super::frame::{FRAME_BYTES, Frame};
 use super::index::FrameLocation;
 use crate::keyring::COMPRESSION_LEVEL;
 use crate::{Store, StoreError};
@@ -79,6 +79,10 @@ impl Packer {
             let name = location.frame_name(&self.chain);
             let Ok(Ok(mut frame)) = compressing.await else { return Err(StoreError::Encode(name)) };
             self.store.encrypt_compressed(&name, &mut frame.compressed)?;
+            if self.pack.is_empty() {
+                // A buffer that grows leaves its smaller copies with the allocator.
+                self.pack.reserve_exact(PACK_BYTES + FRAME_BYTES);
+            }
             self.pack.extend_from_slice(&frame.compressed);
             let length = frame.compressed.len() as u64;
             self.stored_bytes += length;

@@ -4,7 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
 use super::index::{Block, Extent, FrameLocation, IndexPart};
-use super::{DATA, Manifest};
+use super::sources::Sources;
+use super::{BackupId, DATA, Manifest};
 use crate::{Store, StoreError};
 
 /// Goes through the index of the parent once. The parent and the new backup have their files in the same
@@ -12,19 +13,27 @@ use crate::{Store, StoreError};
 #[derive(Debug)]
 pub(super) struct ParentIndex {
     manifest: Manifest,
-    /// The size of each object of the chain in bytes, by its name.
+    /// The size of each object of the usable sources in bytes, by its name.
     sizes: HashMap<String, u64>,
     /// The parts that were not read yet.
     parts: Range<u32>,
-    /// `None`: the pack of the frame is missing or cut.
+    /// `None`: the pack of the frame is missing or cut, or belongs to no usable source.
     frames: Vec<Option<FrameLocation>>,
     extents: VecDeque<Extent>,
 }
 
 impl ParentIndex {
-    pub(super) async fn open(store: &Store, manifest: Manifest) -> Result<Self, StoreError> {
+    /// Only the blocks in the packs of `usable` count as stored.
+    pub(super) async fn open(
+        store: &Store,
+        manifest: Manifest,
+        usable: &Sources,
+    ) -> Result<Self, StoreError> {
         let folder = format!("{DATA}/{}", manifest.chain);
-        let objects = store.list(&folder, "").await?.into_iter();
+        let objects = store.list(&folder, "").await?.into_iter().filter(|object| {
+            let source = object.name.split_once('/').and_then(|(id, _)| BackupId::parse(id));
+            source.is_some_and(|source| usable.contains(&source))
+        });
         let sizes = objects.map(|object| (format!("{folder}/{}", object.name), object.size)).collect();
         let parts = manifest.index_parts.numbers();
         Ok(Self { manifest, sizes, parts, frames: Vec::new(), extents: VecDeque::new() })

@@ -8,7 +8,9 @@ use super::frame::{FRAME_BYTES, Frame};
 use super::index::{BLOCK_BYTES, Block, Extent, FrameLocation, IndexPart, hash_block};
 use super::packer::Packer;
 use super::parent::ParentIndex;
+use super::sources::Sources;
 use super::{BackupId, DATA, IndexParts, Manifest};
+use crate::inventory::Pin;
 use crate::keyring::random_hex;
 use crate::{Store, StoreError};
 
@@ -45,19 +47,30 @@ pub struct NewBackup {
     pub node: String,
     /// The present time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// The backup that this one is compared with. `None`: a full backup. Any backup without a name is correct
-    /// here, because blocks are compared by their content.
+    /// The backup that this one is compared with. `None`: a full backup. Any backup is correct here, because
+    /// blocks are compared by their content. A parent that has a name or has expired is ignored, and so is
+    /// one whose sources are unknown.
     pub parent: Option<Manifest>,
+}
+
+/// A block of a chunk.
+struct ComparedBlock {
+    hash: [u8; 16],
+    length: usize,
+    /// The same block in the store, with its frame.
+    stored: Option<(Block, FrameLocation)>,
 }
 
 /// Writes one base backup. After an error, the writer must be [resumed](Self::resume) or
 /// [aborted](Self::abort). A backup that is neither finished nor aborted leaves objects that no manifest
-/// names; they are deleted with their chain.
+/// names; they expire like a backup.
 #[derive(Debug)]
 pub struct BaseWriter {
     store: Store,
     /// The manifest so far.
     manifest: Manifest,
+    /// The backups that this one may refer to.
+    sources: Sources,
     parent: Option<ParentIndex>,
     /// The earlier attempt that has come furthest.
     attempt: Option<ParentIndex>,
@@ -86,14 +99,21 @@ impl BaseWriter {
             return Err(StoreError::NameInUse(name.clone()));
         }
         // A named backup is deleted on its own, so it is the only backup of its chain.
-        let parent = parent.filter(|parent| name.is_none() && parent.name.is_none());
+        let mut parent = parent.filter(|parent| name.is_none() && parent.name.is_none());
+        if let Some(pin) = parent.as_ref().map(Pin::of)
+            && !store.boundaries().await?.allows_parent(&pin)
+        {
+            parent = None;
+        }
+        let sources = parent.as_ref().and_then(|parent| parent.sources.as_ref());
+        let sources = sources.map(Sources::for_next_backup).unwrap_or_default();
         let id = BackupId::new(started_ms)?;
         let (chain, chain_bytes, seed) = match &parent {
             Some(parent) => (parent.chain.clone(), parent.chain_bytes, parent.seed),
             None => (id.clone(), 0, xxhash_rust::xxh3::xxh3_64(random_hex(16)?.as_bytes())),
         };
         let parent = match parent {
-            Some(parent) => Some(ParentIndex::open(store, parent).await?),
+            Some(parent) => Some(ParentIndex::open(store, parent, &sources).await?),
             None => None,
         };
         let packer = Packer::new(store.clone(), chain.clone(), id.clone());
@@ -108,13 +128,16 @@ impl BaseWriter {
             end: Position::default(),
             size: 0,
             stored_bytes: 0,
+            damage: None,
             chain_bytes,
+            sources: None,
             index_parts: IndexParts::default(),
             seed,
         };
         Ok(Self {
             store: store.clone(),
             manifest,
+            sources,
             parent,
             attempt: None,
             attempt_size: 0,
@@ -151,10 +174,11 @@ impl BaseWriter {
         let furthest = self.attempt.as_ref().filter(|_| self.attempt_size > self.manifest.size);
         let furthest = furthest.map_or(&self.manifest, ParentIndex::manifest).clone();
         self.attempt_size = furthest.size;
-        self.attempt = Some(ParentIndex::open(store, furthest).await?);
+        self.attempt = Some(ParentIndex::open(store, furthest, &self.sources).await?);
         if let Some(parent) = &mut self.parent {
-            *parent = ParentIndex::open(store, parent.manifest().clone()).await?;
+            *parent = ParentIndex::open(store, parent.manifest().clone(), &self.sources).await?;
         }
+        self.sources.restart();
         let next_part = self.manifest.index_parts.numbers().end;
         self.manifest.index_parts = IndexParts::new(next_part..next_part);
         self.resumptions += u32::from(self.manifest.size > 0);
@@ -171,41 +195,47 @@ impl BaseWriter {
     /// Adds a chunk. A folder must come before its content. Chunks should be sorted by path and offset: a
     /// chunk that is out of order is stored although it has not changed.
     ///
+    /// Returns a buffer that is free, into which the caller can read another chunk.
+    ///
     /// # Errors
     /// The storage fails, or the index of the parent is damaged.
-    pub async fn add(&mut self, chunk: FileChunk) -> Result<(), StoreError> {
+    pub async fn add(&mut self, chunk: FileChunk) -> Result<Vec<u8>, StoreError> {
         let FileChunk { path, offset, bytes } = chunk;
-        let mut stored = Vec::new();
-        for index in [&mut self.attempt, &mut self.parent].into_iter().flatten() {
-            let blocks = index.blocks(&self.store, &path, offset).await?;
-            stored.push((&*index, blocks));
-        }
-        let content = bytes.as_deref().unwrap_or_default();
-        let compare = |(number, block): (usize, &[u8])| {
-            let hash = hash_block(block, self.manifest.seed);
-            let same = stored.iter().find_map(|(index, blocks)| {
-                let old = blocks.get(number).filter(|old| old.hash == hash && old.length == block.len())?;
-                Some((*old, index.frame(old)?.clone()))
-            });
-            (hash, same)
-        };
-        let compared: Vec<_> = content.chunks(BLOCK_BYTES).enumerate().map(compare).collect();
-        let mut blocks = Vec::new();
-        for (block, (hash, same)) in content.chunks(BLOCK_BYTES).zip(compared) {
-            blocks.push(match same {
-                Some((old, location)) => self.inherit(old, location),
-                None => self.append(block, hash),
-            });
-        }
-        self.manifest.size += content.len() as u64;
-        self.part_entries += blocks.len() + 1;
-        self.part.extents.push(Extent { path, is_folder: bytes.is_none(), offset, blocks });
-        if self.part_entries >= PART_ENTRIES {
-            self.write_part().await?;
-        } else if self.open_frame.as_ref().is_some_and(|(_, frame)| frame.content.len() >= FRAME_BYTES) {
+        let (is_folder, mut content) = (bytes.is_none(), bytes.unwrap_or_default());
+        let compared = self.compare(&path, offset, &content).await?;
+        let new = compared.iter().filter(|block| block.stored.is_none());
+        let new_bytes: usize = new.map(|block| block.length).sum();
+        if self.frame_bytes() + new_bytes > FRAME_BYTES {
             self.close_frame(FRAMES_IN_BACKGROUND).await?;
         }
-        Ok(())
+        self.manifest.size += content.len() as u64;
+        self.sources.add_stored(&self.manifest.id, new_bytes as u64);
+        let blocks: Vec<Block> = if new_bytes == FRAME_BYTES && content.len() == FRAME_BYTES {
+            // The chunk becomes the frame, without a copy.
+            let (frame, open) = self.open_frame();
+            std::mem::swap(&mut open.content, &mut content);
+            let places = compared.into_iter().zip((0..).step_by(BLOCK_BYTES));
+            places.map(|(ComparedBlock { hash, length, .. }, at)| Block { hash, frame, at, length }).collect()
+        } else {
+            let place = |(block, compared): (&[u8], ComparedBlock)| match compared.stored {
+                Some((old, location)) => self.inherit(old, location),
+                None => self.append(block, compared.hash),
+            };
+            content.chunks(BLOCK_BYTES).zip(compared).map(place).collect()
+        };
+        self.part_entries += blocks.len() + 1;
+        self.part.extents.push(Extent { path, is_folder, offset, blocks });
+        if self.part_entries >= PART_ENTRIES {
+            self.write_part().await?;
+        } else if self.frame_bytes() >= FRAME_BYTES {
+            self.close_frame(FRAMES_IN_BACKGROUND).await?;
+        }
+        Ok(content)
+    }
+
+    /// Records what the database's own checksums say about the files. See [`Manifest::damage`].
+    pub fn set_damage(&mut self, damage: Option<String>) {
+        self.manifest.damage = damage;
     }
 
     /// Stores all that was added so far. Unlike [`finish`](Self::finish), this leaves a writer that can be
@@ -233,7 +263,9 @@ impl BaseWriter {
         self.flush().await?;
         let stored_bytes = self.packer.stored_bytes;
         let chain_bytes = self.manifest.chain_bytes + stored_bytes;
-        let manifest = Manifest { finished_ms, start, end, stored_bytes, chain_bytes, ..self.manifest };
+        let sources = Some(self.sources.into_used());
+        let manifest =
+            Manifest { finished_ms, start, end, stored_bytes, chain_bytes, sources, ..self.manifest };
         let name = manifest.id.manifest_name();
         // Credentials that may not delete can't take the manifest back.
         if self.store.boundaries().await?.is_too_late(&manifest) {
@@ -259,8 +291,32 @@ impl BaseWriter {
         self.store.delete_folder(&format!("{DATA}/{}/{}", self.manifest.chain, self.manifest.id)).await
     }
 
+    /// Looks for each block of a chunk in the earlier attempt, and in the parent.
+    async fn compare(
+        &mut self,
+        path: &str,
+        offset: u64,
+        content: &[u8],
+    ) -> Result<Vec<ComparedBlock>, StoreError> {
+        let mut indexes = Vec::new();
+        for index in [&mut self.attempt, &mut self.parent].into_iter().flatten() {
+            let blocks = index.blocks(&self.store, path, offset).await?;
+            indexes.push((&*index, blocks));
+        }
+        let compare = |(number, block): (usize, &[u8])| {
+            let (hash, length) = (hash_block(block, self.manifest.seed), block.len());
+            let stored = indexes.iter().find_map(|(index, blocks)| {
+                let old = blocks.get(number).filter(|old| old.hash == hash && old.length == length)?;
+                Some((*old, index.frame(old)?.clone()))
+            });
+            ComparedBlock { hash, length, stored }
+        };
+        Ok(content.chunks(BLOCK_BYTES).enumerate().map(compare).collect())
+    }
+
     /// Refers to a block that is stored already.
     fn inherit(&mut self, old: Block, location: FrameLocation) -> Block {
+        self.sources.add_live(&location.backup, old.length as u64);
         let frame = *self.inherited.entry(location).or_insert_with_key(|location| {
             self.part.frames.push(location.clone());
             self.part.frames.len() - 1
@@ -270,14 +326,22 @@ impl BaseWriter {
 
     /// Adds a block to the open frame.
     fn append(&mut self, block: &[u8], hash: [u8; 16]) -> Block {
-        let (frame, Frame { content, .. }) = self.open_frame.get_or_insert_with(|| {
+        let (frame, open) = self.open_frame();
+        Block { hash, frame, at: open.push(block), length: block.len() }
+    }
+
+    /// The frame that is being filled, with its index in `part.frames`.
+    fn open_frame(&mut self) -> (usize, &mut Frame) {
+        let (index, frame) = self.open_frame.get_or_insert_with(|| {
             // The location is known when the frame is closed.
             self.part.frames.push(FrameLocation::default());
             (self.part.frames.len() - 1, self.packer.empty_frame())
         });
-        let at = content.len();
-        content.extend_from_slice(block);
-        Block { hash, frame: *frame, at, length: block.len() }
+        (*index, frame)
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.open_frame.as_ref().map_or(0, |(_, frame)| frame.content.len())
     }
 
     /// Returns when all frames have their locations, except the newest `keep`.

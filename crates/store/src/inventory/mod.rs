@@ -131,7 +131,7 @@ impl Inventory {
         let pins = self.pins();
         let stays = |backup: &&Manifest| {
             pins.iter().any(|pin| pin.backup == backup.id)
-                || self.boundaries.iter().all(|b| b.value.keeps_manifest(&backup.chain, &backup.id))
+                || self.boundaries.iter().all(|b| b.value.keeps_manifest(&Pin::of(backup)))
         };
         self.all_backups().filter(stays).cloned().collect()
     }
@@ -147,8 +147,13 @@ impl Inventory {
 
     /// Whether a new backup comes too late: a janitor may have deleted its blocks or its log.
     pub(crate) fn is_too_late(&self, backup: &Manifest) -> bool {
-        let has_passed = |b: &Boundary| b.has_passed(&backup.chain) || backup.start < b.offset;
-        self.boundaries.iter().any(|boundary| has_passed(&boundary.value))
+        let pin = Pin::of(backup);
+        self.boundaries.iter().any(|b| b.value.has_passed(&pin) || backup.start < b.value.offset)
+    }
+
+    /// Whether a new backup may refer to the blocks of `parent`. Blocks that only a pin keeps do not count.
+    pub(crate) fn allows_parent(&self, parent: &Pin) -> bool {
+        parent.sources.is_some() && !self.boundaries.iter().any(|boundary| boundary.value.has_passed(parent))
     }
 }
 

@@ -50,8 +50,13 @@ impl Janitor {
     }
 
     pub(super) fn deletes_manifest(&self, backup: &Manifest) -> bool {
-        self.due.iter().any(|due| !due.value.keeps_manifest(&backup.chain, &backup.id))
+        self.due.iter().any(|due| !due.value.keeps_manifest(&Pin::of(backup)))
             && !self.pins.iter().any(|pin| pin.backup == backup.id)
+    }
+
+    pub(super) fn deletes_index(&self, chain: &BackupId, backup: &BackupId) -> bool {
+        self.due.iter().any(|due| !due.value.keeps_index(chain, backup))
+            && !self.pins.iter().any(|pin| pin.backup == *backup)
     }
 
     pub(super) fn deletes_blocks(&self, chain: &BackupId, backup: &BackupId) -> bool {
@@ -91,11 +96,8 @@ impl Janitor {
             value.started_ms.max(value.finished_ms).max(*created_ms) <= cutoff_ms && is_restorable(value)
         };
         let (older, recent) = backups.split_at(backups.iter().rposition(|backup| begins_window(backup))?);
-        let mut boundary = Boundary {
-            chain: recent.iter().map(|backup| &backup.value.chain).min()?.clone(),
-            offset: recent.iter().map(|backup| backup.value.start).min()?,
-            pins: Vec::new(),
-        };
+        let kept: Vec<Pin> = recent.iter().map(|backup| Pin::of(&backup.value)).collect();
+        let mut boundary = Boundary::before(&kept)?;
         let chosen = policy.choose(&self.usable(older, is_restorable), &self.usable(recent, is_restorable));
         for pin in chosen.iter().map(|(backup, _)| Pin::of(backup)).chain(self.pins.iter().cloned()) {
             if !boundary.keeps(&pin) {

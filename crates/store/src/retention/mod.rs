@@ -49,7 +49,7 @@ impl Store {
         let verified = self.list(VERIFIED, "").await?.into_iter().map(|object| object.name);
         let own = verified.filter(|record| record.starts_with(&backup.id.to_string()));
         self.delete_all(own.map(|record| format!("{VERIFIED}/{record}")).collect()).await?;
-        // The manifest goes before the blocks. After an interruption, they go when their chain expires.
+        // The manifest goes before the blocks. After an interruption, they go with a later expiry.
         self.delete(&backup.id.manifest_name()).await?;
         self.delete_folder(&format!("{DATA}/{}", backup.chain)).await?;
         Ok(backup)

@@ -12,7 +12,7 @@ use trine_protocol::{Epoch, Position};
 use super::RetentionPolicy;
 use super::janitor::Janitor;
 use super::policy::DAY_MS;
-use crate::base::IndexParts;
+use crate::base::{IndexParts, Sources};
 use crate::inventory::{Boundary, Inventory, Pin, Record, Verified};
 use crate::log::PieceName;
 use crate::{BackupId, BackupVerification, Hold, Manifest};
@@ -26,13 +26,19 @@ const ROUNDS: u8 = 3;
 const PROMISE: &str = "what was acknowledged stays";
 const CATALOG: &str = "what has not expired is complete";
 
-/// What the writer wants to keep. A hold and a verification concern the oldest backup.
+/// What the writer wants to keep. The first four find full backups, of which a hold and a verification
+/// concern the oldest. The others find one chain, in which backup 2 no longer refers to backup 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writer {
     Named,
+    /// An increment by a version that names no sources.
     Incremental,
     Hold,
     Verification,
+    /// A recent increment of backup 1.
+    OldParent,
+    /// A hold on backup 1.
+    HoldInChain,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +47,8 @@ enum Mutant {
     NoBoundaryCheck,
     /// The janitor lists the boundaries last.
     BoundariesLast,
+    /// The janitor forgets the sources of the backups that stay.
+    NoSources,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,7 +124,9 @@ fn full_backup(started_ms: u64, start: u64) -> Manifest {
         end: Position { epoch: Epoch(1), offset: start + 1 },
         size: 0,
         stored_bytes: 0,
+        damage: None,
         chain_bytes: 0,
+        sources: None,
         index_parts: IndexParts::default(),
         seed: 0,
     }
@@ -131,13 +141,25 @@ impl StoreModel {
             Writer::Named => Manifest { name: Some("kept".to_owned()), ..new },
             _ => Manifest { chain: backups[1].id.clone(), ..new },
         });
+        if matches!(writer, Writer::OldParent | Writer::HoldInChain) {
+            backups[NEW] = full_backup(NOW_MS + 1, 3);
+            let sources: [&[usize]; 5] = [&[0], &[0, 1], &[1, 2], &[1, 2, 3], &[0, 1, NEW]];
+            for (n, numbers) in sources.into_iter().enumerate() {
+                let mut sources = Sources::default();
+                numbers.iter().for_each(|source| sources.add_stored(&backups[*source].id, 1));
+                (backups[n].chain, backups[n].sources) = (backups[0].id.clone(), Some(sources));
+            }
+        }
         Self { writer, mutant, backups }
     }
 
     /// The backup that the writer cares about, and the objects that it creates.
     fn wish(&self) -> (usize, &'static [Object]) {
         match self.writer {
-            Writer::Named | Writer::Incremental => (NEW, &[Object::Blocks(NEW), Object::Manifest(NEW)]),
+            Writer::Named | Writer::Incremental | Writer::OldParent => {
+                (NEW, &[Object::Blocks(NEW), Object::Manifest(NEW)])
+            }
+            Writer::HoldInChain => (1, &[Object::Hold]),
             Writer::Hold => (0, &[Object::Hold]),
             Writer::Verification => (0, &[Object::Verified]),
         }
@@ -148,7 +170,8 @@ impl StoreModel {
             Record { name: String::new(), created_ms, value }
         }
         let mut inventory = Inventory { boundaries: content.boundaries.clone(), ..Inventory::default() };
-        let (backup, pins) = (self.backups[0].id.clone(), vec![Pin::of(&self.backups[0])]);
+        let wanted = &self.backups[self.wish().0];
+        let (backup, pins) = (wanted.id.clone(), vec![Pin::of(wanted)]);
         for object in &content.objects {
             match *object {
                 Object::Manifest(n) => {
@@ -171,10 +194,11 @@ impl StoreModel {
     }
 
     fn is_complete(&self, bucket: &Content, n: usize) -> bool {
-        let full = self.backups.iter().position(|full| full.id == self.backups[n].chain).unwrap();
-        [Object::Manifest(n), Object::Blocks(n), Object::Blocks(full), Object::Piece(self.backups[n].start)]
-            .iter()
-            .all(|object| bucket.objects.contains(object))
+        let backup = &self.backups[n];
+        let sources = backup.sources.as_ref().map_or_else(|| [backup.chain.clone()].into(), Sources::ids);
+        let inherited = (0..NEW).filter(|source| sources.contains(&self.backups[*source].id));
+        let own = [Object::Manifest(n), Object::Blocks(n), Object::Piece(backup.start)];
+        inherited.map(Object::Blocks).chain(own).all(|object| bucket.objects.contains(&object))
     }
 
     /// The two janitors have different windows, so they set different boundaries.
@@ -195,7 +219,10 @@ impl StoreModel {
         let objects = bucket.objects.iter().filter(deletes).map(|object| Request::Delete(*object));
         let old = listed.boundaries.iter().filter(|boundary| janitor.deletes_boundary(boundary));
         let next = janitor.next_boundary(&policy, &|b| bucket.objects.contains(&Object::Piece(b.start)));
-        let next = next.map(|next| next.boundary).filter(|next| janitor.is_new(next));
+        let mut next = next.map(|next| next.boundary).filter(|next| janitor.is_new(next));
+        if self.mutant == Some(Mutant::NoSources) {
+            next.iter_mut().for_each(|next| next.sources.clear());
+        }
         let old = old.map(|boundary| Request::DeleteBoundary(boundary.name.clone()));
         objects.chain(old).chain(next.map(Request::Create)).collect()
     }
@@ -249,7 +276,7 @@ impl StoreModel {
             };
             state.is_acknowledged = !is_late || self.mutant == Some(Mutant::NoBoundaryCheck);
             state.was_incomplete = state.is_acknowledged && !self.is_complete(&state.bucket, n);
-        } else if step == creates.len() + 1 && (!state.is_acknowledged || self.writer == Writer::Hold) {
+        } else if step == creates.len() + 1 && (!state.is_acknowledged || creates == [Object::Hold]) {
             // The writer takes its object back, or the restore has ended.
             state.bucket.objects.remove(creates.last()?);
             state.is_acknowledged = false;
@@ -263,14 +290,17 @@ impl StoreModel {
         let n = self.wish().0;
         let is_listed = || self.inventory(&state.bucket).backups().contains(&self.backups[n]);
         // A backup without a name may expire at any time after it was acknowledged.
-        let must_stay = state.is_acknowledged && self.writer != Writer::Incremental;
+        let must_stay =
+            state.is_acknowledged && !matches!(self.writer, Writer::Incremental | Writer::OldParent);
         !state.was_incomplete && (!must_stay || self.is_complete(&state.bucket, n) && is_listed())
     }
 
     fn is_catalog_true(&self, state: &State) -> bool {
         let boundaries = Inventory { boundaries: state.bucket.boundaries.clone(), ..Inventory::default() };
-        let has_expired = |n: usize| n < 2 && boundaries.has_expired(&Pin::of(&self.backups[n]));
-        (0..NEW).all(|n| self.is_complete(&state.bucket, n) || has_expired(n))
+        let has_expired =
+            |n: usize| !(2..NEW).contains(&n) && boundaries.has_expired(&Pin::of(&self.backups[n]));
+        let has_increment = self.writer == Writer::OldParent && state.is_acknowledged;
+        (0..NEW + usize::from(has_increment)).all(|n| self.is_complete(&state.bucket, n) || has_expired(n))
     }
 }
 
@@ -312,9 +342,13 @@ impl Model for StoreModel {
         vec![
             Property::always(PROMISE, Self::keeps_promise),
             Property::always(CATALOG, Self::is_catalog_true),
-            Property::sometimes("a janitor deletes beside what was acknowledged", |_, state: &State| {
-                state.is_acknowledged && !state.bucket.objects.contains(&Object::Manifest(1))
-            }),
+            Property::sometimes(
+                "a janitor deletes beside what was acknowledged",
+                |model: &Self, state: &State| {
+                    let other = usize::from(model.wish().0 != 1);
+                    state.is_acknowledged && !state.bucket.objects.contains(&Object::Manifest(other))
+                },
+            ),
             Property::sometimes("a boundary is deleted", |_, state: &State| {
                 state.bucket.boundaries.len() < usize::from(state.boundaries_created)
             }),
@@ -322,7 +356,14 @@ impl Model for StoreModel {
     }
 }
 
-const WRITERS: [Writer; 4] = [Writer::Named, Writer::Incremental, Writer::Hold, Writer::Verification];
+const WRITERS: [Writer; 6] = [
+    Writer::Named,
+    Writer::Incremental,
+    Writer::Hold,
+    Writer::Verification,
+    Writer::OldParent,
+    Writer::HoldInChain,
+];
 
 #[test]
 fn no_order_of_requests_deletes_what_must_stay() {
@@ -336,9 +377,11 @@ fn no_order_of_requests_deletes_what_must_stay() {
 #[test]
 fn each_mutant_is_caught() {
     let unchecked = WRITERS.map(|writer| (writer, Mutant::NoBoundaryCheck));
-    for (writer, mutant) in unchecked.into_iter().chain([(Writer::Hold, Mutant::BoundariesLast)]) {
+    let others = [(Writer::Hold, Mutant::BoundariesLast), (Writer::OldParent, Mutant::NoSources)];
+    for (writer, mutant) in unchecked.into_iter().chain(others) {
         let checker = StoreModel::new(writer, Some(mutant)).checker();
         let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        assert!(checker.discovery(PROMISE).is_some(), "{writer:?} with {mutant:?}");
+        let broken = if mutant == Mutant::NoSources { CATALOG } else { PROMISE };
+        assert!(checker.discovery(broken).is_some(), "{writer:?} with {mutant:?}");
     }
 }

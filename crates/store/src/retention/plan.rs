@@ -3,7 +3,7 @@
 use super::compaction::Compaction;
 use super::janitor::{Janitor, NextBoundary};
 use super::{RetentionPeriod, RetentionPolicy};
-use crate::base::DATA;
+use crate::base::{DATA, INDEX};
 use crate::inventory::{BOUNDARIES, Boundary, Inventory, Pin};
 use crate::log::{LOG, PieceName};
 use crate::{BackupId, Catalog, Hold, Manifest, ObjectInfo, Store, StoreError};
@@ -136,9 +136,14 @@ impl ExpiryPlan {
 
 /// `name` is relative to the folder [`DATA`].
 fn deletes_data(janitor: &Janitor, name: &str) -> bool {
-    let mut ids = name.split('/').map(BackupId::parse);
-    let ids = ids.next().flatten().zip(ids.next().flatten());
-    ids.is_some_and(|(chain, backup)| janitor.deletes_blocks(&chain, &backup))
+    let mut parts = name.split('/');
+    let mut id = || BackupId::parse(parts.next()?);
+    let Some((chain, backup)) = id().zip(id()) else { return false };
+    if parts.next().is_some_and(|object| object.starts_with(INDEX)) {
+        janitor.deletes_index(&chain, &backup)
+    } else {
+        janitor.deletes_blocks(&chain, &backup)
+    }
 }
 
 fn fate(janitor: &Janitor, next: Option<&NextBoundary>, backup: &Manifest) -> BackupFate {

@@ -148,3 +148,16 @@ async fn a_backup_is_not_resumed_in_another_store_or_if_its_name_is_taken() {
     f.back_up(&one_file(1), (1, 0..10), Some("a"), None).await.unwrap();
     assert!(!writer.resume(&f.store, 7).await.unwrap());
 }
+
+#[tokio::test]
+async fn a_backup_with_damaged_pages_is_the_last_resort() {
+    let f = Fixture::new().await;
+    f.ship(&history(&[], 1), 0..100).await;
+    let mut writer = begin(&f, None).await;
+    add_all(&mut writer, &one_file(2)).await.unwrap();
+    writer.set_damage(Some("a page".into()));
+    writer.finish(20, END, 8).await.unwrap();
+    assert_eq!(f.restore(RestoreTarget::Latest).await.unwrap().0, one_file(2));
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    assert_eq!(f.restore(RestoreTarget::Latest).await.unwrap().0, one_file(1));
+}

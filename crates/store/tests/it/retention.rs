@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use trine_protocol::{Epoch, Position};
 use trine_store::{
-    BackupVerification, BaseWriter, Catalog, Manifest, Mark, Marks, NewBackup, RestoreTarget,
-    RetentionPolicy, StoreError,
+    BackupVerification, BaseWriter, Catalog, HoldScope, Manifest, Mark, Marks, NewBackup, NewHold,
+    RestoreTarget, RetentionPolicy, StoreError,
 };
 
-use crate::fixture::{Fixture, history, log_bytes, one_file};
+use crate::fixture::{Files, Fixture, history, log_bytes, noise, one_file};
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 pub(crate) const RETENTION: RetentionPolicy =
@@ -150,10 +150,73 @@ async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
 #[tokio::test]
 async fn a_backup_whose_log_has_expired_does_not_become_the_last_verified_one() {
     let f = old_store().await;
+    let old = &f.store.backups().await.unwrap().into_iter().find(|backup| backup.name.is_none()).unwrap();
     f.store.expire(&RETENTION, 10 * DAY_MS).await.unwrap();
-    let catalog = Catalog::read(&f.store).await.unwrap();
-    let old = catalog.backups.iter().find(|backup| !catalog.is_restorable(backup)).unwrap();
     let late = f.store.record_verified(&old.id, BackupVerification { time_ms: 0, version: "1".into() }).await;
     assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
     assert_eq!(Catalog::read(&f.store).await.unwrap().verification(old), None);
+}
+
+/// Twenty files of one block. Each day changes one of the first fifteen.
+fn files_of_day(day: u64) -> Files {
+    let version = |n: u64| if n < 15 { (day + n) / 15 } else { 0 };
+    (0..20).map(|n| (format!("{n:02}"), noise(n * 1000 + version(n), 8192))).collect()
+}
+
+#[tokio::test]
+async fn a_chain_goes_on_for_ever_and_the_store_stops_growing() {
+    let (f, line, mut parent) = (Fixture::new().await, history(&[], 1), None::<Manifest>);
+    let (size, held_day) = (20 * 8192, 5);
+    let data_bytes = || -> usize {
+        let state = f.bucket.state();
+        state
+            .objects
+            .iter()
+            .filter(|(name, _)| name.contains("/data/"))
+            .map(|(_, (bytes, _))| bytes.len())
+            .sum()
+    };
+    for day in 0..45 {
+        f.bucket.state().now_ms = day * DAY_MS;
+        f.ship(&line, day * 100..day * 100 + 100).await;
+        let made = f.back_up(&files_of_day(day), (1, day * 100..day * 100 + 10), None, parent.as_ref()).await;
+        let made = parent.insert(made.unwrap());
+        assert!(day == 0 || !made.is_full() && made.stored_bytes < size * 3 / 5, "{made:?}");
+        if day == held_day {
+            let scope = HoldScope::Restore(Box::new(made.clone()), made.end.offset);
+            f.store
+                .add_hold(NewHold { name: "a".into(), created_ms: 0, expires_ms: None, scope })
+                .await
+                .unwrap();
+        }
+        f.store.expire(&RETENTION, day * DAY_MS).await.unwrap();
+        let held = (held_day..30).contains(&day).then_some(held_day);
+        for day in (day.saturating_sub(3)..=day).chain(held) {
+            assert!(f.restore(RestoreTarget::Offset(day * 100 + 10)).await.unwrap().0 == files_of_day(day));
+        }
+        if day == 30 {
+            f.store.remove_hold("a").await.unwrap();
+        }
+        assert!(day < 33 || (data_bytes() as u64) < 5 * size / 2, "day {day}: {} bytes", data_bytes());
+    }
+    let (names, chain) = (f.bucket.names(), parent.unwrap().chain);
+    assert!(
+        !names.iter().any(|name| name.contains(&format!("{chain}/{chain}"))),
+        "the full backup has stayed"
+    );
+    assert_eq!(names.iter().filter(|name| name.contains("/index-")).count(), 5, "{names:#?}");
+    assert_eq!(Catalog::read(&f.store).await.unwrap().verify(&|_| {}).await.problems, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_backup_is_a_full_one_if_its_parent_has_expired_or_names_no_sources() {
+    let f = old_store().await;
+    let mut backups = f.store.backups().await.unwrap();
+    backups.retain(|backup| backup.name.is_none());
+    f.store.expire(&RETENTION, 10 * DAY_MS).await.unwrap();
+    let mut of_older_version = serde_json::to_value(backups.last()).unwrap();
+    of_older_version.as_object_mut().unwrap().remove("sources").unwrap();
+    for parent in [backups[0].clone(), serde_json::from_value(of_older_version).unwrap()] {
+        assert!(f.back_up(&one_file(6), (1, 1080..1090), None, Some(&parent)).await.unwrap().is_full());
+    }
 }

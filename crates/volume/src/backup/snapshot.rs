@@ -33,6 +33,8 @@ pub struct VolumeSnapshot {
     checkpoint: Vec<u8>,
     /// The offset of the next chunk: in the first of `objects`, or else in `checkpoint`.
     offset: u64,
+    /// The memory for the next chunk of an object.
+    buffer: Vec<u8>,
 }
 
 impl Volume {
@@ -72,6 +74,7 @@ impl Volume {
             objects,
             checkpoint,
             offset: 0,
+            buffer: Vec::new(),
         }))
     }
 
@@ -91,6 +94,11 @@ impl VolumeSnapshot {
     #[must_use]
     pub fn end(&self) -> Option<u64> {
         self.end
+    }
+
+    /// Takes a buffer for the next chunk.
+    pub fn reuse(&mut self, buffer: Vec<u8>) {
+        self.buffer = buffer;
     }
 
     /// Reads the next chunk. The chunks are sorted by path and offset. `None`: the snapshot is complete.
@@ -125,7 +133,10 @@ impl VolumeSnapshot {
 
     fn read_object(&mut self, ino: Ino, size: u64) -> Result<SnapshotChunk, VolumeError> {
         let (storage, file, offset) = (self.volume.storage(), CopyFile::Object(ino), self.offset);
-        let mut bytes = vec![0; to_index(size - offset).min(self.chunk_size)];
+        let mut bytes = std::mem::take(&mut self.buffer);
+        bytes.clear();
+        bytes.reserve_exact(self.chunk_size);
+        bytes.resize(to_index(size - offset).min(self.chunk_size), 0);
         let read = storage.read(file, offset, &mut bytes).map_err(|source| VolumeError::Io {
             action: "read a file's content in",
             place: storage.place(),

@@ -31,6 +31,8 @@ pub(super) struct FolderSnapshot {
     entries: Vec<Entry>,
     /// The file that is being read, with its path and the offset of its next chunk.
     open: Option<(File, String, u64)>,
+    /// The memory for the next chunk.
+    buffer: Vec<u8>,
     log: Range<u64>,
     _in_use: OwnedMutexGuard<()>,
 }
@@ -45,7 +47,7 @@ impl FolderSnapshot {
         let listed = top.clone();
         let mut entries = blocking(move || list(&listed, "")).await.map_err(EngineError::io("list", &top))?;
         entries.sort_by(|a, b| b.cmp(a));
-        Ok(Self { top, entries, open: None, log, _in_use: in_use })
+        Ok(Self { top, entries, open: None, buffer: Vec::new(), log, _in_use: in_use })
     }
 }
 
@@ -62,11 +64,16 @@ impl Snapshot for FolderSnapshot {
                 Some(Entry { path, .. }) => (None, path, 0),
             },
         };
-        let full_path = self.top.join(&path);
-        let read = move || read_chunk(file, &full_path, offset).map_err(EngineError::io("read", full_path));
+        let (full_path, buffer) = (self.top.join(&path), std::mem::take(&mut self.buffer));
+        let read =
+            move || read_chunk(file, &full_path, offset, buffer).map_err(EngineError::io("read", full_path));
         let (bytes, rest) = blocking(read).await?;
         self.open = rest.map(|file| (file, path.clone(), offset + CHUNK_BYTES as u64));
         Ok(Some(FileChunk { path, offset, bytes: Some(bytes) }))
+    }
+
+    fn reuse(&mut self, buffer: Vec<u8>) {
+        self.buffer = buffer;
     }
 
     fn log_range(&self) -> Option<Range<u64>> {
@@ -75,10 +82,16 @@ impl Snapshot for FolderSnapshot {
 }
 
 /// Returns the chunk at `offset`, and the file if it has more. Opens the file if it is not open.
-fn read_chunk(file: Option<File>, path: &Path, offset: u64) -> io::Result<(Vec<u8>, Option<File>)> {
+fn read_chunk(
+    file: Option<File>,
+    path: &Path,
+    offset: u64,
+    mut bytes: Vec<u8>,
+) -> io::Result<(Vec<u8>, Option<File>)> {
     let mut file = file.map_or_else(|| safe_fs::open(path), Ok)?;
     let left = file.metadata()?.len().saturating_sub(offset);
-    let mut bytes = vec![0; usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES))];
+    bytes.reserve_exact(CHUNK_BYTES.saturating_sub(bytes.len()));
+    bytes.resize(usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES)), 0);
     file.read_exact(&mut bytes)?;
     Ok((bytes, Some(file).filter(|_| left > CHUNK_BYTES as u64)))
 }

@@ -4,7 +4,9 @@
 //! archive works beside the store.
 
 mod check;
+mod file_reader;
 mod files;
+mod pages;
 mod rebuild;
 mod recover;
 mod replica;

@@ -1,19 +1,18 @@
 //! Reads the files of a running database, between `pg_backup_start` and `pg_backup_stop`.
 
-use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Read};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::sleep;
 use trine_protocol::Position;
-use trine_store::{CHUNK_BYTES, FileChunk};
+use trine_store::FileChunk;
 
 use super::PostgresBackups;
-use super::files::{self, CONTROL_FILE, Entry};
+use super::file_reader::FileReader;
+use super::files::{self, CONTROL_FILE};
+use super::pages::{PAGE_BYTES, PageCheck};
 use crate::common::safe_fs;
 use crate::guard::blocking;
 use crate::postgres::control_data::parse_lsn;
@@ -24,6 +23,8 @@ use crate::{EngineError, Snapshot};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a standby may take to apply the log that the primary had when the backup began.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
+/// The pause before the last read of pages with wrong checksums, so that a write under way can end.
+const REREAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// A backup that PostgreSQL knows of. The backup ends with its session, so a database that is stopped,
 /// rewound or replaced meanwhile can't complete it. PostgreSQL itself refuses to complete it after a
@@ -32,10 +33,9 @@ pub(super) struct PostgresSnapshot {
     session: PgSession,
     major: u32,
     data: PathBuf,
-    /// What is still to be read.
-    entries: VecDeque<Entry>,
-    /// The file that is being read.
-    open: Option<OpenFile>,
+    /// `None`: the files are read, or a read has failed or was dropped.
+    reader: Option<FileReader>,
+    damage: Option<String>,
     stage: Stage,
     /// The beginning of the WAL file in which the replay begins. PostgreSQL checks the header of this file.
     start: u64,
@@ -45,13 +45,6 @@ enum Stage {
     Files,
     Label,
     Complete { end: u64 },
-}
-
-struct OpenFile {
-    path: String,
-    /// The rest of the file, up to its size when it was opened. The log has what is appended later.
-    rest: io::Take<File>,
-    offset: u64,
 }
 
 impl PostgresBackups {
@@ -91,8 +84,10 @@ impl PostgresBackups {
             }
             files::list(&listed).map_err(EngineError::io("list", listed))
         });
-        let (entries, start) = (entries.await?.into(), layout.segment_start(start));
-        Ok(PostgresSnapshot { session, major, data, entries, open: None, stage: Stage::Files, start })
+        let entries = entries.await?;
+        let reader = Some(FileReader::new(data.clone(), entries, page_check(&session, start).await?));
+        let start = layout.segment_start(start);
+        Ok(PostgresSnapshot { session, major, data, reader, damage: None, stage: Stage::Files, start })
     }
 }
 
@@ -112,6 +107,16 @@ impl Snapshot for PostgresSnapshot {
         }
     }
 
+    fn reuse(&mut self, buffer: Vec<u8>) {
+        if let Some(reader) = &mut self.reader {
+            reader.buffer = buffer;
+        }
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.damage.clone()
+    }
+
     fn log_range(&self) -> Option<Range<u64>> {
         let Stage::Complete { end } = self.stage else { return None };
         Some(self.start..end)
@@ -120,28 +125,17 @@ impl Snapshot for PostgresSnapshot {
 
 impl PostgresSnapshot {
     async fn next_of_files(&mut self) -> Result<Option<FileChunk>, EngineError> {
-        loop {
-            let (data, open) = (self.data.clone(), self.open.take());
-            let read = match open {
-                Some(open) => blocking(move || open.read_chunk(&data).map(Some)).await?,
-                None => match self.entries.pop_front() {
-                    None => return Ok(None),
-                    Some(Entry { path, is_folder: true }) => {
-                        Some((FileChunk { path, offset: 0, bytes: None }, None))
-                    }
-                    Some(Entry { path, .. }) => {
-                        blocking(move || {
-                            OpenFile::open(&data, path)?.map(|f| f.read_chunk(&data)).transpose()
-                        })
-                        .await?
-                    }
-                },
-            };
-            if let Some((chunk, rest)) = read {
-                self.open = rest;
-                return Ok(Some(chunk));
-            }
+        let mut reader = self.reader.take().ok_or_else(|| failed("an earlier read has failed"))?;
+        let (reader, chunk) = blocking(move || reader.next_chunk().map(|chunk| (reader, chunk))).await?;
+        if chunk.is_some() {
+            self.reader = Some(reader);
+            return Ok(chunk);
         }
+        if reader.has_suspect_pages() {
+            sleep(REREAD_PAUSE).await;
+        }
+        self.damage = blocking(move || reader.finish()).await?;
+        Ok(None)
     }
 
     /// Reads the control file until two reads are equal, because PostgreSQL may be writing it.
@@ -178,27 +172,14 @@ impl PostgresSnapshot {
     }
 }
 
-impl OpenFile {
-    /// `None`: the file was removed meanwhile. The replay removes it, too.
-    fn open(data: &Path, path: String) -> Result<Option<Self>, EngineError> {
-        let opened = safe_fs::open(&data.join(&path)).and_then(|file| Ok((file.metadata()?.len(), file)));
-        match opened {
-            Ok((size, file)) => Ok(Some(Self { path, rest: file.take(size), offset: 0 })),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(EngineError::io("read", data.join(path))(error)),
-        }
-    }
-
-    /// Returns the next chunk, and the file if there is more to read.
-    fn read_chunk(mut self, data: &Path) -> Result<(FileChunk, Option<Self>), EngineError> {
-        let size = usize::try_from(self.rest.limit()).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-        let mut bytes = Vec::with_capacity(size);
-        let read = self.rest.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut bytes);
-        let has_more = read.map_err(EngineError::io("read", data.join(&self.path)))? == CHUNK_BYTES;
-        let chunk = FileChunk { path: self.path.clone(), offset: self.offset, bytes: Some(bytes) };
-        self.offset += CHUNK_BYTES as u64;
-        Ok((chunk, Some(self).filter(|file| has_more && file.rest.limit() > 0)))
-    }
+/// `None`: the pages have no checksums that can be checked.
+async fn page_check(session: &PgSession, start: u64) -> Result<Option<PageCheck>, EngineError> {
+    let asked = format!(
+        "select setting::int from pg_settings where name = 'segment_size' \
+        and current_setting('data_checksums') = 'on' and current_setting('block_size')::int = {PAGE_BYTES}"
+    );
+    let row = session.client.query_opt(&asked, &[]).await.map_err(EngineError::sql("report its settings"))?;
+    Ok(row.map(|row| PageCheck::new(start, row.get::<_, i32>(0).cast_unsigned())))
 }
 
 fn failed(why: &str) -> EngineError {

@@ -75,11 +75,12 @@ async fn back_up(
 ) -> Result<(), StoreError> {
     let (start, started_ms) = (world.log_end().saturating_sub(2), party.clock_ms());
     let newest = party.store.backups().await?.into_iter().rfind(|backup| backup.name.is_none());
-    let parent = newest.filter(|_| world.storage.one_in(2));
+    let parent = newest.filter(|_| !world.storage.one_in(4));
     let has_name = name.is_some();
     let new = NewBackup { name, node: "n1".into(), started_ms, parent };
     let mut writer = BaseWriter::begin(&party.store, new).await?;
-    for (path, value) in [("constant", 0), ("variable", started_ms)] {
+    // A full backup stays a source until both "slow" and "variable" have changed.
+    for (path, value) in [("constant", 0), ("slow", started_ms / (2 * DAY_MS)), ("variable", started_ms)] {
         writer
             .add(FileChunk { path: path.into(), offset: 0, bytes: Some(value.to_le_bytes().into()) })
             .await?;
