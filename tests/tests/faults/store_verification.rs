@@ -48,6 +48,8 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         session.rows("checkpoint")?;
         let table = File::options().write(true).open(cluster.node(&shipper).data().join(file))?;
         table.write_all_at(b"damaged", 8000)?;
+        // With a later LSN, the page passes the check of the backup. Only the test restore finds the damage.
+        table.write_all_at(&1_u32.to_ne_bytes(), 0)?;
         // Without the records of the earlier verifications, the next one is due.
         let series = store_status(cluster)?["series"].as_str().context("no series")?.to_owned();
         fs::remove_dir_all(store.objects().join(series).join("verified"))?;

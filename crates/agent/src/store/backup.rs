@@ -20,6 +20,9 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
 const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
+/// How often a backup that waits for its log asks for an order. Each order causes the next request, so
+/// without a limit a log that never arrives would keep all nodes busy.
+const MAX_ORDER_REQUESTS: u32 = 4;
 
 /// Why a base backup has failed.
 #[derive(Debug, thiserror::Error)]
@@ -215,13 +218,17 @@ async fn wait_until_stored(node: &Node, store: &Store, start: u64, end: Position
         order.log.epoch >= end.epoch && (order.stored >= Some(end.offset) || !order.history.contains(end))
     };
     let mut orders = node.store.order.subscribe();
+    let mut requests = 0;
     let order = loop {
         let order = orders.borrow_and_update().clone();
         if order.as_ref().is_some_and(is_decided) {
             break order;
         }
         // One order ships the log, and the next one says so. Neither needs to wait for its interval.
-        request_order(node).await;
+        if requests < MAX_ORDER_REQUESTS {
+            requests += 1;
+            request_order(node).await;
+        }
         // The sender belongs to `node`, so it outlives this call.
         let _ = orders.changed().await;
     };
