@@ -40,6 +40,7 @@ mod semisync_repairs;
 mod service;
 mod solo;
 mod store;
+mod store_backups;
 mod store_copies;
 mod store_endurance;
 mod store_input;
