@@ -69,6 +69,8 @@ safeguards! {
     "lease, fast holder" with "epochs=1,renewals=1,agents=2" breaks ONE_SERVING_NODE;
     a_lease_is_released_after_the_end: without ReleaseWhileServing,
     "lease, fast holder" with "epochs=1,renewals=1,switchovers=1" breaks ONE_SERVING_NODE;
+    an_election_with_loss_waits_for_the_chosen_node: without ChosenNotAwaited,
+    "choice" with "writes=1,losses=1,choices=1" breaks NO_LOST_COMMIT;
     a_copy_that_is_needed_to_open_is_rebuilt: without NoRebuildWhenStuck,
     "recovery, crash" with "writes=1,epochs=1,crashes=1" breaks RECOVERS;
 }

@@ -51,6 +51,7 @@ searches! {
     rebuild: "rebuild";
     switchover: "switchover";
     gamble: "gamble";
+    choice: "choice";
     available: "available";
     five: "five";
     lease_slow_holder: "lease, slow holder";

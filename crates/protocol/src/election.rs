@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::report::{CopyState, NodeReport};
+use crate::report::{CopyState, NodeReport, Seal};
 use crate::state::{ClusterState, EpochState};
 use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule};
 
@@ -39,6 +39,9 @@ pub enum ElectionResult {
 /// counts. Then the election must be safe without that copy, the best of the other nodes must be able to
 /// lead, and the other nodes must be enough for the first rule. (The copy may need a rewind, and a copy that
 /// a rule names is never rewound.)
+///
+/// A person who accepts data loss accepts that of the preferred node, and no more. So an election that is not
+/// safe waits for the copy of this node, without a time limit. If the node fails, the person decides again.
 ///
 /// # Invariants
 /// The position of a copy that counts says everything that the copy has. So a copy whose log was reset does
@@ -90,6 +93,15 @@ pub(crate) fn elect_without(
                 absent.join(", ")
             ));
         }
+    }
+    let is_lossless = proven || state.rules_in_force().iter().all(|rule| rule.is_safe(&names));
+    if let Some(chosen) = prefer.as_ref().filter(|_| *accept_loss && !is_lossless)
+        && reports.get(chosen).and_then(|r| sealed_copy(r, state.epoch)).is_none()
+    {
+        missing.push(format!(
+            "a person has accepted only the loss of what {chosen} lacks, and {chosen} has not sealed a \
+             complete copy"
+        ));
     }
     if !missing.is_empty() {
         missing.extend(reset.iter().map(|n| format!("the log of {n} was reset, so its copy proves nothing")));
@@ -172,6 +184,13 @@ fn has_promised(report: &NodeReport, epoch: Epoch) -> bool {
     report.promised >= epoch && report.seal.is_some_and(|s| s.epoch == epoch && s.lease_left.is_zero())
 }
 
+/// Returns the seal of a complete copy in `epoch`, with its position.
+fn sealed_copy(report: &NodeReport, epoch: Epoch) -> Option<(Seal, Position)> {
+    let counts = report.data == CopyState::Complete && report.promised >= epoch;
+    let seal = report.seal.filter(|s| counts && s.epoch == epoch)?;
+    Some((seal, seal.position?))
+}
+
 /// Returns `true` if a copy that reaches `furthest` has everything that the rules guard, whichever nodes are
 /// missing. `guarded_until` is the least position with which a primary was elected since the last open epoch.
 fn is_proven(state: &ClusterState, furthest: Option<Position>) -> bool {
@@ -185,10 +204,8 @@ fn sealed_positions(
     reports: &BTreeMap<NodeName, &NodeReport>,
 ) -> (BTreeMap<NodeName, Position>, BTreeSet<NodeName>) {
     let (mut sealed, mut reset) = (BTreeMap::new(), BTreeSet::new());
-    for (name, report) in reports {
-        let complete = report.data == CopyState::Complete && state.members.contains_key(name);
-        let seal = report.seal.filter(|s| complete && s.epoch == state.epoch && report.promised >= s.epoch);
-        let Some((seal, position)) = seal.and_then(|s| Some((s, s.position?))) else { continue };
+    for (name, report) in reports.iter().filter(|(name, _)| state.members.contains_key(*name)) {
+        let Some((seal, position)) = sealed_copy(report, state.epoch) else { continue };
         if seal.log_reset {
             reset.insert(name.clone());
         } else {

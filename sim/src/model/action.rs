@@ -19,6 +19,8 @@ pub enum Action {
     BeginEpoch,
     /// A person asks for a failover and accepts that data may be lost.
     FailoverWithLoss,
+    /// A person asks for a failover and accepts the loss of what this node lacks.
+    ChooseSurvivor(usize),
     /// The controller elects a primary from the reports that it has. Among equals, this node wins.
     Elect(usize),
     /// The same as `Elect`, but the second node is left out.
@@ -72,6 +74,7 @@ impl fmt::Display for Action {
             Self::Commit(p) => write!(f, "committed: {p:?}"),
             Self::BeginEpoch => f.write_str("an epoch begins: the primary is suspected"),
             Self::FailoverWithLoss => f.write_str("an epoch begins: a person accepts loss"),
+            Self::ChooseSurvivor(i) => write!(f, "an epoch begins: a person accepts what {} lacks", n(i)),
             Self::ElectWithout(i, out) => {
                 write!(f, "the controller elects ({} among equals), and leaves {} out", n(i), n(out))
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trine_protocol::{Epoch, must_fence};
+use trine_protocol::{CopyState, Epoch, must_fence};
 
 use super::log::Log;
 use super::state::{Db, InvariantViolation, Setting, epoch_u8};
@@ -75,6 +75,15 @@ impl ModelCluster {
             }
         }
         Arc::make_mut(&mut s.promotion_logs).insert(epoch, base);
+    }
+
+    /// Checks that the `winner` of an election has each acknowledged entry of the node that a person has
+    /// `chosen`. A winner that has lost its copy since its report is never promoted.
+    pub(super) fn check_accepted_loss(&self, s: &mut State, chosen: usize, winner: usize) {
+        let owed = s.committed.prefix(s.nodes[chosen].log.common(&s.committed));
+        if s.nodes[winner].copy == CopyState::Complete && !s.nodes[winner].log.starts_with(&owed) {
+            self.record_violation(s, InvariantViolation::LostCommit);
+        }
     }
 
     /// Returns `true` if the node serves clients at this instant of true time.

@@ -159,6 +159,12 @@ impl ModelCluster {
         self.commit(s, 0, begin_epoch(epoch, epoch.next(), true, None))
     }
 
+    pub(super) fn choose_survivor(&self, s: &mut State, i: usize) -> bool {
+        s.remaining.choices -= 1;
+        let epoch = s.latest().epoch;
+        self.commit(s, 0, begin_epoch(epoch, epoch.next(), true, Some(self.names[i].clone())))
+    }
+
     pub(super) fn start_switchover(&self, s: &mut State, to: usize) -> bool {
         s.remaining.switchovers -= 1;
         let state = s.latest();
@@ -239,8 +245,12 @@ impl ModelCluster {
     /// out at any time, so the results do not depend on the controller's reasons.
     pub(super) fn elect(&self, s: &mut State, among_equals: usize, without: Option<usize>) -> bool {
         let mut state = s.latest().clone();
-        let EpochState::Electing { prefer, without: out, .. } = &mut state.epoch_state else { return false };
-        *prefer = Some(self.names[among_equals].clone());
+        let EpochState::Electing { prefer, without: out, accept_loss, .. } = &mut state.epoch_state else {
+            return false;
+        };
+        let chosen = prefer.as_ref().filter(|_| *accept_loss).map(|n| self.index(n));
+        let awaited = chosen.filter(|_| !self.has_mutant(Mutant::ChosenNotAwaited));
+        *prefer = Some(self.names[awaited.unwrap_or(among_equals)].clone());
         *out = without.map(|i| self.names[i].clone());
         let reports: Vec<(NodeName, NodeReport)> = self
             .node_ids()
@@ -249,6 +259,9 @@ impl ModelCluster {
         let reports = reports.iter().map(|(n, r)| (n.clone(), r)).collect();
         match elect(&state, &reports) {
             ElectionResult::Elect { primary, rule, position, .. } => {
+                if let Some(chosen) = chosen {
+                    self.check_accepted_loss(s, chosen, self.index(&primary));
+                }
                 let change = elect_primary(state.epoch, primary, rule, position);
                 self.commit(s, 0, change)
             }

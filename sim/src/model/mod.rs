@@ -105,6 +105,7 @@ impl Model for ModelCluster {
             may(remaining.wipes > 0, Action::Wipe(i));
             may(remaining.resets > 0 && self.can_write(s, i), Action::ResetLog(i));
             may(remaining.switchovers > 0, Action::Switchover(i));
+            may(remaining.choices > 0, Action::ChooseSurvivor(i));
             may(remaining.rebuilds > 0, Action::Rebuild(i));
             may(remaining.renewals > 0 && self.can_renew(s, i), Action::RenewLease(i));
             may(led.is_none() && s.seal_reports[i].is_some(), Action::Elect(i));
@@ -142,6 +143,7 @@ impl Model for ModelCluster {
             Action::Commit(p) => self.commit_proposal(&mut s, p),
             Action::BeginEpoch => self.begin_next_epoch(&mut s),
             Action::FailoverWithLoss => self.fail_over_with_loss(&mut s),
+            Action::ChooseSurvivor(i) => self.choose_survivor(&mut s, i),
             Action::Elect(i) => self.elect(&mut s, i, None),
             Action::ElectWithout(i, out) => {
                 s.remaining.left_out -= 1;
@@ -235,7 +237,7 @@ impl Model for ModelCluster {
                 s.violation != Some(InvariantViolation::StaleRead)
             }),
         ];
-        if self.scope.budget.epochs > 0 {
+        if self.scope.budget.epochs > 0 || self.scope.budget.choices > 0 {
             all.push(Property::<Self>::sometimes(LATER_EPOCH_COMMITS, |_, s| {
                 s.committed.epoch() > consensus::FIRST_EPOCH
             }));

@@ -62,6 +62,8 @@ budget! {
     rebuilds,
     /// Failovers for which a person accepts data loss.
     gambles,
+    /// Failovers for which a person accepts only the loss of what one node lacks.
+    choices,
     /// Elections that leave out the copy of any node.
     left_out,
     /// Rounds in which the primary asks for its lease.
@@ -162,6 +164,8 @@ pub enum Mutant {
     ReleaseWhileServing,
     /// A copy that is needed to open the epoch is never rebuilt.
     NoRebuildWhenStuck,
+    /// An election with accepted loss does not wait for the node that the person has chosen.
+    ChosenNotAwaited,
 }
 
 #[cfg(test)]

@@ -101,6 +101,12 @@ pub const SCOPES: &[Scope] = &[
         ..THREE
     },
     Scope {
+        name: "choice",
+        about: "a copy is lost, and a person accepts what one node lacks",
+        budget: Budget { writes: 1, losses: 1, choices: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
         name: "available",
         about: "the primary may go on alone",
         durability: Durability::Available,

@@ -108,7 +108,8 @@ pub enum EpochState {
     Electing {
         /// The reason why the epoch began.
         because: String,
-        /// The node to elect if several nodes have equally complete data.
+        /// The node to elect if several nodes have equally complete data. With `accept_loss`, an election
+        /// that is not safe waits for this node.
         prefer: Option<NodeName>,
         /// Whether a person accepts that acknowledged data may be lost.
         accept_loss: bool,

@@ -382,3 +382,42 @@ fn a_database_that_fails_again_and_again_is_tried_elsewhere_and_then_more_slowly
     }
     assert!(!state.alarms.contains_key("database-fails"), "{:?}", state.alarms);
 }
+
+/// Begins the epoch that a person asks for who accepts the loss of what the node `to` lacks.
+fn accept_loss_of(state: &mut ClusterState, to: usize) {
+    let asked = state.new_request(OperatorRequest::Failover { to: Some(name(to)), accept_loss: true });
+    apply_ok(state, asked);
+    let begun = step(&mut Controller::default(), state, &reports(state), at(0)).remove(0);
+    apply_ok(state, begun);
+}
+
+#[test]
+fn an_election_with_loss_waits_for_the_chosen_node_until_a_person_chooses_again() {
+    let mut state = open_cluster();
+    accept_loss_of(&mut state, 2);
+    // n1 has lost its copy, and n2 is slow.
+    let without_n2 = |state: &ClusterState| {
+        let mut all = reports(state);
+        all.get_mut(&name(1)).unwrap().data = CopyState::Missing;
+        all.get_mut(&name(2)).unwrap().seal.as_mut().unwrap().position = None;
+        all
+    };
+    let mut controller = Controller::default();
+    assert_eq!(step(&mut controller, &state, &without_n2(&state), at(0)), []);
+    let later = step(&mut controller, &state, &without_n2(&state), at(3_600_000));
+    assert!(matches!(&later[..], [Change::RaiseAlarm { text, .. }] if text.contains("n2")), "{later:?}");
+
+    let elected = |state: &ClusterState, all| match run_election(state, &all) {
+        ElectionResult::Elect { primary, .. } => primary,
+        ElectionResult::Wait(why) => panic!("{why:?}"),
+    };
+    let mut alone = reports(&state);
+    [1, 3].iter().for_each(|n| alone.get_mut(&name(*n)).unwrap().data = CopyState::Missing);
+    assert_eq!(elected(&state, alone), name(2));
+    let mut lossless = reports(&state);
+    lossless.remove(&name(2));
+    assert_ne!(elected(&state, lossless), name(2), "the other copies have everything");
+
+    accept_loss_of(&mut state, 3);
+    assert_eq!(elected(&state, without_n2(&state)), name(3));
+}
