@@ -10,6 +10,7 @@ use trine_volume::is_copy_entry;
 use crate::EngineError;
 use crate::common::files::{remove_tree, sync_dir};
 use crate::common::identity_file::IdentityFile;
+use crate::common::replace_copy::keep_old_copy;
 
 /// The name of the file that marks a new copy as complete.
 const COMPLETE: &str = "complete";
@@ -96,6 +97,7 @@ impl Paths {
             }
             sync_dir(&self.dir)?;
         }
+        keep_old_copy(&self.dir, &self.fresh, &self.old)?;
         remove_tree(&self.fresh)?;
         if self.copy.exists() { remove_tree(&self.old) } else { Ok(()) }
     }
@@ -130,6 +132,18 @@ mod tests {
         paths.finish().unwrap();
         assert_eq!(of(&paths), "volume.new");
         assert!(!paths.old.exists());
+    }
+
+    #[test]
+    fn a_crash_after_the_swap_loses_no_old_copy_that_is_to_be_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let (paths, kept) = (copies(dir.path(), &["volume", "volume.new"]), dir.path().join("before"));
+        crate::common::replace_copy::plan_keeping(&paths.dir, &paths.copy, Some(&kept)).unwrap();
+        paths.mark_complete().unwrap();
+        paths.swap().unwrap();
+        paths.finish().unwrap();
+        assert_eq!(of(&paths), "volume.new");
+        assert_eq!(fs::read_to_string(kept.join("of")).unwrap(), "volume");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use trine_volume::{LogReplay, Volume, VolumeError};
 
 use super::state::EngineState;
 use crate::common::files::sync_dir;
-use crate::common::replace_copy::keep_old_copy;
+use crate::common::replace_copy::{keep_old_copy, plan_keeping};
 use crate::fetched_backup::{check_identity, report_replay};
 use crate::guard::blocking;
 use crate::{AdoptionResult, CopyId, EngineError, FetchedBackup, OffsetUnit, Progress};
@@ -48,14 +48,13 @@ impl EngineState {
         let paths = &self.paths;
         fs::rename(&folder, &paths.fresh).map_err(EngineError::io("move the new copy to", &paths.fresh))?;
         let _lock = self.operation_lock.lock().await;
+        plan_keeping(&paths.dir, &paths.copy, keep_old_as.as_deref())?;
         self.install_fresh(identity).await?;
-        match keep_old_as {
-            Some(to) => {
-                self.open_state().diverged_log = None;
-                keep_old_copy(&paths.dir, &paths.fresh, &paths.old, &to)
-            }
-            None => self.remove_old_copy().await,
+        if keep_old_as.is_none() {
+            return self.remove_old_copy().await;
         }
+        self.open_state().diverged_log = None;
+        keep_old_copy(&paths.dir, &paths.fresh, &paths.old)
     }
 
     /// With `owner`, the files of the volume get this user and this group.

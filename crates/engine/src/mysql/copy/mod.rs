@@ -27,7 +27,7 @@ use super::paths::own;
 use super::state::{Mysql, RunningState};
 use super::tunnel_messages::{receive_json, send_json};
 use crate::common::files::{remove_tree, sync_all};
-use crate::common::replace_copy::replace_copy;
+use crate::common::replace_copy::{keep_old_copy, replace_copy};
 use crate::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
 
 /// After this time without a piece of a copy, the agent checks whether commits are stuck.
@@ -137,6 +137,7 @@ impl Mysql {
         let fresh = &self.paths.fresh;
         self.kill_processes_in(&self.paths.tools).await?;
         self.kill_processes_in(fresh).await?;
+        keep_old_copy(&self.paths.dir, fresh, &self.paths.old)?;
         remove_tree(fresh)?;
         self.save_diverged_log().await?;
         let identity = match make_copy.await {

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::sync::watch;
 
 use crate::common::database_paths::DatabasePaths;
-use crate::common::replace_copy::{finish_installation, install_copy, keep_old_copy};
+use crate::common::replace_copy::{finish_installation, install_copy, keep_old_copy, plan_keeping};
 use crate::common::tool::Tool;
 use crate::postgres::Postgres;
 use crate::postgres::binaries::data_major;
@@ -40,6 +40,7 @@ impl Postgres {
         self.refuse_foreign_data()?;
         self.kill_processes_in(&self.paths.tools).await?;
         self.kill_processes_in(&self.paths.fresh).await?;
+        keep_old_copy(&self.paths.dir, &self.paths.fresh, &self.paths.old)?;
         self.paths.remove_unfinished()?;
         self.save_diverged_log().await?;
         let identity = match make_copy.await {
@@ -137,11 +138,12 @@ impl Postgres {
     fn replace_copy(&self, keep_old_as: Option<&Path>) -> Result<(), EngineError> {
         let DatabasePaths { dir, data, fresh, old, .. } = &*self.paths;
         self.paths.remove_copy(old)?;
+        plan_keeping(dir, data, keep_old_as)?;
         install_copy(dir, data, fresh, old)?;
         // The mark of an interrupted rewind belongs to the old copy.
         remove_file(&self.paths.rewind_mark)?;
         sync_dir(dir)?;
-        keep_old_as.map_or(Ok(()), |to| keep_old_copy(dir, fresh, old, to))?;
+        keep_old_copy(dir, fresh, old)?;
         self.paths.remove_copy(fresh)?;
         self.paths.remove_copy(old)
     }
