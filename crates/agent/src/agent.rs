@@ -29,9 +29,9 @@ use crate::errors::AgentError;
 use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
-    Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
-    Ticks,
+    Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, LogWitness, Node,
+    Notifier, ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, StoreClaim, StoreState,
+    TaskMetrics, Ticks,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -227,7 +227,7 @@ pub async fn start(
         verify_now: Notify::new(),
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
-        store: StoreState { source, ..StoreState::default() },
+        store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
         replicas: ReplicaRegistry::new(&config, network.clone()),
         claim,
         restart: watch::channel(None).0,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use trine_platform::Blocking;
 
 use crate::lease::{release, stop_or_kill, wait_stopped};
 use crate::node::Node;
@@ -26,6 +27,9 @@ const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that has stepped down waits until another node leads. The node may lead consensus, and
 /// then nobody else can elect a primary for about a second after its end.
 const NEXT_EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the last mark may take, and how long the marks may take on their way to the disk.
+const MARKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the ports may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,11 +56,24 @@ pub(crate) async fn shut_down(
     }
     port_tasks.abort_all();
     tasks.shutdown().await;
+    if node.store.witness.has_marks() {
+        // A standby has just received the last log of a primary that stops, too.
+        let _ = timeout(MARKS_TIMEOUT, node.inspect()).await;
+    }
     stop(node).await;
+    save_marks(node).await;
     // The threads of the ports also answer requests. If a request blocks such a thread, the database must end
     // nevertheless, so the agent waits for the ports only now.
     if timeout(CLOSE_TIMEOUT, port_tasks.shutdown()).await.is_err() {
         tracing::warn!("a port of the agent does not close: one of its threads hangs");
+    }
+}
+
+/// After a stop of all nodes, only this file says when the last epoch has ended.
+async fn save_marks(node: &Arc<Node>) {
+    if node.store.witness.has_marks() {
+        let node = node.clone();
+        let _ = timeout(MARKS_TIMEOUT, Blocking::Threads.run(move || node.store.witness.save())).await;
     }
 }
 

@@ -47,8 +47,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         return change_primary(&client, &args.options, &before, &request, args.to.as_ref()).await;
     }
     let timeout = Duration::from_secs(args.options.timeout);
-    let ask = |node| Request::AcceptDataLoss { node, confirm: false, from_store: false };
-    let mut estimate = wait::until_accepted(&client, &ask(args.to.clone()), None, timeout).await?;
+    let (mut estimate, read_positions) = first_estimate(&client, args, &before).await?;
     // Confirm exactly the node that the estimate is about, and ask this node itself if possible. Without a
     // majority, only this node can continue, and it may know more of the other nodes' positions than the node
     // that answered first.
@@ -59,7 +58,8 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let can_catch_up = |accepted: &Accepted| accepted.estimate.as_ref().is_some_and(|e| e.can_catch_up);
     let (mut in_store, mut from_store) = (store_end(&estimate), can_catch_up(&estimate));
     if let Some(itself) = &itself
-        && let Ok(own) = wait::until_accepted(itself, &ask(node.clone()), None, timeout).await
+        && let Ok(own) =
+            wait::until_accepted(itself, &estimate_request(node.clone(), read_positions), None, timeout).await
     {
         in_store = store_end(&own).or(in_store);
         from_store |= can_catch_up(&own);
@@ -76,7 +76,8 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     if let Some(end) = in_store.filter(|_| !args.ignore_store && !from_store) {
         return Err(store_has_more(&end));
     }
-    let request = Request::AcceptDataLoss { node: node.clone(), confirm: true, from_store };
+    let request =
+        Request::AcceptDataLoss { node: node.clone(), confirm: true, read_positions: false, from_store };
     if let Some(consequence) = request.consequence(&before).filter(|_| !args.yes) {
         confirm(&before, consequence)?;
     }
@@ -95,15 +96,30 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     };
     let status =
         wait::until_done(itself.as_ref().unwrap_or(&client), &accepted, is_done, None, timeout).await?;
-    if from_store
-        && let Some(caught_up) = &node
-        && status.primary != node
-    {
-        print::note(format!(
-            "warning: {caught_up} has taken the log of the store, but another node leads, which may lack it"
-        ));
-    }
     print_primary(&args.options, &status)
+}
+
+fn estimate_request(node: Option<NodeName>, read_positions: bool) -> Request {
+    Request::AcceptDataLoss { node, confirm: false, read_positions, from_store: false }
+}
+
+/// Asks for the possible data loss. Also returns whether the person has let the nodes read their positions.
+async fn first_estimate(
+    client: &Client,
+    args: &FailoverArgs,
+    status: &Status,
+) -> CliResult<(Accepted, bool)> {
+    let timeout = Duration::from_secs(args.options.timeout);
+    let answer =
+        wait::until_accepted(client, &estimate_request(args.to.clone(), false), None, timeout).await?;
+    if answer.estimate.is_some() {
+        return Ok((answer, false));
+    }
+    print::note(&answer.message);
+    if !args.yes {
+        confirm(status, "The remaining databases are started as standbys, to estimate the loss")?;
+    }
+    Ok((wait::until_accepted(client, &estimate_request(args.to.clone(), true), None, timeout).await?, true))
 }
 
 /// The refusal of a failover with data loss. `end` is the end of the store's log, or the folder of a later

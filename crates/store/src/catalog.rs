@@ -4,7 +4,7 @@ use serde::Serialize;
 use trine_protocol::Position;
 
 use crate::inventory::Inventory;
-use crate::log::{Cover, PieceName, PieceSpan};
+use crate::log::{Cover, PieceName, PieceSpan, TimeSearch};
 use crate::{BackupVerification, Descriptor, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
 
 /// The content of a store at one time, without what has expired.
@@ -166,8 +166,8 @@ impl Catalog {
     /// # Errors
     /// [`StoreError::OutsideWindows`]: the target is too early, too late, or in a gap. With
     /// [`RestoreTarget::Latest`] this means that the newest log has no base backup.
-    /// [`StoreError::NothingRestorable`], [`StoreError::NoSuchBackup`], [`StoreError::AmbiguousTime`], or the
-    /// storage fails.
+    /// [`StoreError::NothingRestorable`], [`StoreError::NoSuchBackup`], [`StoreError::AmbiguousTime`],
+    /// [`StoreError::UnmarkedTime`], or the storage fails.
     pub async fn plan(&self, target: &RestoreTarget) -> Result<RestorePlan, StoreError> {
         let windows = self.windows();
         let point = match target {
@@ -177,7 +177,11 @@ impl Catalog {
                 let end = self.cover.spans().last().map(|span| span.to);
                 windows.last().map(|window| window.to).filter(|to| Some(to.position.offset) == end)
             }
-            RestoreTarget::Time(time_ms) => self.point_at(*time_ms).await?,
+            RestoreTarget::Time(time_ms) => {
+                let (store, history, spans) = (&self.store, &self.history, self.cover.spans());
+                let mark = TimeSearch { store, history, spans, time_ms: *time_ms }.find().await?;
+                mark.map(|mark| self.point(mark.offset, Some(mark.time_ms)))
+            }
             RestoreTarget::Offset(offset) => Some(self.point(*offset, None)),
         };
         let point = point.ok_or(StoreError::OutsideWindows)?;
@@ -203,43 +207,6 @@ impl Catalog {
         let log = LogReader::new(&self.store, &history, spans.ok_or(StoreError::OutsideWindows)?);
         let point = RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) };
         Ok(RestorePlan { backup, point, log })
-    }
-
-    /// Finds the last mark at or before a time. `None`: the time is before the log, or in a gap.
-    async fn point_at(&self, time_ms: u64) -> Result<Option<RestorePoint>, StoreError> {
-        let spans = self.cover.spans();
-        let first_later = spans.iter().position(|span| span.piece.time_ms > time_ms).unwrap_or(spans.len());
-        let first = self.last_mark(first_later, time_ms).await?;
-        // Two shippers may cut the same log into different pieces, so a piece may repeat earlier marks.
-        let passed = spans.get(first_later).map_or(u64::MAX, |span| span.to);
-        let is_earlier =
-            |span: &PieceSpan| span.piece.from >= passed && (1..=time_ms).contains(&span.piece.time_ms);
-        let Some(last_earlier) = spans.iter().rposition(is_earlier) else { return Ok(first) };
-        match (first, self.last_mark(last_earlier + 1, time_ms).await?) {
-            (Some(first), Some(last)) if first != last => {
-                Err(StoreError::AmbiguousTime(first.position.offset, last.position.offset))
-            }
-            (first, last) => Ok(first.or(last)),
-        }
-    }
-
-    /// Searches backwards from the span with the index `start` for a mark at or before a time, up to a gap.
-    async fn last_mark(&self, start: usize, time_ms: u64) -> Result<Option<RestorePoint>, StoreError> {
-        let candidates = self.cover.spans().iter().take(start + 1);
-        let mut next_from = None;
-        for span in candidates.rev() {
-            if next_from.is_some_and(|from| from != span.to) {
-                return Ok(None);
-            }
-            let marks = self.store.read_piece(span.piece).await?.marks;
-            // A mark before the span counts only if the span before has no later one.
-            let within = |offset: u64| (span.from..=span.to).contains(&offset);
-            if let Some(mark) = marks.iter().rfind(|mark| mark.time_ms <= time_ms && within(mark.offset)) {
-                return Ok(Some(self.point(mark.offset, Some(mark.time_ms))));
-            }
-            next_from = Some(span.from);
-        }
-        Ok(None)
     }
 
     /// The state at an offset of the newest history.

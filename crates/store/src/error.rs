@@ -133,6 +133,16 @@ pub enum StoreError {
     /// The log has passed a time twice. The offsets are those of the first and of the last pass.
     #[error("a primary's clock was set back, so the log has this time twice")]
     AmbiguousTime(u64, u64),
+    /// No mark says whether the last commits of an epoch were before or after the time.
+    #[error("the times of a primary's last commits were lost with it, so this time has two possible states")]
+    UnmarkedTime {
+        /// The offset of the last mark before the time.
+        marked: u64,
+        /// The time of this mark, in milliseconds since the Unix epoch.
+        marked_ms: u64,
+        /// The offset at which the epoch ends.
+        end: u64,
+    },
     /// A base backup took so long that its chain has expired.
     #[error("the backup has expired before it was complete: raise store.retention_days")]
     Expired,

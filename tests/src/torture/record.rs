@@ -90,6 +90,9 @@ pub struct RestoreResult {
     pub allowed: (usize, usize),
     /// For a time: how long before this time the first missing value was acknowledged, in milliseconds.
     pub lack_ms: Option<u64>,
+    /// Whether the time was refused because its marks are lost. The later of its two states was restored.
+    #[serde(default)]
+    pub is_refused: bool,
 }
 
 /// The results of a whole run.

@@ -120,6 +120,10 @@ fn restores(record: &TortureRecord) -> String {
              {worst:.2} s at worst."
         );
     }
+    let refused = all.iter().filter(|r| r.is_refused).count();
+    if refused > 0 {
+        let _ = write!(text, " Times whose marks were lost, refused with both sides: {refused}.");
+    }
     text + "\n\n"
 }
 

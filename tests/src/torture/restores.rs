@@ -32,8 +32,8 @@ const PARALLEL_RESTORES: usize = 2;
 /// One of this many restores becomes a cluster of three nodes, whatever the database is.
 const CLUSTER_EVERY: usize = 20;
 
-/// Within an epoch, a restore lacks no value that was acknowledged this long before its time, in
-/// milliseconds. Faults delay the marks, and no fault lasts as long.
+/// A restore lacks no value that was acknowledged this long before its time, in milliseconds.
+/// Faults delay the marks, and no fault lasts as long.
 const MAX_LACK_MS: u64 = 15_000;
 
 /// The store of a run, and the restores from it.
@@ -85,7 +85,12 @@ impl Restores<'_> {
         let targets = targets::choose(self, run.seed, &log, expected.stamps())?;
         let judge = |number: usize, target: &Target| {
             let as_cluster = number.is_multiple_of(CLUSTER_EVERY);
-            let copy = RestoredCopy::make(self.store, cluster, run.engine, &target.text, number, as_cluster)?;
+            let mut to = target.text.clone();
+            if let Some(sides) = target.sides {
+                self.check_refusal(cluster, &to, sides.map(|side| log.format(side)))?;
+                to = log.format(target.offset);
+            }
+            let copy = RestoredCopy::make(self.store, cluster, run.engine, &to, number, as_cluster)?;
             compare(target, &copy, run.list, &log, &expected)
         };
         let (next, (sender, results)) = (AtomicUsize::new(0), mpsc::channel());
@@ -102,6 +107,15 @@ impl Restores<'_> {
             }
             results.into_iter().for_each(report);
         });
+        Ok(())
+    }
+
+    /// Checks that a restore to `time` is refused, and names both `sides`.
+    fn check_refusal(self, cluster: &Cluster, time: &str, sides: [String; 2]) -> Result<()> {
+        let output = self.store.trine(cluster, &["restore", "--dry-run", "--to", time])?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        let names_both = sides.iter().all(|side| said.contains(side));
+        ensure!(output.status.code() == Some(3) && names_both, "{sides:?} are not named: {said}");
         Ok(())
     }
 }
@@ -121,16 +135,15 @@ fn compare(
     ensure!(lengths.contains(&length), "{position} has {length} values instead of {lengths:?}");
     let mut lack_ms = None;
     if let Some(time_ms) = target.time_ms {
-        ensure!(copy.time_ms.is_some_and(|ms| ms <= time_ms), "the restore reports {:?}", copy.time_ms);
-        ensure!(length <= expected.sent_by(time_ms), "a value was sent after the target");
+        if target.sides.is_none() {
+            ensure!(copy.time_ms.is_some_and(|ms| ms <= time_ms), "the restore reports {:?}", copy.time_ms);
+            ensure!(length <= expected.sent_by(time_ms), "a value was sent after the target");
+        }
         let lack = expected.lack_ms(length, time_ms);
-        // Marks that have reached no other node are lost with their primary.
-        ensure!(
-            lack <= MAX_LACK_MS || log.is_last_mark_of_epoch(target.offset)?,
-            "a value is missing that was acknowledged {lack} ms before the target"
-        );
+        ensure!(lack <= MAX_LACK_MS, "a value is missing that was acknowledged {lack} ms before the target");
         lack_ms = Some(lack);
     }
+    let is_refused = target.sides.is_some();
     let (kind, target, allowed) = (target.kind, target.text.clone(), lengths.into_inner());
-    Ok(RestoreResult { kind, target, length, allowed, lack_ms })
+    Ok(RestoreResult { kind, target, length, allowed, lack_ms, is_refused })
 }

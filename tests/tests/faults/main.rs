@@ -42,6 +42,7 @@ mod store;
 mod store_copies;
 mod store_input;
 mod store_mysql;
+mod store_outages;
 mod store_verification;
 mod store_volume;
 mod survivor;

@@ -237,6 +237,22 @@ fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one()
 }
 
 #[test]
+fn a_time_between_a_stop_and_the_next_start_has_the_whole_epoch() {
+    solo_scenario("solo-stop", Options::network(), |group| {
+        let mut instance = group.start("n1")?;
+        group.wait_serving("n1")?;
+        group.stop(&mut instance)?;
+        // The last mark is younger than its precision at the stop.
+        let time = jiff::Timestamp::from_millisecond((BootClock.wall_ms() + 150).try_into()?)?.to_string();
+        let mut instance = group.start("n1")?;
+        group.wait_serving("n1")?;
+        wait_stored(group, "n1")?;
+        group.store.json(&group.machines, &["restore", "--dry-run", "--to", &time])?;
+        group.stop(&mut instance)
+    });
+}
+
+#[test]
 fn a_start_that_would_lose_data_is_refused_and_a_late_piece_does_not_count() {
     solo_scenario("solo-refused", Options::network().volume("redis"), |group| {
         let refuses = |name: &str, more: &[&str], code: i32, words: &str| {

@@ -91,7 +91,9 @@ fn a_survivor_takes_what_it_lacks(cluster: &Cluster, store: &TestStore, survivor
     };
     cluster.forget_epoch();
     cluster.wait_status("the survivor's agent", SOON, |_| true)?;
-    failover(&[], 3, "lost: nothing that the store has")?;
+    failover(&[], 3, "the loss is not known yet")?;
+    let is_untouched = cluster.status()?.node(survivor).is_some_and(|node| node.database_pid.is_none());
+    ensure!(is_untouched, "the database was started without a confirmation");
 
     // A damaged piece stops the failover.
     let series = fs::read_dir(store.objects())?.next().context("no series")??.path();
@@ -102,6 +104,7 @@ fn a_survivor_takes_what_it_lacks(cluster: &Cluster, store: &TestStore, survivor
     fs::write(&piece, "damaged")?;
     failover(&["--yes"], 1, "No failover has begun")?;
     fs::write(&piece, content)?;
+    failover(&[], 3, "lost: nothing that the store has")?;
     ensure!(count_entries(cluster, survivor, "before-failover-")? == 0);
 
     // The power fails again. Without the command, the node does no more than catch up.

@@ -7,6 +7,7 @@ mod drill_queue;
 mod drill_store;
 mod event_log;
 mod investigation;
+mod log_witness;
 mod minute_log;
 mod notifier;
 mod position_history;
@@ -50,6 +51,7 @@ pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
+pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
 pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
@@ -266,7 +268,10 @@ impl Node {
 
     /// Inspects the database now, and notifies the tasks and the controller of changes.
     pub(crate) async fn inspect(&self) -> Inspection {
+        let began = self.clock.now();
         let seen = self.engine.inspect().await;
+        let following = self.reconciler.borrow().following;
+        self.store.witness.record_inspection(&seen, following, began, &*self.clock);
         if seen.streaming {
             self.last_streaming.send_replace(Some(self.clock.now()));
         }

@@ -13,6 +13,7 @@ use trine_protocol::{Epoch, Moment, NodeName};
 use trine_store::{LogHistory, Mark, Marks, Store};
 
 use super::catalog_cache::CatalogCache;
+use super::log_witness::LogWitness;
 
 /// A sample of the log's end that is older than this says nothing about the present.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(1);
@@ -30,6 +31,8 @@ pub(crate) struct StoreState {
     pub(crate) catalog: CatalogCache,
     /// The latest order of the newest primary.
     pub(crate) order: watch::Sender<Option<ShipOrder>>,
+    /// The marks of the latest order, and those that this node has added.
+    pub(crate) witness: LogWitness,
     /// What this node has shipped.
     pub(crate) shipped: watch::Sender<Option<ShipProgress>>,
     /// On the shipper: which base backup the log in the store continues.

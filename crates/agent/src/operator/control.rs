@@ -14,6 +14,7 @@ use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
 use trine_protocol::{Actor, Change, OperatorRequest};
 
+use super::data_loss::Consent;
 use super::request::{accepted, check_member, joined_state, propose, submit};
 use super::status::{event_view, status};
 use super::{
@@ -160,8 +161,13 @@ impl Control for NodeControl {
                 let cluster = Arc::new(ActingControl { control, actor: person.clone() });
                 drill_runner::start_drill(node, person, cluster, database, standby, primary).await
             }
-            Request::AcceptDataLoss { node: to, confirm, from_store } => {
-                data_loss::accept(node, actor, to, confirm, from_store).await
+            Request::AcceptDataLoss { node: to, confirm, read_positions, from_store } => {
+                let consent = match (confirm, read_positions) {
+                    (true, _) => Consent::Failover { from_store },
+                    (false, true) => Consent::ReadPositions,
+                    (false, false) => Consent::Nothing,
+                };
+                data_loss::accept(node, actor, to, consent).await
             }
         }
     }

@@ -15,16 +15,26 @@ use crate::node::Node;
 use crate::node::PositionHistory;
 use crate::restart::RestartReason;
 
-/// Estimates the data loss. With `confirm`, also requests the election. With `from_store` besides, this node
-/// first takes from the store what it lacks, and the caller repeats the request meanwhile.
+/// What the person has agreed to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Consent {
+    /// Nothing may change.
+    Nothing,
+    /// Without a majority, the nodes may start and seal their databases.
+    ReadPositions,
+    /// The election, too. With `from_store`, this node first takes from the store what it lacks, and the
+    /// caller repeats the request meanwhile.
+    Failover { from_store: bool },
+}
+
+/// Estimates the data loss, and does what `consent` allows.
 pub(crate) async fn accept(
     node: &Arc<Node>,
     actor: Option<Actor>,
     to: Option<NodeName>,
-    confirm: bool,
-    from_store: bool,
+    consent: Consent,
 ) -> Result<Accepted, ApiError> {
-    if confirm && from_store {
+    if consent == (Consent::Failover { from_store: true }) {
         check_catch_up(node)?;
     }
     let state = node.state();
@@ -40,7 +50,16 @@ pub(crate) async fn accept(
     let is_majority = 2 * voters > node.config.voters().count();
     let mut reasons = Vec::new();
     if !is_majority {
-        reasons = read_positions(node, &mut present, to.as_ref()).await?;
+        let read = read_positions(node, &mut present, to.as_ref(), consent != Consent::Nothing).await?;
+        if let Some(name) = read.unread {
+            let message = format!(
+                "{name} shows no position, so the loss is not known yet. To read its position, {name} must \
+                 start its database as a standby, which receives no log until the node reaches a majority. A \
+                 former primary of MariaDB may need a rebuild afterwards"
+            );
+            return Ok(Accepted { request: None, message, estimate: None });
+        }
+        reasons = read.reasons;
     }
     let Some((winner, position)) = most_advanced(present, to.as_ref()) else {
         let what = match &to {
@@ -60,10 +79,10 @@ pub(crate) async fn accept(
         // This node may have more data than the winner.
         estimate.text = format!("{}. Left out: {reason}", estimate.text);
     }
-    if !confirm {
+    let Consent::Failover { from_store } = consent else {
         compare_with_store(node, position, &mut estimate).await;
         return Ok(Accepted { request: None, message: estimate.text.clone(), estimate: Some(estimate) });
-    }
+    };
     if !from_store {
         cancel_catch_up(node);
     } else if winner == *node.me() {
@@ -102,7 +121,9 @@ pub(crate) async fn accept(
         );
         return Ok(Accepted { request: None, message, estimate: Some(estimate) });
     }
-    let asked = read_state(node).await?.new_request(OperatorRequest::Failover { to, accept_loss: true });
+    // The estimate is about the winner, so the election must wait for this node.
+    let failover = OperatorRequest::Failover { to: Some(winner), accept_loss: true };
+    let asked = read_state(node).await?.new_request(failover);
     let number = propose(node, actor, asked).await?;
     Ok(Accepted { request: Some(number), message: "accepted".to_owned(), estimate: Some(estimate) })
 }
@@ -204,9 +225,22 @@ mod tests {
         let mut t = TestNode::new("n1").await;
         Arc::get_mut(&mut t.node).unwrap().claim = Some(Arc::new(FakeClaim));
         t.consensus.set_leader(None);
-        let refusal = accept(&t.node, None, None, true, false).await.unwrap_err();
+        let refusal = accept(&t.node, None, None, Consent::Failover { from_store: false }).await.unwrap_err();
         assert!(refusal.message.contains("solo instance"), "{refusal}");
         assert!(t.node.restart.borrow().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_estimate_seals_no_node_without_consent() {
+        let t = TestNode::new("n1").await;
+        t.consensus.set_leader(None);
+        t.engine.change(|seen| seen.position = None);
+        t.node.inspect().await;
+        let task = || t.node.reconciler.borrow().survivor.task;
+        let answer = accept(&t.node, None, None, Consent::Nothing).await.unwrap();
+        assert_eq!((answer.estimate, task()), (None, None));
+        let refusal = accept(&t.node, None, None, Consent::ReadPositions).await.unwrap_err();
+        assert!(refusal.code == trine_api::ErrorCode::NotYet && task().is_some(), "{refusal}");
     }
 
     #[test]

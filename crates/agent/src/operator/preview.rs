@@ -132,7 +132,7 @@ async fn conditions(
             ]
         }
         Request::AcceptDataLoss { node: to, .. } => {
-            let estimate = data_loss::accept(node, None, to.clone(), false, false).await;
+            let estimate = data_loss::accept(node, None, to.clone(), data_loss::Consent::Nothing).await;
             warnings.extend(estimate.iter().map(|accepted| accepted.message.clone()));
             let estimate = estimate.map(|_| ()).map_err(|e| e.message);
             vec![check("No primary takes writes, and a node with a copy of the data answers", estimate)]
@@ -258,8 +258,11 @@ mod tests {
         t.consensus.set_leader(None);
         let failover = preview_of(&t, Request::Failover { to: None }).await;
         assert!(!failover.allowed && failover.checks[0].text.contains("too few voters"), "{failover:?}");
-        let accept =
-            preview_of(&t, Request::AcceptDataLoss { node: None, confirm: true, from_store: false }).await;
+        let accept = preview_of(
+            &t,
+            Request::AcceptDataLoss { node: None, confirm: true, read_positions: false, from_store: false },
+        )
+        .await;
         assert_eq!((accept.allowed, accept.confirm.as_deref()), (true, Some("test")));
         assert_eq!(accept.warnings[0], "Acknowledged commits may be lost");
         assert!(accept.warnings.iter().any(|w| w.contains("n1 would become the primary")), "{accept:?}");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join;
 use trine_api::{ApiError, LossEstimate};
 use trine_protocol::Position;
 use trine_store::Store;
@@ -18,17 +19,11 @@ pub(super) async fn compare_with_store(node: &Node, position: Position, estimate
     }
     let is_own = estimate.node == *node.me();
     let position = if is_own { position.max(caught_up(node).unwrap_or_default()) } else { position };
-    let later = async {
-        let all = wait_for_store(node).await?.all_series().await.ok()?;
-        let later = node.config.later_series(node.config.incarnation, &all);
-        Some(later.last().map(|newest| newest.series.clone()))
-    };
-    let (later, end) =
-        futures::future::join(tokio::time::timeout(STORE_TIMEOUT, later), end_beyond(node, position)).await;
+    let (later, end) = join(later_series(node), end_beyond(node, position)).await;
     let end = end.map(|end| end.map(|end| show(node, end)));
     // A solo instance does not go on with the log of the instance that has claimed the store after it.
     let can_catch_up = is_own && node.claim.is_none() && node.allows(SurvivorTask::CatchUp);
-    add_verdict(estimate, later.ok().flatten(), end, can_catch_up);
+    add_verdict(estimate, later, end, can_catch_up);
     // A catch-up may make the store slow. A repeated command must not cancel the catch-up because of this.
     let runs = node.reconciler.borrow().survivor.task == Some(SurvivorTask::CatchUp);
     if can_catch_up && runs && estimate.store_position.is_none() {
@@ -55,11 +50,20 @@ pub(super) fn check_catch_up(node: &Node) -> Result<(), ApiError> {
 /// catch-up.
 ///
 /// # Errors
-/// The catch-up has begun, or it is impossible.
+/// The catch-up has begun, or it is impossible. Or the store has a later incarnation of the cluster.
 pub(super) async fn require_store_log(node: &Node, position: Position) -> Result<(), ApiError> {
     let reached = caught_up(node);
-    let end = end_beyond(node, position.max(reached.unwrap_or_default())).await;
-    let end = end.ok_or_else(|| ApiError::failed(cannot_take(node, "the store can't be read")))?;
+    let (later, end) =
+        join(later_series(node), end_beyond(node, position.max(reached.unwrap_or_default()))).await;
+    let unreadable = || ApiError::failed(cannot_take(node, "the store can't be read"));
+    if let Some(series) = later.ok_or_else(unreadable)? {
+        return Err(ApiError::not_safe(format!(
+            "the cluster was restored in place without {}, and has written to {series}/ in the store. No \
+             failover has begun: let this node reach the restored nodes, and it joins them by itself",
+            node.me()
+        )));
+    }
+    let end = end.ok_or_else(unreadable)?;
     let Some(end) = end else { return Ok(()) };
     if reached.is_some() {
         node.update_reconciler(|r| r.survivor.caught_up = None);
@@ -118,6 +122,13 @@ async fn end_beyond(node: &Node, position: Position) -> Option<Option<Position>>
     tokio::time::timeout(STORE_TIMEOUT, end).await.ok()?
 }
 
+/// The newest series of a later incarnation of the cluster. The outer `None`: the store has not answered.
+async fn later_series(node: &Node) -> Option<Option<String>> {
+    let all = async { wait_for_store(node).await?.all_series().await.ok() };
+    let all = tokio::time::timeout(STORE_TIMEOUT, all).await.ok()??;
+    Some(node.config.later_series(node.config.incarnation, &all).last().map(|newest| newest.series.clone()))
+}
+
 /// Waits until the node has opened its store.
 async fn wait_for_store(node: &Node) -> Option<Store> {
     let open = node.store.open.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
@@ -158,8 +169,10 @@ fn add_verdict(
 #[cfg(test)]
 mod tests {
     use trine_api::ErrorCode;
+    use trine_store::{Keyring, NewSeries, StoreUrl};
 
     use super::*;
+    use crate::node::OpenStore;
     use crate::testing::{POSITION, TestNode, name};
 
     #[test]
@@ -188,6 +201,23 @@ mod tests {
         assert_eq!(check(Some(None), Some(Some("end")), "further"), (Some("end".into()), true));
         assert_eq!(check(Some(None), Some(None), "nothing that n3 lacks"), (None, false));
         assert_eq!(check(None, Some(None), "can't be read"), (None, false));
+    }
+
+    #[tokio::test]
+    async fn a_later_incarnation_in_the_store_stops_the_failover() {
+        let (t, folder) = (TestNode::new("n1").await, tempfile::tempdir().unwrap());
+        let url: StoreUrl = format!("file://{}", folder.path().display()).parse().unwrap();
+        let keys = Keyring::generate().unwrap();
+        let create = async |series: &str| {
+            let (series, cluster, engine) = (series.to_owned(), "test".to_owned(), "postgres".to_owned());
+            let new =
+                NewSeries { series, cluster, engine, preset: None, is_customized: false, created_ms: 0 };
+            Store::open_or_create(url.bucket().unwrap(), new, keys.clone(), false).await.unwrap().0
+        };
+        t.node.store.open.send_replace(Some(OpenStore { store: create("test").await, can_delete: true }));
+        require_store_log(&t.node, POSITION).await.unwrap();
+        create("test.r200").await;
+        assert_eq!(require_store_log(&t.node, POSITION).await.unwrap_err().code, ErrorCode::Unsafe);
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,8 +22,19 @@ pub(crate) enum PositionAnswer {
     Known(Position),
     /// The node starts its database. Ask again.
     Pending,
+    /// The node would have to start or to seal its database, and may not.
+    Unread,
     /// The node has no usable copy: the reason, for people.
     Unusable(String),
+}
+
+/// The survivors that have no position.
+#[derive(Debug, Default)]
+pub(super) struct MissingPositions {
+    /// Why nodes have no usable copy, for people.
+    pub(super) reasons: Vec<String>,
+    /// A node that was not allowed to read its position. It may have the most data.
+    pub(super) unread: Option<NodeName>,
 }
 
 /// Asks all nodes. Earlier reports of other nodes are ignored, because a node that does not answer can't
@@ -38,8 +49,8 @@ pub(super) async fn reachable_positions(node: &Node) -> Survivors {
     others.chain([(node.me().clone(), own_position(node))]).collect()
 }
 
-/// Without a majority: lets the survivors whose databases do not run read their positions. With `to`, only
-/// this node. Returns why nodes have no position, for people.
+/// Without a majority: asks the survivors for their positions. With `to`, only this node. With `may_seal`,
+/// those whose databases show no position read it.
 ///
 /// # Errors
 /// A node has not read its position yet. It may have the most data.
@@ -47,20 +58,24 @@ pub(super) async fn read_positions(
     node: &Node,
     survivors: &mut Survivors,
     to: Option<&NodeName>,
-) -> Result<Vec<String>, ApiError> {
-    let (mut pending, mut reasons) = (None, Vec::new());
+    may_seal: bool,
+) -> Result<MissingPositions, ApiError> {
+    let (mut pending, mut missing) = (None, MissingPositions::default());
+    // An earlier version would ignore an argument, and seal.
+    let method = if may_seal { "node/read-position" } else { "node/show-position" };
     for (name, position) in survivors.iter_mut().filter(|(name, _)| to.is_none_or(|to| to == *name)) {
         let answer = if name == node.me() {
-            Ok(read_own_position(node))
+            Ok(read_own_position(node, may_seal))
         } else {
-            node.peers.call(name, "node/read-position", &(), RESPONSE_TIMEOUT).await
+            node.peers.call(name, method, &(), RESPONSE_TIMEOUT).await
         };
         match answer {
             Ok(PositionAnswer::Known(read)) => *position = Some(read),
             Ok(PositionAnswer::Pending) => pending = Some(name),
+            Ok(PositionAnswer::Unread) => missing.unread = Some(name.clone()),
             Ok(PositionAnswer::Unusable(why)) => {
                 *position = None;
-                reasons.push(format!("{name}: {why}"));
+                missing.reasons.push(format!("{name}: {why}"));
             }
             // An earlier version does not know the call.
             Err(error) => tracing::debug!(node = %name, %error, "the node does not read its position"),
@@ -68,7 +83,7 @@ pub(super) async fn read_positions(
     }
     match pending {
         Some(name) => Err(ApiError::not_yet(format!("{name} starts its database, to read its position"))),
-        None => Ok(reasons),
+        None => Ok(missing),
     }
 }
 
@@ -78,9 +93,9 @@ pub(crate) fn own_position(node: &Node) -> Option<Position> {
     sealed.and_then(Result::ok).or_else(|| node.inspection.borrow().position)
 }
 
-/// The position of this node's data. If it is unknown, the reconciler begins to read it. A failure is
-/// answered once, and the next call tries again.
-pub(crate) fn read_own_position(node: &Node) -> PositionAnswer {
+/// The position of this node's data. If it is unknown and the node `may_seal`, the reconciler begins to read
+/// it. A failure is answered once, and the next call tries again.
+pub(crate) fn read_own_position(node: &Node, may_seal: bool) -> PositionAnswer {
     let (seen, may_read) = (node.inspection.borrow().clone(), node.allows(SurvivorTask::ReadPosition));
     if seen.copy != CopyState::Complete {
         return PositionAnswer::Unusable("it has no complete copy".to_owned());
@@ -95,6 +110,9 @@ pub(crate) fn read_own_position(node: &Node) -> PositionAnswer {
                 answer = PositionAnswer::Unusable(why);
             }
             (Some(Ok(position)), _) | (None, Some(position)) => answer = PositionAnswer::Known(position),
+            (None, None) if may_read && !may_seal && r.survivor.task.is_none() => {
+                answer = PositionAnswer::Unread
+            }
             (None, None) if may_read => {
                 r.survivor.task.get_or_insert(SurvivorTask::ReadPosition);
             }
@@ -124,17 +142,17 @@ mod tests {
             tokio::spawn(run_reconciler(t.node.clone()));
             let task = || t.node.reconciler.borrow().survivor.task;
             t.consensus.set_leader(Some("n2"));
-            assert_eq!((read_own_position(&t.node), task()), (PositionAnswer::Pending, None));
+            assert_eq!((read_own_position(&t.node, true), task()), (PositionAnswer::Pending, None));
 
             t.consensus.set_leader(None);
             t.engine.hold("seal");
-            assert_eq!(read_own_position(&t.node), PositionAnswer::Pending);
+            assert_eq!(read_own_position(&t.node, true), PositionAnswer::Pending);
             t.engine.called("seal").await;
             t.engine.change(|seen| seen.position = Some(POSITION));
             t.node.inspect().await;
-            assert_eq!(read_own_position(&t.node), PositionAnswer::Pending, "the seal has not ended");
+            assert_eq!(read_own_position(&t.node, true), PositionAnswer::Pending, "the seal has not ended");
             t.engine.resume();
-            wait_until(|| read_own_position(&t.node) == PositionAnswer::Known(POSITION)).await;
+            wait_until(|| read_own_position(&t.node, true) == PositionAnswer::Known(POSITION)).await;
             assert_eq!(t.node.reconciler.borrow().sealed, None, "an election could use the position");
 
             t.consensus.set_leader(Some("n2"));

@@ -138,7 +138,10 @@ async fn a_node_goes_on_alone_only_after_the_loss_is_confirmed() {
     t.consensus.set_leader(None);
     let control = NodeControl(t.node.clone());
     let accept = |confirm| {
-        control.request(Request::AcceptDataLoss { node: None, confirm, from_store: false }, actor())
+        control.request(
+            Request::AcceptDataLoss { node: None, confirm, read_positions: false, from_store: false },
+            actor(),
+        )
     };
     let estimate = accept(false).await.unwrap().estimate.unwrap();
     assert_eq!(estimate.node, name("n1"));

@@ -111,7 +111,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
     match method {
         GREETING => response_body(&own_greeting(node)),
         "node/position" => response_body(&own_position(node)),
-        "node/read-position" => response_body(&read_own_position(node)),
+        "node/read-position" => response_body(&read_own_position(node, true)),
+        "node/show-position" => response_body(&read_own_position(node, false)),
         "alarms/check" => {
             let request: CheckRequest = parse(&body)?;
             response_body(&own_checks(node, &request).await)

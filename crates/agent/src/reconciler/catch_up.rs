@@ -5,7 +5,7 @@
 //! would prefer it to the old copy, and it has each acknowledged commit of the old copy. The old copy stays
 //! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
 
-use trine_engine::{EngineError, FetchedBackup, ReplicationStopped, Sealed};
+use trine_engine::{EngineError, FetchedBackup, ReplicationStopped};
 use trine_platform::error_chain;
 use trine_protocol::Position;
 use trine_store::{BackupId, RestorePlan};
@@ -28,13 +28,10 @@ pub(super) enum CatchUpError {
     Engine(#[from] EngineError),
 }
 
-/// Replaces the `sealed` copy if the store reaches further. Returns the position that the copy has reached.
-pub(super) async fn catch_up(node: &Node, sealed: Sealed) -> Result<Position, CatchUpError> {
-    if sealed.is_log_reset() {
-        return Err(CatchUpError::LogReset);
-    }
+/// Replaces the copy, which is sealed at the position `own`, if the store reaches further. Returns the
+/// position that the copy has reached.
+pub(super) async fn catch_up(node: &Node, own: Position) -> Result<Position, CatchUpError> {
     let store = node.store.open.borrow().clone().ok_or(FetchError::NotOpen)?.store;
-    let own = sealed.position();
     if store.end_beyond(own).await.map_err(FetchError::from)?.is_none() {
         return Ok(own);
     }

@@ -4,12 +4,17 @@
 //! node that has restarted, or a primary that was fenced, has no position while the other nodes are lost.
 //! When a person asks, the node starts its database as a standby, and seals its copy. It promises nothing,
 //! and reports no seal: no election can use this position.
+//!
+//! A catch-up takes long, and a lost node may come back meanwhile. So there the old copy takes part in
+//! elections. An election that succeeds ends the catch-up.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::time::sleep;
 use trine_engine::{EngineError, Role, Sealed};
 use trine_platform::{error_chain, strip_os_error_codes};
+use trine_protocol::Goal;
 
 use super::RETRY_DELAY;
 use super::catch_up::{CatchUpError, catch_up};
@@ -91,14 +96,20 @@ async fn read_position(node: &Node) {
 
 /// Catches up with the store, and records the result.
 async fn take_store_log(node: &Node) {
-    // A position that this node has reported to an election no longer describes its copy.
-    node.set_sealed_copy(None);
-    node.update_reconciler(|r| r.sealed = r.sealed.map(|(epoch, _)| (epoch, None)));
+    withdraw_seal(node);
     let work = async {
         let sealed = start_and_seal(node).await?;
         node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
-        let end = catch_up(node, sealed).await?;
-        Ok::<_, CatchUpError>((end, start_and_seal(node).await?.position()))
+        if sealed.is_log_reset() {
+            return Err(CatchUpError::LogReset);
+        }
+        let own = sealed.position();
+        let end = tokio::select! {
+            end = catch_up(node, own) => end,
+            never = stand_for_elections(node, sealed) => match never {},
+        };
+        withdraw_seal(node);
+        Ok((end?, start_and_seal(node).await?.position()))
     };
     let done = work.await.map_err(|error| strip_os_error_codes(&error_chain(&error)));
     if let Err(why) = &done {
@@ -111,6 +122,45 @@ async fn take_store_log(node: &Node) {
         r.survivor.position = done.as_ref().ok().map(|(_, position)| Ok(*position));
         r.survivor.caught_up = Some(done.map(|(end, _)| end));
     });
+}
+
+/// A position that this node has reported to an election may no longer describe its copy.
+fn withdraw_seal(node: &Node) {
+    node.set_sealed_copy(None);
+    node.update_reconciler(|r| r.sealed = r.sealed.map(|(epoch, _)| (epoch, None)));
+}
+
+/// Promises each epoch without a primary, and reports the `sealed` copy to its election.
+///
+/// # Invariants
+/// The position was read before the promise. It stays true, because the copy follows nobody while the
+/// reconciler does a survivor's task. The copy that replaces it has all of its acknowledged commits, and has
+/// acknowledged nothing itself.
+async fn stand_for_elections(node: &Node, sealed: Sealed) -> Infallible {
+    let (position, mut first_proof, mut reported) = (sealed.position(), Some(sealed), None);
+    let mut states = node.consensus.state();
+    loop {
+        states.borrow_and_update();
+        if let Goal::Seal { epoch } = node.goal()
+            && reported != Some(epoch)
+        {
+            if let Err(error) = node.voter.promise(epoch).await {
+                tracing::warn!(error = error_chain(&error), "the promise can't be written");
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let proof = first_proof.take().or_else(|| node.take_sealed_copy(reported?));
+            node.set_sealed_copy(proof.map(|proof| (epoch, proof)));
+            node.update_reconciler(|r| {
+                (r.sealed, r.log_reset) = (Some((epoch, Some(position))), false);
+                (r.following, r.leading, r.stepped_down, r.failed, r.needs) = (None, None, None, None, None);
+            });
+            reported = Some(epoch);
+        }
+        if states.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
 }
 
 async fn start_and_seal(node: &Node) -> Result<Sealed, EngineError> {
@@ -131,5 +181,26 @@ async fn start_and_seal(node: &Node) -> Result<Sealed, EngineError> {
         }
         attempts += 1;
         sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trine_protocol::Epoch;
+
+    use super::*;
+    use crate::testing::{POSITION, TestNode, wait_until};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_old_copy_of_a_catch_up_is_sealed_for_each_election() {
+        let t = TestNode::new("n1").await;
+        let node = t.node.clone();
+        tokio::spawn(async move { stand_for_elections(&node, Sealed::at(POSITION)).await });
+        for epoch in [5, 6] {
+            t.consensus.begin_epoch(epoch);
+            wait_until(|| t.node.reconciler.borrow().sealed == Some((Epoch(epoch), Some(POSITION)))).await;
+            assert_eq!(t.node.voter.promised(), Epoch(epoch));
+        }
+        assert_eq!(t.node.take_sealed_copy(Epoch(6)), Some(Sealed::at(POSITION)));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
-use trine_store::{LogHistory, Mark, Marks};
+use trine_store::{LogHistory, Mark};
 
 use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order};
 use super::takeover::Takeover;
@@ -75,10 +75,11 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover));
 }
 
-/// Takes over what the last order of an earlier epoch says, as far as this log contains that epoch.
+/// Takes over the last order and the marks of an earlier epoch, as far as this log contains that epoch.
 fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder {
     let series = series_name(&node.state());
     let earlier = node.store.order.borrow().clone().filter(|earlier| earlier.log.series == series);
+    let marks = node.store.witness.marks_within(&series, &history);
     let mut order = ShipOrder {
         log: LogId { series, instance: None, epoch: history.epoch, begun_at: None },
         round: 0,
@@ -86,7 +87,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         history,
         stored: None,
         end: 0,
-        marks: Marks::default(),
+        marks,
         last_backup_ms: None,
         last_verified_ms: None,
         backup_on: None,
@@ -95,8 +96,6 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         && let Some(shared) = order.history.shared_with(earlier.log.epoch)
     {
         order.stored = earlier.stored.map(|stored| stored.min(shared));
-        order.marks = earlier.marks;
-        order.marks.truncate(shared);
         order.log.instance = earlier.log.instance;
         if order.log.epoch == earlier.log.epoch {
             (order.round, order.log.begun_at) = (earlier.round, earlier.log.begun_at);

@@ -110,6 +110,9 @@ async fn preview(content: &StoreContent, target: &RestoreTarget) -> Result<Resto
         StoreError::AmbiguousTime(first, last) => {
             [first, last].map(|offset| Some(catalog.point(offset, None)))
         }
+        StoreError::UnmarkedTime { marked, marked_ms, end } => {
+            [Some(catalog.point(marked, Some(marked_ms))), Some(catalog.point(end, None))]
+        }
         StoreError::NothingRestorable | StoreError::NoSuchBackup(_) => [None, None],
         _ => return Err(error),
     }

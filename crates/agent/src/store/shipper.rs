@@ -49,6 +49,8 @@ pub(crate) async fn accept_order(
             |old: &ShipOrder| old.log.series != log.series || (old.log.epoch, old.round) < (log.epoch, round);
         let is_latest = latest.as_ref().is_none_or(is_older);
         if is_latest {
+            let (series, marks) = (log.series.clone(), order.marks.clone());
+            state.witness.record_order(series, log.epoch, marks, from == node.me(), node.clock.now());
             *latest = Some(order);
         }
         is_latest

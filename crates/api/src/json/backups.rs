@@ -133,8 +133,8 @@ pub struct RestorePreview {
     pub plan: Option<RestoreSummary>,
     /// Why the state can't be restored.
     pub problem: Option<String>,
-    /// Without a plan: the nearest earlier state that can be restored. For a time that the log has twice, the
-    /// first of the two states.
+    /// Without a plan: the nearest earlier state that can be restored. For a time with two possible states,
+    /// the first of the two states.
     pub before: Option<RestorePointView>,
     /// Without a plan: the nearest later state that can be restored, or the last of the two states.
     pub after: Option<RestorePointView>,

@@ -68,10 +68,14 @@ pub enum Request {
         /// The new primary. `None`: the node with the most data.
         #[serde(default)]
         node: Option<NodeName>,
-        /// `false`: only estimate the data loss. Without a majority, a node may start its database as a
-        /// standby for this, and the answer is [`ErrorCode::NotYet`] meanwhile.
+        /// `false`: only estimate the data loss. Without a majority, the answer has no estimate if the
+        /// database of a node shows no position.
         #[serde(default)]
         confirm: bool,
+        /// Whether such a node may start its database as a standby, and cut its replication, to read its
+        /// position. The answer is [`ErrorCode::NotYet`] meanwhile. `confirm` allows this, too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        read_positions: bool,
         /// With `confirm`: the new primary first takes from the store what it lacks. Send the request to this
         /// node, and repeat it while the answer is [`ErrorCode::NotYet`]. Only an agent whose estimate has
         /// [`LossEstimate::can_catch_up`] is sure to know this field.

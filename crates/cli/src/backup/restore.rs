@@ -78,6 +78,8 @@ pub(super) async fn plan(
     unit: OffsetUnit,
 ) -> CliResult<RestorePlan> {
     let other_key = catalog.damaged.iter().find(|error| matches!(error, StoreError::WrongKey { .. }));
+    let prefix = if unit == OffsetUnit::Bytes { "" } else { "position:" };
+    let place = |offset| prefix.to_owned() + &unit.format(Position { offset, ..Position::default() });
     CatalogView(catalog).plan(target).await.map_err(|error| match error {
         StoreError::OutsideWindows | StoreError::NothingRestorable if other_key.is_some() => {
             Failure::failed("the key file does not open all base backups")
@@ -99,12 +101,13 @@ pub(super) async fn plan(
         }
         StoreError::NoSuchBackup(_) => Failure::from(error).hint("`trine backup list` shows the backups"),
         StoreError::AmbiguousTime(first, last) => {
-            let prefix = if unit == OffsetUnit::Bytes { "" } else { "position:" };
-            let place = |offset| prefix.to_owned() + &unit.format(Position { offset, ..Position::default() });
             let hint =
                 format!("use --to {} for the first time, or --to {} for the last", place(first), place(last));
             Failure::not_safe(error.to_string()).hint(hint)
         }
+        StoreError::UnmarkedTime { marked, marked_ms, end } => Failure::not_safe(error.to_string())
+            .hint(format!("--to {} has all of its commits: the state in the outage after it", place(end)))
+            .add_hint(format!("--to {} is the state of {}", place(marked), local_time::with_zone(marked_ms))),
         other => other.into(),
     })
 }

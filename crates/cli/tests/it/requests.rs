@@ -431,7 +431,7 @@ fn data_loss_needs_a_word() {
     }
     assert_eq!(
         api.requests(),
-        [Request::AcceptDataLoss { node: None, confirm: false, from_store: false }],
+        [Request::AcceptDataLoss { node: None, confirm: false, read_positions: false, from_store: false }],
         "it went on without a word"
     );
     let (code, out, _) = api.says(&["failover", "--accept-data-loss", "--yes"]);
@@ -440,7 +440,12 @@ fn data_loss_needs_a_word() {
     let last = api.requests().pop().unwrap();
     assert_eq!(
         last,
-        Request::AcceptDataLoss { node: Some("n3".parse().unwrap()), confirm: true, from_store: false }
+        Request::AcceptDataLoss {
+            node: Some("n3".parse().unwrap()),
+            confirm: true,
+            read_positions: false,
+            from_store: false
+        }
     );
 }
 

@@ -59,9 +59,19 @@ impl Marks {
         self.0.drain(..self.count_up_to(offset).saturating_sub(1));
     }
 
-    /// Removes the marks after `offset`.
-    pub fn truncate(&mut self, offset: u64) {
+    /// Adds those of the `other` marks that reach further.
+    pub fn extend(&mut self, other: &Self) {
+        other.0.iter().for_each(|mark| self.add(*mark));
+    }
+
+    /// Ends the log at `offset`. The first mark after `offset` moves there: a log that was longer at this
+    /// time had reached `offset`, too.
+    pub fn end_at(&mut self, offset: u64) {
+        let beyond = self.first_after(offset);
         self.0.truncate(self.count_up_to(offset));
+        if let Some(mark) = beyond {
+            self.add(Mark { offset, ..mark });
+        }
     }
 
     /// The last mark at or before `offset`.
@@ -108,7 +118,9 @@ mod tests {
         assert_eq!(all.between(25, 35), marks([(2, 20), (3, 30)]).0);
         assert_eq!(all.between(0, 5), []);
         all.forget_before(25);
-        all.truncate(39);
+        all.end_at(39);
+        assert_eq!(all, marks([(2, 20), (3, 30), (4, 39)]));
+        all.end_at(30);
         assert_eq!(all, marks([(2, 20), (3, 30)]));
     }
 

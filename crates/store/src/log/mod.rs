@@ -7,6 +7,7 @@ mod marks;
 mod piece;
 mod reader;
 mod tail;
+mod time_search;
 mod transactions;
 
 use trine_protocol::{Epoch, Position};
@@ -21,6 +22,7 @@ pub use piece::MAX_PIECE_BYTES;
 pub(crate) use piece::{Piece, PieceName};
 pub use reader::LogReader;
 pub use tail::{LogTail, TailRead};
+pub(crate) use time_search::TimeSearch;
 pub use transactions::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 
 pub(crate) const EPOCHS: &str = "epochs";

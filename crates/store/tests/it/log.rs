@@ -82,6 +82,44 @@ async fn a_time_that_the_log_has_twice_is_refused() {
     assert_eq!(f.end_of(RestoreTarget::Time(45_000)).await, Some(50));
 }
 
+/// The first epoch ends at 25, and its piece at `shipped`. The second epoch begins after 100 s.
+async fn after_an_outage(shipped: u64, inherited: &[(u64, u64)]) -> Fixture {
+    let f = Fixture::new().await;
+    f.ship(&history(&[], 1), 0..shipped).await;
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    let (second, from, mut marks) = (history(&[(1, 25)], 2), shipped.min(25), Marks::default());
+    for &(time_ms, offset) in inherited.iter().chain(&[(100_000, 40)]) {
+        marks.add(Mark { time_ms, offset });
+    }
+    f.store.write_history(&second).await.unwrap();
+    f.store.write_log(Epoch(2), from, log_bytes(&second, from..40), &marks).await.unwrap();
+    f
+}
+
+#[tokio::test]
+async fn a_time_in_an_outage_has_the_whole_epoch_before_it() {
+    // The next primary has the mark of the end, or the old primary has shipped a later mark.
+    for f in [after_an_outage(20, &[(30_000, 25)]).await, after_an_outage(30, &[]).await] {
+        for (time_ms, end) in [(29_999, 20), (30_000, 25), (99_999, 25), (100_000, 40)] {
+            assert_eq!(f.end_of(RestoreTarget::Time(time_ms)).await, Some(end), "at {time_ms}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_time_whose_marks_are_lost_is_refused_with_both_sides() {
+    for shipped in [20, 22, 25, 28] {
+        let f = after_an_outage(shipped, &[]).await;
+        for time_ms in [20_101, 99_999] {
+            let error = f.restore(RestoreTarget::Time(time_ms)).await.unwrap_err();
+            assert!(matches!(error, StoreError::UnmarkedTime { marked: 20, marked_ms: 20_000, end: 25 }));
+        }
+        for (time_ms, end) in [(19_999, 10), (20_100, 20), (100_000, 40)] {
+            assert_eq!(f.end_of(RestoreTarget::Time(time_ms)).await, Some(end), "at {time_ms}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn the_store_says_whether_it_reaches_further_than_a_copy() {
     let f = Fixture::new().await;

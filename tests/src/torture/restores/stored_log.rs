@@ -13,6 +13,9 @@ use crate::store::TestStore;
 /// A primary sleeps at least this long between a mark and its next look at the log, in milliseconds.
 const SAMPLE_INTERVAL_MS: u64 = 100;
 
+/// The marks of this many last milliseconds of an epoch may be those of a standby, which lags.
+const STANDBY_MARKS_MS: u64 = 3000;
+
 /// The number of a transaction has its epoch above this many bits.
 const COUNT_BITS: u32 = 40;
 
@@ -99,6 +102,7 @@ impl StoredLog {
         let before = if after.offset == offset { Some(after) } else { self.mark_at(after.time_ms - 1)? };
         let mut complete_ms = 0;
         if let Some(before) = before.filter(|before| before.offset <= offset)
+            && let Some(before) = self.last_complete_mark(before)?
             && let Some(earlier) = self.mark_at(before.time_ms - 1)?
         {
             let has_slept = self.is_one_epoch(earlier.offset, before.offset);
@@ -107,9 +111,28 @@ impl StoredLog {
         Ok(PositionTimes { complete_ms, reached_ms: after.time_ms })
     }
 
-    /// Whether the mark after this offset is of a later epoch.
-    pub(super) fn is_last_mark_of_epoch(&self, offset: u64) -> Result<bool> {
-        Ok(self.first_mark_from(offset + 1)?.is_some_and(|next| !self.is_one_epoch(offset, next.offset)))
+    /// The last mark up to `mark` that has all that was acknowledged when its offset was read: a mark of a
+    /// primary, or the end of an epoch.
+    fn last_complete_mark(&self, mark: Mark) -> Result<Option<Mark>> {
+        let end = self.epoch_ends().into_iter().find(|end| *end >= mark.offset);
+        let Some(end) = end.filter(|end| *end > mark.offset) else { return Ok(Some(mark)) };
+        match self.first_mark_from(end)?.filter(|last| last.offset == end) {
+            Some(last) => self.mark_at(mark.time_ms.min(last.time_ms - STANDBY_MARKS_MS)),
+            None => Ok(Some(mark)),
+        }
+    }
+
+    /// The last time before the first mark after the end of an epoch.
+    pub(super) fn end_of_outage(&self, end: u64) -> Result<Option<u64>> {
+        Ok(self.first_mark_from(end + 1)?.map(|next| next.time_ms - 1))
+    }
+
+    /// The two states of a time that no mark places. `None`: the time has one state.
+    pub(super) fn sides_of(&self, time_ms: u64) -> Option<[u64; 2]> {
+        match self.runtime.block_on(self.catalog.plan(&RestoreTarget::Time(time_ms))) {
+            Err(StoreError::UnmarkedTime { marked, end, .. }) => Some([marked, end]),
+            _ => None,
+        }
     }
 
     fn is_one_epoch(&self, one: u64, other: u64) -> bool {
@@ -131,6 +154,9 @@ impl StoredLog {
     fn mark_at(&self, time_ms: u64) -> Result<Option<Mark>> {
         let point = match self.runtime.block_on(self.catalog.plan(&RestoreTarget::Time(time_ms))) {
             Err(StoreError::OutsideWindows) => return Ok(None),
+            Err(StoreError::UnmarkedTime { marked, marked_ms, .. }) => {
+                return Ok(Some(Mark { time_ms: marked_ms, offset: marked }));
+            }
             plan => plan.with_context(|| format!("the mark at {time_ms}"))?.point,
         };
         Ok(point.time_ms.map(|time_ms| Mark { time_ms, offset: point.position.offset }))

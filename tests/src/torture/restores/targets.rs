@@ -18,10 +18,23 @@ pub(super) struct Target {
     pub(super) time_ms: Option<u64>,
     /// The offset at which the restore must end.
     pub(super) offset: u64,
+    /// For a time that must be refused: the two states that the refusal names. `offset` is the later one.
+    pub(super) sides: Option<[u64; 2]>,
 }
 
-/// Returns the random targets, and then those at the ends of epochs. Every third random target is a position.
-/// Half of these positions are `stamps`, if there are any, because only one list is right there.
+impl Target {
+    /// `offset` is where the restore must end, unless it is refused.
+    fn time(log: &StoredLog, time_ms: u64, offset: u64) -> Result<Self> {
+        let text = jiff::Timestamp::from_millisecond(time_ms.try_into()?)?.to_string();
+        let sides = log.sides_of(time_ms);
+        let offset = sides.map_or(offset, |[_, end]| end);
+        Ok(Self { kind: TargetKind::Time, text, time_ms: Some(time_ms), offset, sides })
+    }
+}
+
+/// Returns the random targets, and then those at the ends of epochs, with at least one time in an outage.
+/// Every third random target is a position. Half of these positions are `stamps`, if there are any, because
+/// only one list is right there.
 pub(super) fn choose(
     restores: Restores<'_>,
     seed: u64,
@@ -29,7 +42,7 @@ pub(super) fn choose(
     stamps: &[u64],
 ) -> Result<Vec<Target>> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let at = |kind, offset| Target { kind, text: log.format(offset), time_ms: None, offset };
+    let at = |kind, offset| Target { kind, text: log.format(offset), time_ms: None, offset, sides: None };
     let of_run = |offset: &u64| log.offsets.contains(offset);
     let mut stamps: Vec<u64> = stamps.iter().copied().filter(of_run).collect();
     let mut targets = Vec::new();
@@ -40,15 +53,21 @@ pub(super) fn choose(
             targets.push(at(TargetKind::Position, offset));
         } else {
             let time_ms = log.times.start() + random.next_u64() % (log.times.end() - log.times.start() + 1);
-            let text = jiff::Timestamp::from_millisecond(time_ms.try_into()?)?.to_string();
-            let offset = log.offset_at(time_ms)?;
-            targets.push(Target { kind: TargetKind::Time, text, time_ms: Some(time_ms), offset });
+            targets.push(Target::time(log, time_ms, log.offset_at(time_ms)?)?);
         }
     }
     let mut ends: Vec<u64> = log.epoch_ends().into_iter().filter(of_run).collect();
     ends.dedup();
     let chosen = std::iter::from_fn(|| take(&mut ends, &mut random));
-    for end in chosen.take(restores.epoch_ends.unwrap_or(usize::MAX)) {
+    let count = restores.epoch_ends.unwrap_or(usize::MAX);
+    for (number, end) in chosen.take(count.max(1)).enumerate() {
+        // The last moment of an outage has the whole epoch before it.
+        if let Some(time_ms) = log.end_of_outage(end)? {
+            targets.push(Target::time(log, time_ms, end)?);
+        }
+        if number == count {
+            break;
+        }
         let [before, after] = log.neighbours(end);
         let offsets = [before, Some(end), after].into_iter().flatten().filter(of_run);
         targets.extend(offsets.map(|offset| at(TargetKind::EpochEnd, offset)));
