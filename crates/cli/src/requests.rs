@@ -110,12 +110,10 @@ async fn first_estimate(
     status: &Status,
 ) -> CliResult<(Accepted, bool)> {
     let timeout = Duration::from_secs(args.options.timeout);
-    let answer =
-        wait::until_accepted(client, &estimate_request(args.to.clone(), false), None, timeout).await?;
-    if answer.estimate.is_some() {
-        return Ok((answer, false));
+    match wait::until_accepted(client, &estimate_request(args.to.clone(), false), None, timeout).await {
+        Err(ClientError::Refused(r)) if r.code == ErrorCode::NoMajority => print::note(&r.message),
+        answer => return Ok((answer?, false)),
     }
-    print::note(&answer.message);
     if !args.yes {
         confirm(status, "The remaining databases are started as standbys, to estimate the loss")?;
     }

@@ -36,7 +36,7 @@ pub(crate) async fn until_accepted(
     request: &Request,
     shown: Option<&NodeName>,
     timeout: Duration,
-) -> CliResult<Accepted> {
+) -> Result<Accepted, ClientError> {
     let (began, mut said) = (Instant::now(), String::new());
     let mut progress = None;
     loop {
@@ -47,7 +47,7 @@ pub(crate) async fn until_accepted(
                     said = r.message;
                 }
             }
-            answer => return Ok(answer?),
+            answer => return answer,
         }
         if let Some(node) = shown
             && let Ok(status) = client.status().await

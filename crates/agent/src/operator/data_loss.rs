@@ -52,12 +52,12 @@ pub(crate) async fn accept(
     if !is_majority {
         let read = read_positions(node, &mut present, to.as_ref(), consent != Consent::Nothing).await?;
         if let Some(name) = read.unread {
-            let message = format!(
+            // Without an estimate, an earlier command line would go on, and would not look at the store.
+            return Err(ApiError::no_majority(format!(
                 "{name} shows no position, so the loss is not known yet. To read its position, {name} must \
                  start its database as a standby, which receives no log until the node reaches a majority. A \
                  former primary of MariaDB may need a rebuild afterwards"
-            );
-            return Ok(Accepted { request: None, message, estimate: None });
+            )));
         }
         reasons = read.reasons;
     }
@@ -237,8 +237,8 @@ mod tests {
         t.engine.change(|seen| seen.position = None);
         t.node.inspect().await;
         let task = || t.node.reconciler.borrow().survivor.task;
-        let answer = accept(&t.node, None, None, Consent::Nothing).await.unwrap();
-        assert_eq!((answer.estimate, task()), (None, None));
+        let refusal = accept(&t.node, None, None, Consent::Nothing).await.unwrap_err();
+        assert_eq!((refusal.code, task()), (trine_api::ErrorCode::NoMajority, None));
         let refusal = accept(&t.node, None, None, Consent::ReadPositions).await.unwrap_err();
         assert!(refusal.code == trine_api::ErrorCode::NotYet && task().is_some(), "{refusal}");
     }

@@ -132,9 +132,14 @@ async fn conditions(
             ]
         }
         Request::AcceptDataLoss { node: to, .. } => {
-            let estimate = data_loss::accept(node, None, to.clone(), data_loss::Consent::Nothing).await;
-            warnings.extend(estimate.iter().map(|accepted| accepted.message.clone()));
-            let estimate = estimate.map(|_| ()).map_err(|e| e.message);
+            let answer = data_loss::accept(node, None, to.clone(), data_loss::Consent::Nothing).await;
+            let estimate = match answer {
+                Ok(accepted) => Ok(accepted.message),
+                // The request itself reads the positions that are missing.
+                Err(refusal) if refusal.code == trine_api::ErrorCode::NoMajority => Ok(refusal.message),
+                Err(refusal) => Err(refusal.message),
+            };
+            let estimate = estimate.map(|text| warnings.push(text));
             vec![check("No primary takes writes, and a node with a copy of the data answers", estimate)]
         }
     }

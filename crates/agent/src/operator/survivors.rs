@@ -77,7 +77,8 @@ pub(super) async fn read_positions(
                 *position = None;
                 missing.reasons.push(format!("{name}: {why}"));
             }
-            // An earlier version does not know the call.
+            // An earlier version does not know the call. Its node may have the most data all the same.
+            Err(_) if !may_seal && position.is_none() => missing.unread = Some(name.clone()),
             Err(error) => tracing::debug!(node = %name, %error, "the node does not read its position"),
         }
     }

@@ -68,8 +68,8 @@ pub enum Request {
         /// The new primary. `None`: the node with the most data.
         #[serde(default)]
         node: Option<NodeName>,
-        /// `false`: only estimate the data loss. Without a majority, the answer has no estimate if the
-        /// database of a node shows no position.
+        /// `false`: only estimate the data loss. Without a majority, the answer is
+        /// [`ErrorCode::NoMajority`] if the database of a node shows no position.
         #[serde(default)]
         confirm: bool,
         /// Whether such a node may start its database as a standby, and cut its replication, to read its
