@@ -45,6 +45,7 @@ mod store_copies;
 mod store_endurance;
 mod store_input;
 mod store_mysql;
+mod store_outages;
 mod store_verification;
 mod store_volume;
 mod survivor;
