@@ -16,6 +16,10 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the successor may take to receive the primary's log before a switchover begins.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The pauses between two checks of the successor's progress.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(8);
+
 /// The maximum amount of log, in bytes, that the successor may still have to apply. A standby applies this
 /// much in about one second, while clients wait for it.
 const MAX_REPLAY_LAG: u64 = 64 << 20;
@@ -123,11 +127,14 @@ async fn wait_for_standby(node: &Node, target: &NodeName, limit: Duration) -> Re
         return Err("the position of this primary is not known".to_owned());
     };
     let all = async {
+        // Clients may be waiting, and the standby's answer is usually under way.
+        let mut pause = FIRST_POLL_INTERVAL;
         loop {
             if seen.standbys.get(target).and_then(|s| s.flushed).is_some_and(|at| at >= end) {
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(MAX_POLL_INTERVAL);
             seen = node.inspect().await;
         }
     };

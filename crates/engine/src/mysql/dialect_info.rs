@@ -41,6 +41,8 @@ pub(super) struct DialectInfo {
     pub(super) ack_waits: [&'static str; 2],
     /// The table of connections.
     pub(super) process_list: &'static str,
+    /// The fastest statement that lists all connections. Its first columns are the id and the user.
+    pub(super) list_connections: &'static str,
     /// The `command` in that table of a connection that reads the binary log.
     pub(super) dump_command: &'static str,
     /// The statement that lets only the agent write to a read-only standby. Empty: the agent can write

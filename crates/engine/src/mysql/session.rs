@@ -138,6 +138,25 @@ impl MysqlSession {
         row.map_err(EngineError::mysql(action))
     }
 
+    /// Tells all other connections to end whose user is `chosen`. Does not wait for their end.
+    pub(super) async fn kill_others(
+        &mut self,
+        action: &'static str,
+        info: &DialectInfo,
+        chosen: impl Fn(&str) -> bool + Send,
+    ) -> Result<(), EngineError> {
+        let own = u64::from(self.conn.id());
+        for row in self.rows(action, info.list_connections).await? {
+            let (Some(id), Some(user)) = (column::<u64>(&row, 0), column::<String>(&row, 1)) else {
+                continue;
+            };
+            if id != own && chosen(&user) {
+                self.run_ignoring(action, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the value of a status variable.
     pub(super) async fn status(&mut self, action: &'static str, name: &str) -> Result<String, EngineError> {
         let row = self.row(action, &format!("show global status like {}", literal(name))).await?;

@@ -48,7 +48,7 @@ impl Mysql {
             // If both are stopped, the next start of either would delete the relay log.
             session.run("continue to apply the received log", self.info().start_applier).await?;
         }
-        if status.is_some() {
+        if status.is_some_and(|status| status.receiver != "No") {
             session.run("stop its receiver", self.info().stop_receiver).await?;
             while self.replication_status(session).await?.is_some_and(|s| s.receiver != "No") {
                 sleep(POLL_INTERVAL).await;

@@ -8,7 +8,7 @@
 
 use crate::EngineError;
 use crate::mysql::dialect::Dialect;
-use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, REPLICATION, USER, column, literal};
+use crate::mysql::session::{MysqlSession, REPLICATION, USER, literal};
 use crate::mysql::state::Mysql;
 
 pub(in crate::mysql) const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
@@ -103,16 +103,7 @@ impl Mysql {
             .await?;
         // Sessions that begin now are logged. All that began before are in this list, even if their login is
         // not complete.
-        let asked = format!(
-            "select id from {} where user not in ('{USER}', '{REPLICATION}', 'system user', \
-             'event_scheduler')",
-            self.info().process_list
-        );
-        for row in session.rows(ACTION, &asked).await? {
-            if let Some(id) = column::<u64>(&row, 0) {
-                session.run_ignoring(ACTION, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
-            }
-        }
-        Ok(())
+        let is_client = |user: &str| ![USER, REPLICATION, "system user", "event_scheduler"].contains(&user);
+        session.kill_others(ACTION, self.info(), is_client).await
     }
 }

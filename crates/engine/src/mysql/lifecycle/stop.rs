@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::common::files::remove_file;
 use crate::mysql::dialect::Dialect;
-use crate::mysql::session::{MysqlSession, NO_SUCH_THREAD, USER, column};
+use crate::mysql::session::{MysqlSession, USER, column};
 use crate::mysql::state::Mysql;
 use crate::{EngineError, ProcessState};
 
@@ -129,13 +129,7 @@ impl Mysql {
     /// The shutdown would end them too. But if MariaDB finds a session, it sleeps for 20 ms
     /// (`close_connections`, `sql/mysqld.cc`), and clients wait for the next primary meanwhile.
     async fn end_own_sessions(&self, mut session: MysqlSession) -> Result<(), EngineError> {
-        let list = self.info().process_list;
-        let asked = format!("select id from {list} where user = '{USER}' and id <> connection_id()");
-        let rows = session.rows("list its connections", &asked).await?;
-        for id in rows.iter().filter_map(|row| column::<u64>(row, 0)) {
-            let kill = format!("kill connection {id}");
-            session.run_ignoring("end a connection", &kill, NO_SUCH_THREAD).await?;
-        }
+        session.kill_others("end the agent's sessions", self.info(), |user| user == USER).await?;
         session.close().await;
         sleep(SESSION_END_PAUSE).await;
         Ok(())

@@ -49,6 +49,8 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
     unacknowledged_commits: "Rpl_semi_sync_master_no_tx",
     ack_waits: ["Rpl_semi_sync_master_tx_waits", "Rpl_semi_sync_master_tx_wait_time"],
     process_list: "information_schema.processlist",
+    // A query of `information_schema.processlist` creates a table on disk, which took up to 11 ms.
+    list_connections: "show processlist",
     dump_command: "Binlog Dump",
     // The agent's user can write to a read-only database: it has the privilege READ_ONLY ADMIN.
     allow_agent_writes: "",
