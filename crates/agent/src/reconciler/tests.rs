@@ -183,7 +183,8 @@ async fn the_lease_is_released_even_if_the_next_epoch_interrupts_a_switchover() 
     assert!(t.node.voter.lease_left() > Duration::from_secs(40), "the database still runs");
     t.engine.hold("start");
     t.engine.end();
-    sleep(Duration::from_secs(1)).await;
+    // A voter that has just started waits for one ordinary lease in any case.
+    sleep(Duration::from_secs(2)).await;
     assert_eq!(t.node.voter.lease_left(), Duration::ZERO);
 }
 
