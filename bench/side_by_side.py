@@ -60,9 +60,13 @@ class Cluster:
 
     def start(self):
         arguments = [f"--set=ports.{name}={self.first_port + n}" for n, name in enumerate(PORTS)]
+        if self.engine == "redis":
+            arguments += ["--engine=volume", "--set=preset=redis"]
+        else:
+            arguments.append(f"--engine={self.engine}")
         if self.engine == "mysql":
             arguments.append(f'--set=engine.bin_dir="{MYSQL}"')
-        self.trine("local", "up", "--engine", self.engine, *arguments)
+        self.trine("local", "up", *arguments)
         self.password = tomllib.loads((self.folder / "n1/secrets.toml").read_text())["app_password"]
         self.uri = f"postgresql://app:{self.password}@{HOST}:{self.port}/app?sslmode=disable"
         if self.engine == "postgres":
