@@ -327,6 +327,34 @@ fn what_readers_run_costs_a_standby_nothing(database: TestDatabase) {
     });
 }
 
+/// MariaDB lists a client that runs a procedure under the name of the procedure's definer.
+#[test]
+fn a_reader_with_the_agents_name_does_not_outlive_the_promotion() {
+    scenario_on(TestDatabase::Mariadb, "disguised", Options::local(), |s| {
+        let standby = s.cluster.wait_healthy()?.standbys()[0].clone();
+        let dir = &s.cluster.node(&standby).dir;
+        let (socket, password) = (dir.join("run/db/mysqld.sock"), SecretsFile::read(dir)?.app_password);
+        let open = || NodeSession::open(&socket, "app", Some(password.clone()));
+        let mut readers = Vec::new();
+        for _ in 0..4 {
+            let reader = open()?;
+            reader.rows("use app")?;
+            let spin = "while @@global.read_only do call trine.begin_session(); end while";
+            readers.push(std::thread::spawn(move || reader.rows(spin).is_ok()));
+        }
+        let observer = open()?;
+        wait_until("a reader to have the agent's name", SOON, || {
+            let disguised =
+                "select id from information_schema.processlist where user = 'trine' and db = 'trine'";
+            Ok(!observer.rows(disguised)?.is_empty())
+        })?;
+        s.cluster.trine_ok(&["switchover", "--to", &standby])?;
+        let survivors = readers.into_iter().filter_map(|reader| reader.join().ok()).filter(|ok| *ok).count();
+        ensure!(survivors == 0, "{survivors} sessions that are not logged can write to the primary");
+        s.cluster.wait_healthy().map(drop)
+    });
+}
+
 /// Runs a statement on a standby, which the agent interrupts if it is in a deadlock with the applier.
 fn is_interrupted(reader: &NodeSession, statement: &str) -> Result<bool> {
     match reader.rows(statement) {

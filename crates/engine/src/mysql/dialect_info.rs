@@ -41,7 +41,7 @@ pub(super) struct DialectInfo {
     pub(super) ack_waits: [&'static str; 2],
     /// The table of connections.
     pub(super) process_list: &'static str,
-    /// The fastest statement that lists all connections. Its first columns are the id and the user.
+    /// The fastest statement that lists all connections. It has the columns of `show processlist`.
     pub(super) list_connections: &'static str,
     /// The `command` in that table of a connection that reads the binary log.
     pub(super) dump_command: &'static str,

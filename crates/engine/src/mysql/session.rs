@@ -28,6 +28,16 @@ pub(super) const NO_SUCH_THREAD: u16 = 1094;
 /// How long a login may take. After this time, the database counts as one that does not answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A connection, as the database lists it.
+#[derive(Debug)]
+pub(super) struct ListedConnection {
+    pub(super) id: u32,
+    /// While a connection runs a stored procedure, this is the procedure's definer.
+    pub(super) user: String,
+    /// Whether the connection waits for its client's next statement.
+    pub(super) is_idle: bool,
+}
+
 /// A connection to the database. Dropping it closes it, even during a statement.
 #[derive(Debug)]
 pub(super) struct MysqlSession {
@@ -138,19 +148,21 @@ impl MysqlSession {
         row.map_err(EngineError::mysql(action))
     }
 
-    /// Tells all other connections to end whose user is `chosen`. Does not wait for their end.
+    /// Tells all other connections that are `chosen` to end. Does not wait for their end.
     pub(super) async fn kill_others(
         &mut self,
         action: &'static str,
         info: &DialectInfo,
-        chosen: impl Fn(&str) -> bool + Send,
+        chosen: impl Fn(&ListedConnection) -> bool + Send,
     ) -> Result<(), EngineError> {
-        let own = u64::from(self.conn.id());
         for row in self.rows(action, info.list_connections).await? {
-            let (Some(id), Some(user)) = (column::<u64>(&row, 0), column::<String>(&row, 1)) else {
-                continue;
+            // A name may have any character set. No connection must escape because of its name.
+            let text = |at: usize| {
+                String::from_utf8_lossy(&column::<Vec<u8>>(&row, at).unwrap_or_default()).into_owned()
             };
-            if id != own && chosen(&user) {
+            let id: u32 = column(&row, 0).ok_or(EngineError::Unreadable { action })?;
+            let connection = ListedConnection { id, user: text(1), is_idle: text(4) == "Sleep" };
+            if id != self.conn.id() && chosen(&connection) {
                 self.run_ignoring(action, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
             }
         }

@@ -43,6 +43,7 @@ impl Mysql {
             return failed(why);
         }
         self.stop_following(&mut session).await?;
+        self.kill_disguised_sessions(&mut session).await?;
         session.run("stop acknowledging commits", &self.info().set_acknowledging(false)).await?;
         if !self.info().allow_agent_writes.is_empty() {
             session.run("accept writes from the agent", self.info().allow_agent_writes).await?;

@@ -8,7 +8,7 @@
 
 use crate::EngineError;
 use crate::mysql::dialect::Dialect;
-use crate::mysql::session::{MysqlSession, REPLICATION, USER, literal};
+use crate::mysql::session::{ListedConnection, MysqlSession, REPLICATION, USER, literal};
 use crate::mysql::state::Mysql;
 
 pub(in crate::mysql) const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
@@ -37,6 +37,11 @@ pub(in crate::mysql) fn statements(dialect: Dialect) -> Vec<String> {
          on duplicate key update execute_priv = 'Y'"
             .into(),
     ]
+}
+
+/// Returns whether a connection belongs to the replication, or to the database itself.
+fn is_internal(connection: &ListedConnection) -> bool {
+    [REPLICATION, "system user", "event_scheduler"].contains(&connection.user.as_str())
 }
 
 impl Mysql {
@@ -103,7 +108,27 @@ impl Mysql {
             .await?;
         // Sessions that begin now are logged. All that began before are in this list, even if their login is
         // not complete.
-        let is_client = |user: &str| ![USER, REPLICATION, "system user", "event_scheduler"].contains(&user);
-        session.kill_others(ACTION, self.info(), is_client).await
+        session.kill_others(ACTION, self.info(), |other| other.user != USER && !is_internal(other)).await
+    }
+
+    /// At the promotion: ends the clients' sessions that could hide from [`Self::kill_unlogged_sessions`].
+    ///
+    /// While a client runs `trine.begin_session`, MariaDB lists the client under the agent's name. Later the
+    /// agent can't tell such a client from a copy for a standby, which must go on. Now there is no such copy,
+    /// and the endpoints send no new clients until the barrier has passed.
+    pub(in crate::mysql) async fn kill_disguised_sessions(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<(), EngineError> {
+        if self.config.dialect != Dialect::MariaDb {
+            return Ok(());
+        }
+        let process = self.database_pid()?;
+        // An idle connection is listed under its own name.
+        let is_agent = |other: &ListedConnection| {
+            (other.user == USER && other.is_idle) || self.agent_sessions.contains(process, other.id)
+        };
+        let is_client = |other: &ListedConnection| !is_agent(other) && !is_internal(other);
+        session.kill_others("end the sessions that began on a standby", self.info(), is_client).await
     }
 }

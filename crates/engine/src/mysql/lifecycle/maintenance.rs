@@ -30,6 +30,8 @@ struct Maintenance {
     /// Whether the accounts were repaired before the epoch had begun. Then the standbys do not have these
     /// repairs yet.
     unlogged: bool,
+    /// Whether the procedure `trine.begin_session` was found or created in this epoch.
+    has_procedure: bool,
     /// Whether the epoch has begun and the scheduled events run.
     events: bool,
 }
@@ -119,14 +121,17 @@ impl Maintenance {
         if begun {
             engine.restore_epochs(&mut session, epoch).await?;
         }
-        if begun && !self.events {
-            if let Err(error) = engine.create_begin_session().await {
-                tracing::warn!(
+        if begun && !self.has_procedure {
+            match engine.create_begin_session().await {
+                Ok(()) => self.has_procedure = true,
+                Err(error) => tracing::warn!(
                     error = %error.chain(),
                     "can't create trine.begin_session: statements of readers on a standby may make a new \
                      copy necessary"
-                );
+                ),
             }
+        }
+        if begun && !self.events {
             engine.start_events(&mut session).await?;
             self.events = true;
         }

@@ -129,7 +129,7 @@ impl Mysql {
     /// The shutdown would end them too. But if MariaDB finds a session, it sleeps for 20 ms
     /// (`close_connections`, `sql/mysqld.cc`), and clients wait for the next primary meanwhile.
     async fn end_own_sessions(&self, mut session: MysqlSession) -> Result<(), EngineError> {
-        session.kill_others("end the agent's sessions", self.info(), |user| user == USER).await?;
+        session.kill_others("end the agent's sessions", self.info(), |other| other.user == USER).await?;
         session.close().await;
         sleep(SESSION_END_PAUSE).await;
         Ok(())

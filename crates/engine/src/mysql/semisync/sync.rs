@@ -151,8 +151,8 @@ impl Mysql {
             session.run("name the epoch's first transaction", &name).await?;
         }
         // If the table has lost rows, the first of these statements is the epoch's first transaction.
-        for statement in restore {
-            session.run("restore the table trine.epoch", &statement).await?;
+        for statement in &restore {
+            session.run("restore the table trine.epoch", statement).await?;
             if first && let Some(rest) = self.automatic_gtid() {
                 session.run("name the rest of the epoch", rest).await?;
             }
@@ -168,6 +168,10 @@ impl Mysql {
             if !done {
                 session.run("commit the barrier", &mark).await?;
             }
+        }
+        if !restore.is_empty() {
+            // The procedure is in the same database as the table.
+            self.create_begin_session().await?;
         }
         // A wait that somebody has ended looks like one that an acknowledgement has ended. But the database
         // counts commits without an acknowledgement.

@@ -48,7 +48,7 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
     unacknowledged_commits: "Rpl_semi_sync_source_no_tx",
     ack_waits: ["Rpl_semi_sync_source_tx_waits", "Rpl_semi_sync_source_tx_wait_time"],
     process_list: "information_schema.processlist",
-    list_connections: "select id, user from information_schema.processlist",
+    list_connections: "select id, user, host, db, command from information_schema.processlist",
     dump_command: "Binlog Dump GTID",
     allow_agent_writes: "set global super_read_only = OFF",
     allow_writes: "set global read_only = OFF",
