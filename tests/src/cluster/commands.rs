@@ -33,7 +33,8 @@ impl Cluster {
     pub fn trine(&self, arguments: &[&str]) -> Result<Output> {
         let mut c = self.command();
         c.args(arguments);
-        let api_nodes = self.api_nodes.lock().unwrap();
+        // A copy: the lock must not keep a second thread from running a command.
+        let api_nodes = self.api_nodes.lock().unwrap().clone();
         if self.topology == Topology::Local && api_nodes.is_empty() {
             c.arg("--dir").arg(&self.dir);
         } else {
