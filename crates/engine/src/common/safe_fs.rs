@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rustix::fs::{self, AtFlags, CWD, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{self, AtFlags, CWD, FileType, Gid, Mode, OFlags, RenameFlags, Uid};
 use rustix::io::Errno;
 
 /// A path with more links than this is taken for a loop.
@@ -115,6 +115,8 @@ fn chown(file: &OwnedFd, owner: Owner) -> io::Result<()> {
 }
 
 /// Creates a new file, open for writing. An existing file is replaced.
+///
+/// For a moment, the file belongs to the agent's user. So a running database must not look for this name.
 pub(crate) fn create(path: &Path, mode: u32, owner: Owner) -> io::Result<File> {
     let (folder, name) = open_parent(path)?;
     create_in(&folder, name, mode, owner)
@@ -132,14 +134,19 @@ fn create_in(folder: &OwnedFd, name: &OsStr, mode: u32, owner: Owner) -> io::Res
     Ok(file.into())
 }
 
+/// Returns a name beside `name` that no other call gets: the same file may be written twice at the same time.
+fn temporary_name(name: &OsStr) -> OsString {
+    static COUNTER: AtomicU64 = AtomicU64::new(0);
+    let mut fresh = name.to_owned();
+    fresh.push(format!(".trine-new-{}-{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
+    fresh
+}
+
 /// Writes a whole file atomically: whatever happens, the file has either the old or the new content. If
 /// `durable` is set, the new content survives a power loss.
 pub(crate) fn write(path: &Path, content: &[u8], mode: u32, owner: Owner, durable: bool) -> io::Result<()> {
-    static COUNTER: AtomicU64 = AtomicU64::new(0);
     let (folder, name) = open_parent(path)?;
-    // The same file may be written twice at the same time.
-    let mut fresh = name.to_owned();
-    fresh.push(format!(".trine-new-{}-{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
+    let fresh = temporary_name(name);
     let done = (|| {
         let mut file = create_in(&folder, &fresh, mode, owner)?;
         file.write_all(content)?;
@@ -214,14 +221,28 @@ pub(crate) fn change_owner(path: &Path, owner: Owner) -> io::Result<()> {
 }
 
 /// Creates an empty file, unless the name already exists.
+///
+/// The file gets its name only when it has its owner. A running PostgreSQL looks for history files at any
+/// moment, and ends if it may not read one.
 pub(crate) fn create_missing(path: &Path, mode: u32, owner: Owner) -> io::Result<()> {
     let (folder, name) = open_parent(path)?;
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    match fs::openat(&folder, name, flags, Mode::from_raw_mode(mode)) {
-        Ok(file) => chown(&file, owner),
-        Err(Errno::EXIST) => Ok(()),
-        Err(e) => Err(e.into()),
+    if fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
+        return Ok(());
     }
+    let fresh = temporary_name(name);
+    let done = create_in(&folder, &fresh, mode, owner).and_then(|_| {
+        let named = match fs::renameat_with(&folder, &fresh, &folder, name, RenameFlags::NOREPLACE) {
+            // NFS and older versions of ZFS do not know the flag. A hard link replaces nothing either.
+            Err(Errno::INVAL) => fs::linkat(&folder, &fresh, &folder, name, AtFlags::empty()),
+            other => other,
+        };
+        match named {
+            Ok(()) | Err(Errno::EXIST) => Ok(()),
+            Err(e) => Err(e.into()),
+        }
+    });
+    let _ = fs::unlinkat(&folder, &fresh, AtFlags::empty());
+    done
 }
 
 /// Copies a file, durably.
@@ -333,6 +354,37 @@ mod tests {
         assert_eq!(std::fs::metadata(&to).unwrap().mode() & 0o777, 0o600);
     }
 
+    /// The database waits for each name, as a standby waits for the history file of the next timeline.
+    #[test]
+    fn a_missing_file_appears_with_its_owner() {
+        const FILES: usize = 2000;
+        let site = Fixture::new();
+        let at = |number: usize| site.theirs.join(number.to_string());
+        let (next, waiting) = std::sync::mpsc::sync_channel(0);
+        let owners: Vec<u32> = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for number in waiting {
+                    create_missing(&at(number), 0o600, Some((OTHER, OTHER))).unwrap();
+                }
+            });
+            let first_owner = move |number| {
+                next.send(number).unwrap();
+                loop {
+                    match std::fs::metadata(at(number)) {
+                        Ok(file) => return file.uid(),
+                        Err(_) => std::thread::yield_now(),
+                    }
+                }
+            };
+            (0..FILES).map(first_owner).collect()
+        });
+        assert_eq!(owners.iter().filter(|owner| **owner != OTHER).count(), 0, "files of another owner");
+        std::fs::write(at(0), "written").unwrap();
+        create_missing(&at(0), 0o600, Some((OTHER, OTHER))).unwrap();
+        assert_eq!(read(&at(0)).unwrap(), b"written");
+        assert_eq!(std::fs::read_dir(&site.theirs).unwrap().count(), FILES, "a temporary file is left");
+    }
+
     #[test]
     fn links_of_another_user_lead_nowhere() {
         let site = Fixture::new();
@@ -380,7 +432,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
-                    fs::renameat_with(CWD, at("sub"), CWD, at("link"), fs::RenameFlags::EXCHANGE).unwrap();
+                    fs::renameat_with(CWD, at("sub"), CWD, at("link"), RenameFlags::EXCHANGE).unwrap();
                 }
             });
             // Repeat until both results have occurred often enough.
