@@ -9,6 +9,7 @@
 //! | `links/N` | a hard link to the file number N. The link finds the file whatever its name is |
 //! | `scratch` | the files, while an engine turns them into a copy |
 //! | `copy` | the files afterwards |
+//! | `new` | a new file or folder, until it has its owner |
 //! | `progress.json` | the [`HydrationProgress`] |
 //! | `hydrated` | exists when nothing is missing |
 
@@ -98,6 +99,10 @@ impl CloneFolder {
 
     pub(crate) fn journal(&self) -> PathBuf {
         self.path.join("journal")
+    }
+
+    pub(crate) fn new_entry(&self) -> PathBuf {
+        self.path.join("new")
     }
 
     pub(crate) fn links(&self) -> PathBuf {

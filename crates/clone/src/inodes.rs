@@ -37,11 +37,13 @@ pub(crate) struct Inodes {
     root: Arc<DiskFile>,
     /// Each file, with the number of answers that have named it.
     known: Mutex<HashMap<u64, (Arc<DiskFile>, u64)>>,
+    /// Held while an entry is created: each new entry has the same name at first.
+    creating: Mutex<()>,
 }
 
 impl Inodes {
     pub(crate) fn new(files: Arc<SparseFiles>, root: DiskFile) -> Self {
-        Self { files, root: Arc::new(root), known: Mutex::default() }
+        Self { files, root: Arc::new(root), known: Mutex::default(), creating: Mutex::default() }
     }
 
     pub(crate) fn get(&self, number: INodeNo) -> io::Result<Arc<DiskFile>> {
@@ -118,6 +120,9 @@ impl Inodes {
     }
 
     /// Creates a file, a folder or a socket, with the mode and the owner in `new`.
+    ///
+    /// The entry gets its name only when it has its owner. Otherwise a crash would leave an entry of root,
+    /// which the database can't use.
     pub(crate) fn create(
         &self,
         (parent, name): (INodeNo, &OsStr),
@@ -125,16 +130,28 @@ impl Inodes {
         new: &NewAttributes,
     ) -> io::Result<FileAttr> {
         let parent = self.get(parent)?;
+        let (_creating, fresh) = (lock(&self.creating), self.files.folder.new_entry());
+        // An error or a crash may have left an empty file or folder.
+        if fs::unlink(&fresh) == Err(Errno::ISDIR) {
+            fs::rmdir(&fresh)?;
+        }
         match kind {
-            fs::FileType::Directory => fs::mkdirat(&parent.file, name, Mode::RWXU)?,
+            fs::FileType::Directory => fs::mkdir(&fresh, Mode::RWXU)?,
             fs::FileType::RegularFile | fs::FileType::Socket => {
-                fs::mknodat(&parent.file, name, kind, Mode::RUSR | Mode::WUSR, 0)?;
+                fs::mknodat(CWD, &fresh, kind, Mode::RUSR | Mode::WUSR, 0)?;
             }
             _ => return Err(Errno::PERM.into()),
         }
+        let file = Arc::new(DiskFile::open(CWD, fresh.as_os_str())?);
+        self.set_attributes(
+            &file,
+            &NewAttributes { uid: new.uid, gid: new.gid, ..NewAttributes::default() },
+        )?;
+        // This replaces nothing: the kernel has locked the parent, and has found no such name.
+        fs::renameat(CWD, &fresh, &parent.file, name)?;
         self.files.note(&parent, Change::Metadata);
-        let file = Arc::new(DiskFile::open(&parent.file, name)?);
-        self.set_attributes(&file, new)?;
+        // The mode comes last, because only root may move a folder that is not writable.
+        self.set_attributes(&file, &NewAttributes { mode: new.mode, ..NewAttributes::default() })?;
         self.remember(file)
     }
 

@@ -26,7 +26,7 @@ pub(crate) enum Change {
 /// All changes of content pass through this type. Each method may block.
 #[derive(Debug)]
 pub(crate) struct SparseFiles {
-    folder: CloneFolder,
+    pub(crate) folder: CloneFolder,
     pub(crate) layout: BackupLayout,
     /// One for each entry of the layout.
     files: Vec<SparseFile>,
