@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
+use trine_clone::CloneFolder;
 use trine_consensus::{ConsensusConfig, Membership, RaftConsensus, StartMode};
 use trine_engine::{CopyState, Engine, Inspection, ProcessState};
 use trine_metrics::{HostReader, Metrics, SeriesHistory};
@@ -35,8 +36,8 @@ use crate::node::{
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
-    run_availability_monitor, run_disk_space_monitor, run_event_writer, run_inspector, run_kept_data_cleanup,
-    run_metrics, run_reachability_checks, run_reporter,
+    run_availability_monitor, run_clone_monitor, run_disk_space_monitor, run_event_writer, run_inspector,
+    run_kept_data_cleanup, run_metrics, run_reachability_checks, run_reporter,
 };
 use crate::operator::{drill_database, run_drills, run_verifier, status};
 use crate::peers::PeerEngines;
@@ -225,6 +226,7 @@ pub async fn start(
         progress: watch::channel(trine_engine::Progress::default()).0,
         verification: watch::channel(None).0,
         verify_now: Notify::new(),
+        clone_problem: watch::channel(None).0,
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
         store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
@@ -280,6 +282,10 @@ pub async fn start(
     task("replicas", Box::pin(run_replicas(node.clone(), api.clone())));
     if let Some(claim) = node.claim.clone() {
         task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));
+    }
+    let clone = CloneFolder::of_node(&node.config.dir);
+    if clone.exists() {
+        task("clone", Box::pin(never_ends(run_clone_monitor(node.clone(), clone))));
     }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config)));
     task("metrics", Box::pin(run_metrics(node.clone(), api, host, status)));

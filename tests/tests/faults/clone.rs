@@ -191,8 +191,18 @@ fn an_outage_delays_a_read_and_damage_fails_it() -> Result<()> {
     let clone = parent.clone_with("clone", &[])?;
     // The catalogs for the query are fetched here.
     run(&clone, &format!("explain {COLD}"))?;
-    let has_problem =
-        |text: &str| Ok(hydration(&clone)?["problem"].as_str().is_some_and(|p| p.contains(text)));
+    ensure!(clone.status()?.health == "healthy", "{}", clone.describe());
+    let has_problem = |text: &str| {
+        // The exit codes say that something is wrong.
+        let says = |command| {
+            let output = clone.trine(&[command, "--json"])?;
+            anyhow::Ok(String::from_utf8_lossy(&output.stdout).contains(text))
+        };
+        Ok(hydration(&clone)?["problem"].as_str().is_some_and(|p| p.contains(text))
+            && clone.status()?.health == "degraded"
+            && says("status")?
+            && says("doctor")?)
+    };
 
     let mut packs = files_below(&folder.join("data"));
     packs.retain(|path| path.to_string_lossy().contains("/pack-"));

@@ -135,6 +135,8 @@ pub(crate) struct Node {
     pub(crate) verification: watch::Sender<Option<trine_api::VerificationStatus>>,
     /// Starts a comparison of the copies' content.
     pub(crate) verify_now: Notify,
+    /// Set while this node is a clone that can't fetch missing data: a text for people.
+    pub(crate) clone_problem: watch::Sender<Option<String>>,
     /// Set while there is too little room on the disk: a text for people.
     pub(crate) low_disk_space: watch::Sender<Option<String>>,
     /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for

@@ -1,6 +1,7 @@
 //! Observes this node, and reports to the controller and to people.
 
 mod availability;
+mod clone_progress;
 mod disk_space;
 mod events;
 mod kept_data;
@@ -13,6 +14,7 @@ mod sessions;
 mod tests;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
+pub(crate) use clone_progress::{clone_finding, run_clone_monitor};
 pub(crate) use disk_space::run_disk_space_monitor;
 pub(crate) use events::{EventsRequest, events_after, events_for_peer, run_event_writer};
 pub(crate) use kept_data::{KeptEntry, kept_entries, run_kept_data_cleanup};

@@ -28,12 +28,14 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let alarm =
         if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };
     let claim = node.claim.as_ref().and_then(|claim| claim.problem());
+    let clone = node.clone_problem.borrow().clone();
     let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
         .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
     let all = [
         // This causes many of the others.
         (ProblemKind::Disk, disk.as_ref()),
         (ProblemKind::Store, claim.as_ref()),
+        (ProblemKind::Store, clone.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
@@ -54,9 +56,12 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
     use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Store};
     let seen = node.inspection.borrow().clone();
     let reconciler = node.reconciler.borrow().clone();
+    let claim = node.claim.as_ref().and_then(|claim| claim.problem());
+    let claim = claim.map(|text| shorten(&strip_os_error_codes(&text), MAX_TEXT_BYTES));
     let is_new = |problem: &NodeProblem| {
-        // These kinds have findings of their own.
-        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
+        // These kinds have findings of their own. The claim of a group of one has none.
+        (!matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
+            || Some(&problem.text) == claim.as_ref())
             && !found.iter().any(|finding| finding.places.contains(&problem.text))
     };
     let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);

@@ -95,6 +95,7 @@ impl TestNode {
             progress: watch::Sender::default(),
             verification: watch::Sender::default(),
             verify_now: Notify::new(),
+            clone_problem: watch::Sender::default(),
             low_disk_space: watch::Sender::default(),
             store: crate::node::StoreState::default(),
             replicas: ReplicaRegistry::new(&config, Arc::new(NoNetwork)),

@@ -1,0 +1,49 @@
+//! Watches whether a clone gets the data that it still lacks. Another process serves the clone's files, and
+//! writes its progress to a file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trine_clone::CloneFolder;
+use trine_engine::{Finding, Severity};
+use trine_platform::{Blocking, error_chain, strip_os_error_codes};
+
+use crate::node::Node;
+
+/// The time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps [`Node::clone_problem`] current. Returns when the clone has all of its data.
+pub(crate) async fn run_clone_monitor(node: Arc<Node>, folder: CloneFolder) {
+    loop {
+        let folder = folder.clone();
+        let progress =
+            Blocking::Threads.run(move || (!folder.is_hydrated()).then(|| folder.progress())).await;
+        let problem = match &progress {
+            None => None,
+            Some(Ok(progress)) => progress.problem.clone(),
+            Some(Err(error)) => Some(error_chain(error)),
+        };
+        let text = problem.map(|why| format!("the clone can't fetch data from its parent's store: {why}"));
+        if node.clone_problem.send_replace(text.clone()) != text {
+            node.report_now.notify_one();
+        }
+        if progress.is_none() {
+            return;
+        }
+        node.ticks.wait(CHECK_INTERVAL).await;
+    }
+}
+
+/// A finding of `trine doctor` about a clone that does not get its data.
+pub(crate) fn clone_finding(node: &Node) -> Option<Finding> {
+    node.clone_problem.borrow().as_deref().map(|problem| Finding {
+        severity: Severity::Warning,
+        what: "a clone does not get its data".to_owned(),
+        places: vec![strip_os_error_codes(problem)],
+        more: 0,
+        why: "A query that needs missing data waits while the store is down, and fails if a pack is damaged."
+            .to_owned(),
+        remedy: "repair the parent's store. `trine clone status` shows how much is missing.".to_owned(),
+    })
+}
