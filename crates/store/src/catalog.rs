@@ -3,8 +3,9 @@
 use serde::Serialize;
 use trine_protocol::Position;
 
+use crate::base::DATA;
 use crate::inventory::Inventory;
-use crate::log::{Cover, PieceName, PieceSpan, TimeSearch};
+use crate::log::{Cover, PARTS, PieceName, PieceSpan, TimeSearch};
 use crate::{BackupVerification, Descriptor, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
 
 /// The content of a store at one time, without what has expired.
@@ -22,6 +23,9 @@ pub struct Catalog {
     pub damaged: Vec<StoreError>,
     /// The size of all pieces in the storage, in bytes. Pieces count until they are deleted.
     pub log_stored_bytes: u64,
+    /// The size of all packs and indexes in the storage, in bytes. Only
+    /// [`read_with_sizes`](Self::read_with_sizes) sets it.
+    pub data_stored_bytes: u64,
 }
 
 /// A state of the database.
@@ -78,6 +82,20 @@ impl Catalog {
         Ok(Self { damaged, log_stored_bytes, ..Self::new(store, inventory, pieces).await? })
     }
 
+    /// Like [`read`](Self::read), and also lists the packs, the indexes and the parts of large transactions.
+    /// A pack can outlive the backup that has stored it, so the manifests do not know the size of the store.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub async fn read_with_sizes(store: &Store) -> Result<Self, StoreError> {
+        let mut this = Self::read(store).await?;
+        for (folder, bytes) in [(DATA, &mut this.data_stored_bytes), (PARTS, &mut this.log_stored_bytes)] {
+            let objects = store.list(folder, "").await?;
+            *bytes = objects.iter().map(|object| object.size).fold(*bytes, u64::saturating_add);
+        }
+        Ok(this)
+    }
+
     /// Completes a catalog whose `pieces` were listed after the `inventory`.
     pub(crate) async fn new(
         store: &Store,
@@ -103,6 +121,7 @@ impl Catalog {
             inventory,
             damaged: Vec::new(),
             log_stored_bytes: 0,
+            data_stored_bytes: 0,
         })
     }
 

@@ -28,6 +28,7 @@ impl CatalogView<'_> {
             holds: catalog.holds().map(Self::hold).collect(),
             last_verified: catalog.last_verified().map(|(backup, _)| backup.id.to_string()),
             log_stored_bytes: catalog.log_stored_bytes,
+            data_stored_bytes: catalog.data_stored_bytes,
             damaged: catalog.damaged.iter().map(|error| error_chain(error)).collect(),
         }
     }

@@ -80,7 +80,7 @@ async fn content(node: &Node, since_ms: u64) -> Result<Arc<StoreContent>, ApiErr
         list: BackupList { cluster, series, ..BackupList::default() },
     };
     let read = async move {
-        let catalog = match Catalog::read(&store).await {
+        let catalog = match Catalog::read_with_sizes(&store).await {
             Err(StoreError::NothingRestorable) => None,
             read => Some(read.map_err(failed)?),
         };

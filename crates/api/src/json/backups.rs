@@ -36,8 +36,11 @@ pub struct BackupList {
     pub holds: Vec<HoldView>,
     /// The id of the newest backup that was verified and can be restored.
     pub last_verified: Option<String>,
-    /// The size of the log's pieces in the store, in bytes. The parts of large transactions do not count.
+    /// The size of the log in the store, in bytes.
     pub log_stored_bytes: u64,
+    /// The size of all blocks and indexes in the store, in bytes. Those of expired backups count, too.
+    #[serde(default)]
+    pub data_stored_bytes: u64,
     /// Why objects can't be read: one text for each object.
     pub damaged: Vec<String>,
 }

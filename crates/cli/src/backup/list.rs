@@ -15,7 +15,7 @@ use crate::{local_time, print};
 /// `trine backup list`.
 pub(super) async fn list(args: &StoreArgs) -> CliResult {
     let store = open(args).await?;
-    let catalog = Catalog::read(&store).await?;
+    let catalog = Catalog::read_with_sizes(&store).await?;
     if args.json {
         print::json(&CatalogView(&catalog).list());
         return Ok(());
@@ -41,6 +41,8 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
         ));
         backup.damage.iter().for_each(|damage| print::line(format!("  ! {damage}")));
     }
+    let (data, log) = (print::bytes(catalog.data_stored_bytes), print::bytes(catalog.log_stored_bytes));
+    print::line(format!("\nthe store has {data} of base backups, and {log} of log"));
     for hold in catalog.holds() {
         let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
         print::line(format!("the hold {} keeps {kept}", hold.name));

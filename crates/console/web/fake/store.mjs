@@ -96,6 +96,7 @@ export class FakeStore {
             backups: this.backups,
             holds: this.holds,
             last_verified: this.backups.findLast(({ verified }) => verified)?.id ?? null,
+            data_stored_bytes: this.backups.reduce((all, backup) => all + backup.stored_bytes * 1.05, 0),
             log_stored_bytes: this.windows.length > 0 ? 6.4e9 : 2e6,
             damaged: this.damaged,
         };

@@ -23,6 +23,7 @@ pub(crate) use piece::{Piece, PieceName};
 pub use reader::LogReader;
 pub use tail::{LogTail, TailRead};
 pub(crate) use time_search::TimeSearch;
+pub(crate) use transactions::PARTS;
 pub use transactions::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 
 pub(crate) const EPOCHS: &str = "epochs";

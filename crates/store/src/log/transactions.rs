@@ -19,7 +19,7 @@ use crate::{Store, StoreError};
 pub const MAX_PIECE_TRANSACTIONS: u64 = 4096;
 
 /// The folder of the parts: `parts/PIECE/UPLOAD-N`.
-const PARTS: &str = "parts";
+pub(crate) const PARTS: &str = "parts";
 
 /// A transaction, as one node has logged it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -205,7 +205,9 @@ async fn a_chain_goes_on_for_ever_and_the_store_stops_growing() {
         "the full backup has stayed"
     );
     assert_eq!(names.iter().filter(|name| name.contains("/index-")).count(), 5, "{names:#?}");
-    assert_eq!(Catalog::read(&f.store).await.unwrap().verify(&|_| {}).await.problems, [""; 0]);
+    let catalog = Catalog::read_with_sizes(&f.store).await.unwrap();
+    assert_eq!(catalog.data_stored_bytes, data_bytes() as u64);
+    assert_eq!(catalog.verify(&|_| {}).await.problems, [""; 0]);
 }
 
 #[tokio::test]

@@ -17,10 +17,12 @@ export function Sizes({ catalog }: { catalog: Catalog }) {
             (total, backup) => total + (backup.kind === kind ? backup.stored_bytes : 0),
             0,
         );
+    const listed = sum("full") + sum("incremental") + sum("named");
     const sizes: [string, number][] = [
         ["Full", sum("full")],
         ["Incremental", sum("incremental")],
         ["Named", sum("named")],
+        ["Other", Math.max(0, (catalog.data_stored_bytes ?? 0) - listed)],
         ["Log", catalog.log_stored_bytes],
     ];
     const total = sizes.reduce((all, [, size]) => all + size, 0);
@@ -28,7 +30,8 @@ export function Sizes({ catalog }: { catalog: Catalog }) {
         <Section title="Size by kind" aside={<span class="number">{bytes(total)}</span>}>
             <Bars rows={sizes} format={bytes} />
             <p class="quiet">
-                Compressed. Backups that have left the list may take space for some days more.
+                Compressed. “Other” is the indexes, and the blocks of backups that have left the list. These
+                blocks stay while a newer backup uses them.
             </p>
         </Section>
     );

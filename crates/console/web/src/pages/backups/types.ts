@@ -35,6 +35,8 @@ export interface Catalog {
     holds: Hold[];
     last_verified: string | null;
     log_stored_bytes: number;
+    /** An earlier version does not send this. */
+    data_stored_bytes?: number;
     damaged: string[];
 }
 
