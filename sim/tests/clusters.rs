@@ -62,6 +62,29 @@ fn a_copy_that_does_not_answer_is_cut_off_before_it_is_made_anew() {
     }
 }
 
+/// The third node lags, and the primary loses its disks. The second node has all commits, but replays them
+/// slowly. A person who chooses the second node loses nothing, although the third node seals
+/// first. The same run loses commits if the person chooses the third node.
+#[test]
+fn an_election_with_accepted_loss_waits_for_the_chosen_node() {
+    let loses = |seed, chosen| {
+        let steps = [
+            step(100, 12_000, Fault::SlowReplay(TargetNode::Node(1))),
+            step(500, 6000, Fault::ReplicationCut(TargetNode::Node(2))),
+            step(5000, 500, Fault::Wiped(TargetNode::Node(0))),
+            step(7000, 1, Fault::AcceptLoss(chosen)),
+        ];
+        let run = outcome(seed, POSTGRES, &steps);
+        let is_accepted = |line: &str| line.contains("asks AcceptDataLoss") && line.ends_with(": accepted");
+        assert!(run.story.lines().any(is_accepted), "seed {seed}: {}", run.story);
+        run.failures
+    };
+    for seed in 1..=2 {
+        assert_eq!(loses(seed, 1), Vec::<String>::new(), "seed {seed}");
+        assert_ne!(loses(seed, 2), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
 /// The first node leads. Clients reach it, and the other nodes do not.
 #[test]
 fn commits_that_wait_for_nobody_are_noticed() {

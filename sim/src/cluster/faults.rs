@@ -27,10 +27,10 @@ impl Simulation<'_> {
 
     pub(super) fn begin_fault(&mut self, step: Step) {
         use Fault::{
-            AgentFrozen, AgentKilled, AgentsCut, AllOff, DatabaseHangs, DatabaseKilled, Deaf, DiskFull,
-            DiskHangs, DiskSlow, Failover, ForeignReceiver, Isolated, LogReset, Lossy, MachineFrozen, Mute,
-            OneWay, Pair, Paused, PowerOff, ReaderBlocks, Rebuild, RefusesStart, ReplicationCut, SlowNetwork,
-            SlowReplay, Switchover, WaitsCancelled, WallClock, Wiped,
+            AcceptLoss, AgentFrozen, AgentKilled, AgentsCut, AllOff, DatabaseHangs, DatabaseKilled, Deaf,
+            DiskFull, DiskHangs, DiskSlow, Failover, ForeignReceiver, Isolated, LogReset, Lossy,
+            MachineFrozen, Mute, OneWay, Pair, Paused, PowerOff, ReaderBlocks, Rebuild, RefusesStart,
+            ReplicationCut, SlowNetwork, SlowReplay, Switchover, WaitsCancelled, WallClock, Wiped,
         };
         let i = match step.fault {
             PowerOff(who)
@@ -95,6 +95,12 @@ impl Simulation<'_> {
             Lossy(permille) => self.sim.set_fail_rate(f64::from(permille) / 1000.0),
             Switchover(to) => self.queue_request(Request::Switchover { to: to.and_then(name) }),
             Failover => self.queue_request(Request::Failover { to: None }),
+            AcceptLoss(to) => self.queue_request(Request::AcceptDataLoss {
+                node: name(to),
+                confirm: true,
+                read_positions: false,
+                from_store: false,
+            }),
             Rebuild(node) => {
                 if let Some(node) = name(node) {
                     self.queue_request(Request::Rebuild { node });

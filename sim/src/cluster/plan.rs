@@ -87,6 +87,9 @@ pub enum Fault {
     Switchover(Option<usize>),
     /// A person requests a failover.
     Failover,
+    /// A person accepts the loss of what this node lacks. No seed draws this request, because the checkers
+    /// allow no loss.
+    AcceptLoss(usize),
     /// A person requests a rebuild of this node's copy.
     Rebuild(usize),
     /// A person pauses automatic repair, and later resumes it.
