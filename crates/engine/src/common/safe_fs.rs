@@ -20,6 +20,9 @@ use rustix::io::Errno;
 /// A path with more links than this is taken for a loop.
 const MAX_LINKS: usize = 40;
 
+/// The names of temporary files contain this text.
+const TEMPORARY: &str = ".trine-new-";
+
 /// The user and group that a file is given to. `None`: the file stays with the agent's user.
 pub(crate) type Owner = Option<(u32, u32)>;
 
@@ -138,8 +141,22 @@ fn create_in(folder: &OwnedFd, name: &OsStr, mode: u32, owner: Owner) -> io::Res
 fn temporary_name(name: &OsStr) -> OsString {
     static COUNTER: AtomicU64 = AtomicU64::new(0);
     let mut fresh = name.to_owned();
-    fresh.push(format!(".trine-new-{}-{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
+    let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+    fresh.push(format!("{TEMPORARY}{}-{number}", std::process::id()));
     fresh
+}
+
+/// Removes the temporary files that a crash has left in a folder. Such a file may still belong to root. No
+/// other call may write to the folder meanwhile.
+pub(crate) fn remove_temporary_files(path: &Path) -> io::Result<()> {
+    let folder = open_folder(path)?;
+    for entry in fs::Dir::read_from(&folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().contains(TEMPORARY) {
+            fs::unlinkat(&folder, entry.file_name(), AtFlags::empty())?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes a whole file atomically: whatever happens, the file has either the old or the new content. If
@@ -382,7 +399,11 @@ mod tests {
         std::fs::write(at(0), "written").unwrap();
         create_missing(&at(0), 0o600, Some((OTHER, OTHER))).unwrap();
         assert_eq!(read(&at(0)).unwrap(), b"written");
-        assert_eq!(std::fs::read_dir(&site.theirs).unwrap().count(), FILES, "a temporary file is left");
+        let count = || std::fs::read_dir(&site.theirs).unwrap().count();
+        assert_eq!(count(), FILES, "a temporary file is left");
+        std::fs::write(site.theirs.join(temporary_name("of-a-crash".as_ref())), "").unwrap();
+        remove_temporary_files(&site.theirs).unwrap();
+        assert_eq!(count(), FILES);
     }
 
     #[test]

@@ -100,6 +100,10 @@ pub(super) fn remove_diverged(
     control: &ControlData,
     saved: &Path,
 ) -> Result<TimelineHistory, EngineError> {
+    // A file that stays only disturbs a rewind, so it must not stop the start.
+    if let Err(error) = safe_fs::remove_temporary_files(wal) {
+        tracing::warn!(%error, folder = %wal.display(), "can't remove the temporary files");
+    }
     let failed = || EngineError::io("read the timelines in", wal);
     for timeline in list(wal).map_err(failed())? {
         let path = wal.join(file_name(timeline));
