@@ -1,5 +1,6 @@
 //! Fetches frames from the store into the sparse files.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ pub(crate) struct Fetcher {
     fetching: Vec<tokio::sync::Mutex<()>>,
     /// How often a fetch is repeated during an outage. `None`: until the store is back.
     max_retries: Option<u32>,
-    /// Why fetches wait at present.
-    outage: Mutex<Option<String>>,
+    /// For each frame whose last fetch has failed: whether the cause is an outage, and the error.
+    problems: Mutex<BTreeMap<usize, (bool, String)>>,
     /// Why the last failed fetch has failed.
     failure: Mutex<Option<String>>,
 }
@@ -36,7 +37,7 @@ impl Fetcher {
             folder,
             store: OnceCell::new(),
             max_retries,
-            outage: Mutex::default(),
+            problems: Mutex::default(),
             failure: Mutex::default(),
         }
     }
@@ -48,26 +49,36 @@ impl Fetcher {
         let _one = fetching.lock().await;
         let mut retries = 0;
         while self.files.missing_in(frame) > 0 {
-            let Err(error) = self.try_fetch(frame).await else {
-                if lock(&self.outage).take().is_some() {
-                    tracing::info!("the parent's store answers again");
-                }
-                break;
-            };
+            let Err(error) = self.try_fetch(frame).await else { break };
             let is_outage = matches!(&error, CloneError::Store(error) if !error.is_damage());
+            let is_first = {
+                let mut problems = lock(&self.problems);
+                let is_first = problems.is_empty();
+                problems.insert(frame, (is_outage, error_chain(&error)));
+                is_first
+            };
             if !is_outage || self.max_retries == Some(retries) {
-                if lock(&self.failure).replace(error_chain(&error)).is_none() {
+                if lock(&self.failure).replace(error_chain(&error)).is_none() || is_first {
                     tracing::error!(error = error_chain(&error), "can't fetch data of the clone");
                 }
                 return Err(error);
             }
-            if lock(&self.outage).replace(error_chain(&error)).is_none() {
+            if is_first {
                 tracing::warn!(error = error_chain(&error), "reads of the clone wait for the parent's store");
             }
             retries = retries.saturating_add(1);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+        let mut problems = lock(&self.problems);
+        if problems.remove(&frame).is_some() && problems.is_empty() {
+            tracing::info!("the clone gets its data again");
+        }
         Ok(())
+    }
+
+    /// The frames whose last fetch has failed.
+    pub(crate) fn failed_frames(&self) -> Vec<usize> {
+        lock(&self.problems).keys().copied().collect()
     }
 
     async fn try_fetch(&self, frame: usize) -> Result<(), CloneError> {
@@ -90,11 +101,14 @@ impl Fetcher {
 
     pub(crate) fn progress(&self) -> HydrationProgress {
         let missing_bytes = self.files.missing_bytes();
-        let outage = lock(&self.outage).clone();
+        let mut problems = lock(&self.problems).clone();
+        // A write may have replaced a frame that can't be fetched.
+        problems.retain(|frame, _| self.files.missing_in(*frame) > 0);
         HydrationProgress {
             total_bytes: self.files.layout.entries.iter().map(|entry| entry.size).sum(),
             missing_bytes,
-            problem: outage.or_else(|| self.failure()).filter(|_| missing_bytes > 0),
+            // An outage comes first: it concerns all frames.
+            problem: problems.into_values().max().map(|(_, why)| why),
         }
     }
 }

@@ -75,6 +75,17 @@ async fn fetch_all(fetcher: &Arc<Fetcher>, folder: &CloneFolder, mb_s: u32) -> R
     Blocking::Threads.run(finish).await
 }
 
+/// Repeats the failed fetches of a clone without hydration. So its problem ends when the cause is repaired.
+pub(crate) async fn repeat_failed(fetcher: Arc<Fetcher>) {
+    loop {
+        sleep(RETRY_INTERVAL).await;
+        for frame in fetcher.failed_frames() {
+            // The fetcher reports the error.
+            let _ = fetcher.fetch(frame).await;
+        }
+    }
+}
+
 /// Keeps the file with the progress current.
 pub(crate) async fn report(fetcher: Arc<Fetcher>, folder: CloneFolder) {
     let mut reported = None;

@@ -80,9 +80,10 @@ impl CloneServer {
             files.flush_disk()?;
             folder.write_progress(&fetcher.progress())?;
             tasks.spawn(hydration::report(fetcher.clone(), folder.clone()));
-            if let mb_s @ 1.. = folder.source()?.hydrate_mb_s {
-                tasks.spawn(hydration::hydrate(fetcher.clone(), folder.clone(), mb_s));
-            }
+            match folder.source()?.hydrate_mb_s {
+                0 => tasks.spawn(hydration::repeat_failed(fetcher.clone())),
+                mb_s => tasks.spawn(hydration::hydrate(fetcher.clone(), folder.clone(), mb_s)),
+            };
         }
         let filesystem = CloneFilesystem::new(fetcher.clone(), root, Handle::current(), is_running);
         let options = MountOptions { source: "trine-clone".to_owned(), ..MountOptions::default() };

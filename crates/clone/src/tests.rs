@@ -156,7 +156,7 @@ async fn a_read_waits_for_an_outage_and_fails_for_damage() {
         fs::write(path, bytes.iter().map(|byte| !byte).collect::<Vec<_>>()).unwrap();
     }
     assert!(read(&fetcher, &file, 0, 4 * CHUNK_BYTES).await.is_err());
-    assert!(fetcher.progress().problem.unwrap().contains("pack-0"));
+    assert!(fetcher.progress().problem.unwrap().contains("pack-"));
     intact.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
 
     fs::rename(&store, &away).unwrap();

@@ -226,6 +226,7 @@ fn an_outage_delays_a_read_and_damage_fails_it() -> Result<()> {
         waited.and(reader.join().unwrap())
     })?;
     ensure!(found == expected);
+    clone.wait_status("the end of the problem", SOON, |now| now.health == "healthy")?;
 
     // The node stops if the server of its files ends, and loses no commit.
     run(&clone, "create table own as select 7 n")?;

@@ -24,7 +24,7 @@ pub(crate) async fn run_clone_monitor(node: Arc<Node>, folder: CloneFolder) {
             Some(Ok(progress)) => progress.problem.clone(),
             Some(Err(error)) => Some(error_chain(error)),
         };
-        let text = problem.map(|why| format!("the clone can't fetch data from its parent's store: {why}"));
+        let text = problem.map(|why| format!("the clone can't fetch its missing data: {why}"));
         if node.clone_problem.send_replace(text.clone()) != text {
             node.report_now.notify_one();
         }
@@ -42,8 +42,8 @@ pub(crate) fn clone_finding(node: &Node) -> Option<Finding> {
         what: "a clone does not get its data".to_owned(),
         places: vec![strip_os_error_codes(problem)],
         more: 0,
-        why: "A query that needs missing data waits while the store is down, and fails if a pack is damaged."
+        why: "A query that needs missing data waits while the parent's store is down. Other errors fail it."
             .to_owned(),
-        remedy: "repair the parent's store. `trine clone status` shows how much is missing.".to_owned(),
+        remedy: "repair the store or the disk. `trine clone status` shows how much is missing.".to_owned(),
     })
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use toml::Table;
 use trine_agent::{CONFIG_FILE, Config};
 use trine_api::{Client, Health, Status, Uris};
+use trine_clone::CloneFolder;
 use trine_protocol::NodeName;
 
 use crate::args::{NodeSpec, UpArgs};
@@ -342,6 +343,11 @@ async fn wait_healthy(
         }
         match client.status().await {
             Ok(status) if status.health == Health::Healthy => return Ok(status),
+            // The clone serves what it has. Its parent's store may be down for long.
+            Ok(status) if status.health == Health::Degraded && is_clone_without_data(cluster) => {
+                print::note("the clone can't fetch its missing data: see `trine status`");
+                return Ok(status);
+            }
             Ok(status) => {
                 if let Some(why) = refused_setting(status.nodes.iter().filter_map(|n| n.problem.as_deref())) {
                     return Err(Failure::wrong_use(why));
@@ -357,6 +363,13 @@ async fn wait_healthy(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether the cluster is a clone whose fetches fail.
+fn is_clone_without_data(cluster: &LocalCluster) -> bool {
+    let mut progresses =
+        cluster.nodes.iter().filter_map(|node| CloneFolder::of_node(&node.dir).progress().ok());
+    progresses.any(|progress| progress.problem.is_some())
 }
 
 /// Finds a setting that a node's database has refused. Waiting longer would not help.
