@@ -23,6 +23,12 @@ use crate::{log, print};
 /// the pauses of a busy machine.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
+/// From this size on, a buffer that is freed goes back to the kernel, in bytes. With 2 MiB, the threads of a
+/// shipper kept 24 MiB after a base backup, and with this limit 5 MiB.
+const LARGE_BUFFER: i32 = 256 << 10;
+/// The same for a volume, which allocates up to 1 MiB for each write.
+const LARGE_VOLUME_BUFFER: i32 = 2 << 20;
+
 /// Runs the agent until a signal stops it. The agent then stops its database too.
 pub(crate) fn agent(path: &Path) -> CliResult {
     let config = Config::load(path)?;
@@ -99,7 +105,9 @@ impl AgentRuntimes {
 pub(crate) fn prepare_process(config: &Config) -> CliResult {
     raise_file_limit();
     if config.store.is_some() {
-        trine_platform::release_large_buffers();
+        trine_platform::release_large_buffers(
+            config.volume.as_ref().map_or(LARGE_BUFFER, |_| LARGE_VOLUME_BUFFER),
+        );
     }
     start_log_rotation(config.dir.join("log")).map_err(|e| Failure::with_cause("can't start a thread", &e))
 }
