@@ -22,12 +22,13 @@ use trine_platform::BootClock;
 use trine_protocol::Epoch;
 use trine_volume::VolumeSettings;
 
+use crate::volume_copies::{IDENTITY, connect_to_new_primary};
 use crate::{any_database, mysql, postgres};
 
 const SECRET: &str = "only-root-may-read-this-7f3a91";
 const FIXED: &str = "only root may write this";
 
-/// How often each of the four databases is stopped and started.
+/// How often each of the four databases is restarted and rebuilt.
 fn rounds() -> usize {
     if std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") { 50 } else { 2 }
 }
@@ -168,6 +169,12 @@ async fn end(engine: &dyn Engine) {
     let _ = timeout(Duration::from_secs(5), process.wait_for(|p| *p == ProcessState::Stopped)).await;
 }
 
+async fn rebuild(engine: &dyn Engine, upstream: &Upstream) -> bool {
+    let stopped = ReplicationStopped::of(engine).await;
+    let progress = tokio::sync::watch::channel(Progress::default()).0;
+    succeeds("copy", engine.rebuild_from(upstream, stopped, None, &progress)).await
+}
+
 /// Attacks a standby. `written` are files that the agent writes anew at each start.
 async fn check(
     engine: &dyn Engine,
@@ -200,12 +207,8 @@ async fn check(
         succeeds("seal", engine.seal()).await;
         // A copy removes the old files, so they are searched before.
         assert_eq!(files_with_secret(node), "", "round {round}");
-        if !started || round % 5 == 0 {
-            let stopped = ReplicationStopped::of(engine).await;
-            let progress = tokio::sync::watch::channel(Progress::default()).0;
-            succeeds("copy", engine.rebuild_from(upstream, stopped, None, &progress)).await;
-        }
-        eprintln!("round {round} is over, started: {started}");
+        let rebuilt = rebuild(engine, upstream).await;
+        eprintln!("round {round} is over, started: {started}, rebuilt: {rebuilt}");
     }
     end(engine).await;
     drop(attack);
@@ -260,9 +263,10 @@ async fn volume_agent_follows_no_planted_link() {
         settings: VolumeSettings::default(),
         verify_every: None,
         guard: any_database::guard_command(),
-        identity: 7,
+        identity: IDENTITY,
     };
     let engine = VolumeEngine::open(config, Arc::new(BootClock)).unwrap();
+    let (upstream, history) = connect_to_new_primary(&engine);
     engine.attach().await.unwrap();
     assert!(engine.diagnose().await.is_err(), "a volume that is not open is not examined");
     engine.bootstrap().await.unwrap();
@@ -277,14 +281,22 @@ async fn volume_agent_follows_no_planted_link() {
     let owner = fs::metadata(dir.join("run/db")).unwrap();
     assert!(rustix::process::geteuid().is_root() && owner.uid() != 0, "this needs root and another user");
     let attack = Attack::start(dir, of_root.targets(), (owner.uid(), owner.gid()));
-    for (round, epoch) in (3..).take(rounds()).enumerate() {
+    for (round, epoch) in (4..).take(rounds()).enumerate() {
         // Every other end is clean.
-        if round % 2 == 0 || !succeeds("stop", engine.stop()).await {
-            end(&engine).await;
-        }
+        let stop = async || {
+            if round % 2 == 0 || !succeeds("stop", engine.stop()).await {
+                end(&engine).await;
+            }
+        };
+        stop().await;
         let started = succeeds("lead", lead(epoch)).await;
         assert_eq!(files_with_secret(dir), "", "round {round}");
-        eprintln!("round {round} is over, started: {started}");
+        // The copy has diverged, so the rebuild saves its files and links in kept/.
+        stop().await;
+        succeeds("start", engine.start()).await;
+        succeeds("follow", engine.follow(&upstream, &history)).await;
+        let rebuilt = rebuild(&engine, &upstream).await;
+        eprintln!("round {round} is over, started: {started}, rebuilt: {rebuilt}");
     }
     end(&engine).await;
     drop(attack);

@@ -25,7 +25,7 @@ use trine_volume::{
 use crate::any_database::{Node, guard_command, shell};
 use crate::wait::measure;
 
-const IDENTITY: u64 = 4711;
+pub(crate) const IDENTITY: u64 = 4711;
 const MIB: usize = 1 << 20;
 
 /// Creates a copy that writes the log in this epoch, with one file.
@@ -74,6 +74,24 @@ impl PeerConnector for NewPrimary {
     }
 }
 
+/// Gives the engine a peer that leads in epoch 3.
+pub(crate) fn connect_to_new_primary(engine: &VolumeEngine) -> (Upstream, EpochHistory) {
+    let folder = tempfile::tempdir().unwrap();
+    let volume = primary(folder.path(), Epoch(3), &SyncSetting::Alone, "new", b"of the new primary");
+    let history = EpochHistory {
+        identity: CopyId(IDENTITY),
+        forks: vec![Fork { epoch: Epoch(1), end: 0 }],
+        epoch: Epoch(3),
+        end: volume.log_end().lsn,
+        rewind_ready: true,
+        standby_names: None,
+        machine: None,
+        log_start: None,
+    };
+    engine.set_peers(Arc::new(NewPrimary { volume, runtime: Handle::current(), _folder: folder }));
+    (Upstream { node: "n2".parse().unwrap(), address: "127.0.0.1:1".parse().unwrap() }, history)
+}
+
 /// The engine of a former primary that comes back. Another node leads in epoch 3.
 struct Returned {
     engine: VolumeEngine,
@@ -86,18 +104,6 @@ struct Returned {
 impl Returned {
     /// The copy must be in the folder `volume` of the node.
     async fn start(node: Node) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let volume = primary(folder.path(), Epoch(3), &SyncSetting::Alone, "new", b"of the new primary");
-        let history = EpochHistory {
-            identity: CopyId(IDENTITY),
-            forks: vec![Fork { epoch: Epoch(1), end: 0 }],
-            epoch: Epoch(3),
-            end: volume.log_end().lsn,
-            rewind_ready: true,
-            standby_names: None,
-            machine: None,
-            log_start: None,
-        };
         let config = VolumeConfig {
             me: "n1".parse().unwrap(),
             dir: node.dir.path().to_owned(),
@@ -108,10 +114,9 @@ impl Returned {
             identity: IDENTITY,
         };
         let engine = VolumeEngine::open(config, Arc::new(BootClock)).unwrap();
-        engine.set_peers(Arc::new(NewPrimary { volume, runtime: Handle::current(), _folder: folder }));
+        let (upstream, history) = connect_to_new_primary(&engine);
         engine.attach().await.unwrap();
         engine.start().await.unwrap();
-        let upstream = Upstream { node: "n2".parse().unwrap(), address: "127.0.0.1:1".parse().unwrap() };
         let this = Self { engine, upstream, history, progress: watch::channel(Progress::default()).0, node };
         let found = this.engine.follow(&this.upstream, &this.history).await.unwrap();
         assert!(matches!(found, FollowOutcome::Diverged(_)), "{found:?}");

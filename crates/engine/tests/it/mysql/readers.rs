@@ -9,6 +9,7 @@ use trine_protocol::Epoch;
 use super::node::{APP_PASSWORD, Cluster, wait_until};
 use super::on_both;
 use crate::logs::assert_warned;
+use crate::postgres::common::timed;
 use crate::wait::LIMIT;
 
 on_both!(readers_of_a_table_that_changes_give_way);
@@ -42,8 +43,8 @@ async fn readers_of_a_table_that_changes_give_way(cluster: Cluster) {
     let found = timeout(LIMIT, standby.engine.diagnose()).await.expect("the readers hold it up").unwrap();
     let is_named = |place: &String| place.contains("the applier waits for a lock");
     assert!(found.iter().any(|finding| finding.places.iter().any(is_named)), "{found:?}");
-    let sealed =
-        timeout(Duration::from_secs(30), standby.engine.seal()).await.expect("the readers hold it up");
+    let sealed = timeout(Duration::from_secs(10), timed("seal over readers", standby.engine.seal()));
+    let sealed = sealed.await.expect("the readers hold it up");
     let sealed = sealed.unwrap();
     assert_eq!(sealed.position().offset, end);
     assert!(locks.try_run("do 1").await.is_err() && reads.try_run("do 1").await.is_err());
