@@ -97,8 +97,9 @@ pub(crate) fn start() -> io::Result<()> {
     let log = Log::new(io::stderr())?;
     // The agent itself logs what openraft would log. fuser logs an error when the process that sent a request
     // was killed, which is normal.
+    // object_store logs each repeated request: three lines a second while the store is down.
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE)
-        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,fuser::reply=off"));
+        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,fuser::reply=off,object_store=warn"));
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(io::stderr().is_terminal())
