@@ -10,6 +10,7 @@ MEASUREMENTS, separated by commas:
   switchovers  the pause of one client that writes every 5 ms, and its steps by the agents' logs
   commits      the commits a second of 8 clients, through the endpoint of the primary's node
 ENGINE: postgres, mariadb, mysql (run scripts/mysql-for-tests.sh first) or redis
+A program with the suffix +store, such as target/release/trine+store, ships its log to a directory.
 
 The clients need the Python packages psycopg2 and PyMySQL, and pgbench, mariadb-slap or redis-benchmark.
 """
@@ -51,7 +52,8 @@ def run(*command):
 
 class Cluster:
     def __init__(self, engine, program, folder, first_port):
-        self.engine, self.program, self.folder, self.first_port = engine, program, folder, first_port
+        self.engine, self.folder, self.first_port = engine, folder, first_port
+        self.program, self.has_store = program.removesuffix("+store"), program.endswith("+store")
         self.port = first_port + PORTS.index("writer")
         self.steps = []
 
@@ -66,6 +68,8 @@ class Cluster:
             arguments.append(f"--engine={self.engine}")
         if self.engine == "mysql":
             arguments.append(f'--set=engine.bin_dir="{MYSQL}"')
+        if self.has_store:
+            arguments.append(f"--set=store.url={tempfile.mkdtemp(dir=self.folder.parent)}")
         self.trine("local", "up", *arguments)
         self.password = tomllib.loads((self.folder / "n1/secrets.toml").read_text())["app_password"]
         self.uri = f"postgresql://app:{self.password}@{HOST}:{self.port}/app?sslmode=disable"

@@ -104,13 +104,25 @@ psql -Xq -h "$work/repo" -p 6999 -U trine app -c "$scattered" -c checkpoint
 measure "trine: increment" "$data" "$trine" backup --dir c
 measure "pgBackRest: increment" repo "${backup[@]}" --type=incr
 
-"$bin/pgbench" -n -N -c 8 -R 2000 -T 20 "$uri" >pgbench 2>&1 &
+echo "Peak memory of the agents after the backups, MiB: $(resident)"
+
+# Each transaction is one statement, so that two processors reach the rate.
+as_postgres "$bin/pg_ctl" -D new/n1/data -m immediate stop >/dev/null
+echo "insert into pgbench_history values (1, 1, :client_id, 1, now())" >insert.sql
+shipper=$(status 'j["store"]["shipper"]')
+of_each() { for pid in $pids; do pids=$pid ticks; done; }
+before=$(of_each)
+"$bin/pgbench" -n -M prepared -f insert.sql -c 32 -R 2000 -T 60 "$uri" >pgbench 2>&1 &
+# The status costs the agent that is asked. This is the primary's, unless the primary has changed.
 while kill -0 $! 2>/dev/null; do
     "$trine" status --dir c --json | sed -n 's/.*"behind_seconds": *\([0-9.]*\).*/\1/p' | head -n 1
-    sleep 0.13
+    sleep 0.23
 done | sort -n >behind
 printf '\nAt %.0f transactions a second, ' "$(awk '/^tps/ { print $3 }' pgbench)"
 awk '{ s[NR] = $1 } END {
-    printf "the store is behind by %.2f s (median), %.2f s (worst of %d).\n", s[int(NR / 2) + 1], s[NR], NR
+    printf "the store is behind by %.2f s (median), %.2f s (p99), %.2f s (worst of %d).\n",
+        s[int(NR / 2) + 1], s[int(NR * 0.99)], s[NR], NR
 }' behind
+printf 'Percent of a processor for the agents of n1, n2 and n3 (%s ships): ' "$shipper"
+paste <(echo "$before") <(of_each) | awk '{ printf "%.1f ", ($2 - $1) / 60 } END { print "" }'
 echo "Peak memory of the agents at the end, MiB: $(resident)"

@@ -1,7 +1,8 @@
 //! Long runs with a store: points 3, 6, 9 and 13 of "What the store must withstand" in `docs/proof.md`.
 //!
-//! `TRINE_TEST_SECONDS` sets the length of a run, and `TRINE_TEST_ROUNDS` the number of lost clusters. Each
-//! test prints its figures before it judges them.
+//! `TRINE_TEST_SECONDS` sets the length of a run, and `TRINE_TEST_ROUNDS` the number of lost clusters.
+//! `TRINE_TEST_OUTAGE_SECONDS` sets how long the store is down. Each test prints its figures before it judges
+//! them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +18,7 @@ use trine_tests::replica_reads::{ReplicaReads, count_rows};
 use trine_tests::store::{S3Server, TestStore, store_status, wait_restorable};
 use trine_tests::wait::seconds_between;
 use trine_tests::{
-    Cluster, Options, Writer, WriterOptions, WriterReport, checks, mariadb, now_ns, process, redis,
+    Cluster, Options, Writer, WriterOptions, WriterReport, checks, mariadb, now_ns, process, redis, wait_for,
     wait_until, writer,
 };
 
@@ -209,7 +210,13 @@ impl LagCheck {
     fn sample(&mut self, cluster: &Cluster, proxy: &FaultyProxy<'_>, log_end: u64) -> Result<()> {
         let asked_ns = now_ns();
         self.ends.push((asked_ns, log_end));
-        let told = store_status(cluster)?["behind_seconds"].as_f64().context("the status has no lag")?;
+        // A new leader of consensus has no reports for a moment.
+        let told =
+            wait_for(
+                "the lag in the status",
+                LONG,
+                || Ok(store_status(cluster)?["behind_seconds"].as_f64()),
+            )?;
         let stored = proxy.log_end();
         let lacking = self.ends.iter().find(|(_, end)| *end > stored);
         let lag = lacking.map_or(0.0, |(since_ns, _)| seconds_between(*since_ns, asked_ns));
@@ -229,6 +236,7 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
         return Ok(());
     };
     let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 90)?);
+    let outage = parameter("TRINE_TEST_OUTAGE_SECONDS", seconds / 6)?;
     let mut store = TestStore::create("faulty")?;
     store.url = FaultyProxy::URL.to_owned();
     let options = store.options(Options::local());
@@ -251,7 +259,8 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
         };
         for fault in FAULTS {
             let _ = proxy.set_fault(Some(fault));
-            repeat_for(f64::from(seconds) / 6.0, || step(&mut lag))?;
+            let length = if matches!(fault, Down) { outage } else { seconds / 6 };
+            repeat_for(length.into(), || step(&mut lag))?;
             let (hits, ended_ns) = (proxy.set_fault(None), now_ns());
             let end = lag.ends.last().context("no sample")?.1;
             while proxy.log_end() < end {
