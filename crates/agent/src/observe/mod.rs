@@ -12,6 +12,7 @@ mod reporter;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod view_history;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
 pub(crate) use clone_progress::{clone_finding, run_clone_monitor};

@@ -14,6 +14,7 @@ use trine_protocol::{
 };
 
 use super::problems::{all_problems, own_problems};
+use super::view_history::ViewHistory;
 use crate::lease::fence;
 use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
 
@@ -88,6 +89,7 @@ fn record_notices(node: &Arc<Node>, seen: &Inspection, known: &mut Vec<String>) 
 
 /// Reports to the controller again and again.
 pub(crate) async fn run_reporter(node: Arc<Node>) {
+    let mut views = ViewHistory::default();
     loop {
         tokio::select! {
             () = sleep_until(next_report_at(&node)) => {}
@@ -98,13 +100,13 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
         match leader {
             Some(leader) if leader == *node.me() => {
                 let cluster_view = node.record_report(node.me().clone(), full_report);
-                store_cluster_view(&node, cluster_view);
+                store_cluster_view(&node, &mut views, cluster_view);
             }
             Some(leader) => {
                 let response: Result<ClusterView, _> =
                     node.peers.call(&leader, "controller/report", &full_report, RESPONSE_TIMEOUT).await;
                 match response {
-                    Ok(cluster_view) => store_cluster_view(&node, cluster_view),
+                    Ok(cluster_view) => store_cluster_view(&node, &mut views, cluster_view),
                     Err(error) => {
                         tracing::debug!(%leader, %error, "the controller did not accept the report");
                         sleep(Duration::from_millis(20)).await;
@@ -144,13 +146,13 @@ fn next_report_at(node: &Node) -> Instant {
     next
 }
 
-fn store_cluster_view(node: &Node, mut cluster_view: ClusterView) {
+fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: ClusterView) {
     let now = node.clock.now();
     cluster_view.at = Some(now);
     let primary = node.state().primary().cloned();
     let positions = cluster_view.reports.iter().filter_map(|(name, a)| Some((name, a.report.position?)));
     node.positions().record(primary.as_ref(), positions, now);
-    node.cluster_view.send_replace(cluster_view);
+    node.cluster_view.send_replace(views.complete(cluster_view, now));
 }
 
 /// This node's report on itself.
