@@ -205,6 +205,7 @@ fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one()
         fs::rename(&objects, &away)?;
         group.wait_said("n1", &["status"], " unavailable ")?;
         group.wait_said("n1", &["status"], "can't renew the claim")?;
+        group.wait_said("n1", &["doctor"], "the claim in the store is not renewed")?;
         ensure!(!group.serves("n1"), "it serves without a store");
         fs::rename(&away, &objects)?;
         writer.wait_acked(50)?;

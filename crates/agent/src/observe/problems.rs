@@ -56,12 +56,9 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
     use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Store};
     let seen = node.inspection.borrow().clone();
     let reconciler = node.reconciler.borrow().clone();
-    let claim = node.claim.as_ref().and_then(|claim| claim.problem());
-    let claim = claim.map(|text| shorten(&strip_os_error_codes(&text), MAX_TEXT_BYTES));
     let is_new = |problem: &NodeProblem| {
-        // These kinds have findings of their own. The claim of a group of one has none.
-        (!matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
-            || Some(&problem.text) == claim.as_ref())
+        // These kinds have findings of their own.
+        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
             && !found.iter().any(|finding| finding.places.contains(&problem.text))
     };
     let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
@@ -88,6 +85,18 @@ pub(crate) fn store_finding(node: &Node) -> Option<Finding> {
         more: 0,
         why: "Clients notice nothing. But the newest changes may be lost with the nodes.".to_owned(),
         remedy: "repair the store. `trine backup list` shows what can be restored.".to_owned(),
+    })
+}
+
+/// A finding of `trine doctor` about a group of one that can't renew its claim.
+pub(crate) fn claim_finding(node: &Node) -> Option<Finding> {
+    node.claim.as_ref()?.problem().map(|problem| Finding {
+        severity: Severity::Warning,
+        what: "the claim in the store is not renewed".to_owned(),
+        places: vec![strip_os_error_codes(&problem)],
+        more: 0,
+        why: "Without the claim, the database stops, and another instance may take over.".to_owned(),
+        remedy: "repair the store, or the network between this instance and the store.".to_owned(),
     })
 }
 
