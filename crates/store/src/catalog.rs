@@ -1,5 +1,7 @@
 //! What a store can restore, and how.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use trine_protocol::Position;
 
@@ -178,6 +180,22 @@ impl Catalog {
             Some(RecoveryWindow { from, to: self.point(last.to, Some(time_ms)) })
         };
         self.cover.runs().filter_map(window).collect()
+    }
+
+    /// The ends of the logs that the newest history does not continue, one for each epoch. A stale primary
+    /// or a failover with data loss leaves such a tail.
+    #[must_use]
+    pub fn dead_tails(&self) -> Vec<RestorePoint> {
+        let mut tails: BTreeMap<_, RestorePoint> = BTreeMap::new();
+        for piece in &self.pieces {
+            let position = Position { epoch: piece.epoch, offset: piece.to };
+            let is_later = tails.get(&piece.epoch).is_none_or(|tail| tail.position.offset < piece.to);
+            if is_later && !self.history.contains(position) {
+                let time_ms = Some(piece.time_ms).filter(|time_ms| *time_ms > 0);
+                tails.insert(piece.epoch, RestorePoint { position, time_ms });
+            }
+        }
+        tails.into_values().collect()
     }
 
     /// Chooses the newest base backup from which the log leads to `target`. A backup with

@@ -24,6 +24,7 @@ impl CatalogView<'_> {
             cluster: descriptor.cluster.clone(),
             series: descriptor.series.clone(),
             restorable: catalog.windows().into_iter().map(window).collect(),
+            dead_tails: catalog.dead_tails().into_iter().map(|end| self.point(end)).collect(),
             backups: catalog.backups.iter().map(|backup| self.backup(backup)).collect(),
             holds: catalog.holds().map(Self::hold).collect(),
             last_verified: catalog.last_verified().map(|(backup, _)| backup.id.to_string()),

@@ -30,6 +30,10 @@ pub struct BackupList {
     pub series: String,
     /// The recovery windows, oldest first. There is a gap between any two of them.
     pub restorable: Vec<RecoveryWindowView>,
+    /// The ends of the logs that the present log does not continue, one for each epoch. A stale primary or a
+    /// failover with data loss leaves such a tail.
+    #[serde(default)]
+    pub dead_tails: Vec<RestorePointView>,
     /// The base backups, oldest first.
     pub backups: Vec<BackupView>,
     /// The holds, sorted by name. A hold that has ended is here until the next expiry.

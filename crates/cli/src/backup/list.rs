@@ -47,6 +47,12 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
         let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
         print::line(format!("the hold {} keeps {kept}", hold.name));
     }
+    for end in catalog.dead_tails() {
+        let (epoch, end) = (end.position.epoch, describe_point(end, unit));
+        print::line(format!(
+            "epoch {epoch} has a dead tail, which the present log does not continue\n  up to {end}"
+        ));
+    }
     catalog.damaged.iter().for_each(|error| print::line(format!("! {}", error_chain(error))));
     Ok(())
 }

@@ -21,6 +21,9 @@ async fn what_a_stale_primary_ships_is_never_restored() {
     );
     assert_eq!(f.end_of(RestoreTarget::Time(250_000)).await, Some(80));
     assert_eq!(f.store.log_end(&newest, 0).await.unwrap(), Some(80));
+    let tails = Catalog::read(&f.store).await.unwrap().dead_tails();
+    let tails: Vec<_> = tails.iter().map(|tail| (tail.position.epoch.0, tail.position.offset)).collect();
+    assert_eq!(tails, [(1, 300), (2, 200)]);
     // Who asks for this backup by its name gets the log of its own epoch.
     let by_name = f.restore(RestoreTarget::Backup("stale".into())).await.unwrap();
     assert_eq!(by_name, (one_file(2), 40..60, log_bytes(&stale, 40..60)));
