@@ -4,6 +4,7 @@ pub(crate) mod account;
 pub(crate) mod adoption;
 pub(crate) mod barrier;
 pub(crate) mod database_paths;
+pub(crate) mod fast_read;
 pub(crate) mod files;
 pub(crate) mod identity_file;
 pub(crate) mod inspection_runner;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use tokio::sync::OwnedMutexGuard;
 use trine_store::{CHUNK_BYTES, FileChunk};
 
-use crate::common::safe_fs;
+use crate::common::{fast_read, safe_fs};
 use crate::guard::blocking;
 use crate::{EngineError, Snapshot};
 
@@ -90,9 +90,13 @@ fn read_chunk(
 ) -> io::Result<(Vec<u8>, Option<File>)> {
     let mut file = file.map_or_else(|| safe_fs::open(path), Ok)?;
     let left = file.metadata()?.len().saturating_sub(offset);
-    bytes.reserve_exact(CHUNK_BYTES.saturating_sub(bytes.len()));
-    bytes.resize(usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES)), 0);
-    file.read_exact(&mut bytes)?;
+    let length = left.min(CHUNK_BYTES as u64);
+    bytes.clear();
+    bytes.reserve_exact(CHUNK_BYTES);
+    fast_read::read_to_end(file.by_ref().take(length), &mut bytes)?;
+    if (bytes.len() as u64) < length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
     Ok((bytes, Some(file).filter(|_| left > CHUNK_BYTES as u64)))
 }
 

@@ -9,7 +9,7 @@ use trine_store::{CHUNK_BYTES, FileChunk};
 use super::files::Entry;
 use super::pages::PageCheck;
 use crate::EngineError;
-use crate::common::safe_fs;
+use crate::common::{fast_read, safe_fs};
 
 /// The files of one base backup. The methods that read block.
 pub(super) struct FileReader {
@@ -78,7 +78,8 @@ impl FileReader {
         let mut bytes = std::mem::take(&mut self.buffer);
         bytes.clear();
         bytes.reserve_exact(CHUNK_BYTES);
-        let read = open.rest.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut bytes)?;
+        fast_read::read_to_end(open.rest.by_ref().take(CHUNK_BYTES as u64), &mut bytes)?;
+        let read = bytes.len();
         let mut chunk = FileChunk { path: open.path.clone(), offset: open.offset, bytes: Some(bytes) };
         if let Some(pages) = &mut self.pages {
             pages.check(open.rest.get_ref(), &mut chunk)?;
