@@ -1,4 +1,4 @@
-//! Long runs with a store: points 3, 6, 9 and 13 of "What the store must withstand" in `docs/proof.md`.
+//! Long runs with a store: points 3, 5, 6, 9 and 13 of "What the store must withstand" in `docs/proof.md`.
 //!
 //! `TRINE_TEST_SECONDS` sets the length of a run, and `TRINE_TEST_ROUNDS` the number of lost clusters.
 //! `TRINE_TEST_OUTAGE_SECONDS` sets how long the store is down. Each test prints its figures before it judges
@@ -10,6 +10,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::faulty_proxy::{FaultyProxy, SLOW_WRITE, StoreFault};
 use trine_tests::machine_lock::lock_machine;
@@ -33,12 +34,12 @@ const READ_PAUSE: Duration = Duration::from_millis(730);
 /// How much the memory of a process may grow in a run, in MiB. A piece of the log has up to 4 MiB.
 const MAX_GROWTH: f64 = 24.0;
 
-/// Creates a module with one test of the function for each database.
+/// Creates a module with one test of the function for each argument.
 macro_rules! on_each {
-    ($test:ident: $($name:ident = $database:expr),+) => {
+    ($test:ident: $($name:ident = $argument:expr),+) => {
         mod $test {
             use super::*;
-            $(#[test] fn $name() -> Result<()> { super::$test($database) })+
+            $(#[test] fn $name() -> Result<()> { super::$test($argument) })+
         }
     };
 }
@@ -46,6 +47,7 @@ macro_rules! on_each {
 on_each!(a_replica_keeps_its_bound: postgres = TestDatabase::Postgres, redis = REDIS);
 on_each!(quick_changes_of_the_primary_leave_no_gap:
     postgres = TestDatabase::Postgres, mariadb = TestDatabase::Mariadb, redis = REDIS);
+on_each!(a_node_that_thaws_changes_no_restore: primary = "primary", shipper = "shipper");
 on_each!(the_loss_of_all_machines_costs_seconds:
     postgres = TestDatabase::Postgres, mariadb = TestDatabase::Mariadb, redis = REDIS);
 
@@ -210,7 +212,7 @@ impl LagCheck {
     fn sample(&mut self, cluster: &Cluster, proxy: &FaultyProxy<'_>, log_end: u64) -> Result<()> {
         let asked_ns = now_ns();
         self.ends.push((asked_ns, log_end));
-        // A new leader of consensus has no reports for a moment.
+        // While consensus has no leader, no reports arrive.
         let told =
             wait_for(
                 "the lag in the status",
@@ -292,6 +294,39 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
         }
         Ok(())
     })
+}
+
+/// Freezes all processes of the node with this role, while the other nodes go on.
+fn a_node_that_thaws_changes_no_restore(role: &str) -> Result<()> {
+    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 20)?);
+    let (store, options) = (TestStore::create("thaw")?, Options::local());
+    let report = explained(&mut Cluster::up("thaw", &store.options(options.clone()))?, |cluster| {
+        wait_restorable(cluster)?;
+        let writer = start_writer(cluster, TABLE, 200)?;
+        let shipper = store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned();
+        let frozen = if role == "primary" { cluster.primary()? } else { shipper };
+        cluster.signal_node(&frozen, Signal::STOP)?;
+        repeat_for(seconds.into(), || writer.wait_acked(10))?;
+        cluster.signal_node(&frozen, Signal::CONT)?;
+        let thawed_ns = now_ns();
+        cluster.wait_healthy()?;
+        let healthy = seconds_between(thawed_ns, now_ns());
+        writer.wait_acked(25)?;
+        let report = writer.stop()?;
+        println!(
+            "{role} frozen for {seconds} s: {} commits, healthy after {healthy:.1} s",
+            report.acks.len()
+        );
+        check_no_gap(cluster, &store)?;
+        checks::copies_identical(cluster)?;
+        let count = format!("select count(*) from {TABLE}");
+        let rows = count_rows(cluster, &cluster.writers()?, TABLE)?;
+        ensure!(store.restored_value(cluster, "latest", &count)? == rows.to_string(), "not {rows} rows");
+        Ok(report)
+    })?;
+    let lost = explained(&mut restore(&store, "thaw-restored", &options)?, |new| lost_rows(new, &report))?;
+    ensure!(lost == 0, "the restored cluster lacks {lost} rows");
+    Ok(())
 }
 
 /// Asks for a switchover or a failover in each second, as soon as the cluster accepts one.
