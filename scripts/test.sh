@@ -47,10 +47,11 @@ cargo build --workspace --all-targets
 # and builds dependencies again. After a failure, the other tests still run.
 failed=0
 if cargo nextest --version >/dev/null 2>&1; then
-    say "The crates' own tests"
-    cargo nextest run --workspace -E 'not package(trine-tests)' --no-fail-fast || failed=1
-    # The scenarios mostly wait, so three of them fit on two processors.
+    # Tests with databases mostly wait, so three of them fit on two processors.
     at_once=${TRINE_TESTS_AT_ONCE:-3}
+    say "The crates' own tests"
+    cargo nextest run --workspace -E 'not package(trine-tests)' "-j$(($(nproc) + 1))" --no-fail-fast ||
+        failed=1
     say "Faults on real processes, $at_once at a time"
     bash scripts/as-root.sh cargo nextest run --workspace -E 'package(trine-tests)' "-j$at_once" \
         --no-fail-fast "$@" || failed=1
