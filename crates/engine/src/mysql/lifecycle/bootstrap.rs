@@ -67,6 +67,9 @@ impl Mysql {
         let args = [
             "--no-defaults".to_owned(),
             format!("--datadir={}", data.display()),
+            // The server would delete the temporary tables of other servers in /tmp. The script splits this
+            // argument at spaces, so the path is relative.
+            "--tmpdir=.".into(),
             "--skip-test-db".into(),
             "--skip-name-resolve".into(),
             "--auth-root-authentication-method=normal".into(),
@@ -83,6 +86,7 @@ impl Mysql {
             "--no-defaults".to_owned(),
             "--initialize-insecure".into(),
             format!("--datadir={}", data.display()),
+            format!("--tmpdir={}", self.paths.tools.display()),
             "--auto-generate-certs=OFF".into(),
             "--secure-file-priv=NULL".into(),
         ];

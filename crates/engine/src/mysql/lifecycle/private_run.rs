@@ -49,6 +49,8 @@ impl Mysql {
         command.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
         command.arg(format!("--socket={}", self.paths.private_socket().display()));
         command.arg(format!("--pid-file={}", self.paths.sockets.join("private.pid").display()));
+        // A server that starts deletes the temporary tables of other servers in its `tmpdir`.
+        command.arg(format!("--tmpdir={}", self.paths.sockets.display()));
         command.args(["--skip-networking", "--skip-log-bin", "--innodb-flush-log-at-trx-commit=1"]);
         command.args(self.info().private_run_args).args(self.permanent_argument()).args(more);
         command.current_dir(data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
