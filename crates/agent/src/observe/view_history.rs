@@ -16,11 +16,12 @@ pub(super) struct ViewHistory {
 }
 
 impl ViewHistory {
-    /// Adds the reports that `view` lacks and that the former controller had. They count as long as they
-    /// would without a new controller.
+    /// Adds the reports that `view` lacks and that the former controller had. They are added only while
+    /// the former view is recent.
     pub(super) fn complete(&mut self, mut view: ClusterView, now: Moment) -> ClusterView {
         let replaced = std::mem::replace(&mut self.latest, view.clone());
-        if replaced.from != view.from {
+        // A controller that has led only for a moment may have fewer reports than the one before.
+        if replaced.from != view.from && !self.former.is_recent(now) {
             self.former = replaced;
         }
         if self.former.is_recent(now) {
@@ -53,7 +54,8 @@ mod tests {
             views.complete(view, now).reports.len()
         };
         assert_eq!(count("n3", &["n1", "n2", "n3"]), 3);
-        assert_eq!(count("n2", &["n1"]), 3);
+        assert_eq!(count("n1", &["n1"]), 3);
+        assert_eq!(count("n2", &["n1"]), 3, "a second change follows at once");
         sleep(Duration::from_secs(1)).await;
         assert_eq!(count("n2", &["n1", "n2"]), 3);
         sleep(Duration::from_secs(1)).await;
