@@ -182,8 +182,8 @@ impl Catalog {
         self.cover.runs().filter_map(window).collect()
     }
 
-    /// The ends of the logs that the newest history does not continue, one for each epoch. A stale primary
-    /// or a failover with data loss leaves such a tail.
+    /// The ends of the logs that the newest history does not continue, one for each epoch. A tail is log
+    /// that was never acknowledged, or that a failover with data loss has given up.
     #[must_use]
     pub fn dead_tails(&self) -> Vec<RestorePoint> {
         let mut tails: BTreeMap<_, RestorePoint> = BTreeMap::new();

@@ -251,6 +251,17 @@ fn nodes_with_different_stores_are_not_healthy() -> Result<()> {
         wait_restorable(cluster)?;
         ensure!(store.restored_value(cluster, "latest", STEPS)? == "a");
 
+        cluster.edit_config(&node, |config| {
+            config["store"].as_table_mut().unwrap().insert("retention_days".into(), 1.into());
+        })?;
+        restart_with(&store.url)?;
+        let problem = format!("store.retention_days is 1 on {node}, but 7 on");
+        wait_until("the other retention to be reported", SOON, || {
+            Ok(cluster.trine_ok(&["status", "--json"])?.contains(&problem))
+        })?;
+        ensure!(!cluster.status()?.is_healthy());
+        cluster.edit_config(&node, |config| config["store"]["retention_days"] = 7.into())?;
+
         // A primary without a store can't report that the backups have stopped.
         let settings = fs::read_to_string(cluster.config(&node))?;
         cluster.kill_node(&node)?;

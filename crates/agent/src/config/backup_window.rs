@@ -1,5 +1,6 @@
 //! `store.backup_window`: the time of day in which automatic base backups begin.
 
+use std::fmt;
 use std::time::Duration;
 
 const MINUTE_MS: u64 = 60_000;
@@ -14,6 +15,13 @@ pub struct BackupWindow {
     /// The beginning, in milliseconds after midnight.
     start_ms: u64,
     length_ms: u64,
+}
+
+impl fmt::Display for BackupWindow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [start, end] = [self.start_ms, self.start_ms + self.length_ms].map(|ms| ms % DAY_MS / MINUTE_MS);
+        write!(f, "{:02}:{:02}-{:02}:{:02}", start / 60, start % 60, end / 60, end % 60)
+    }
 }
 
 impl BackupWindow {

@@ -1,5 +1,6 @@
 //! `[store]`: where the backups go.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -36,6 +37,26 @@ pub struct StoreConfig {
     pub verify_dir: Option<PathBuf>,
     /// Whether a storage is accepted that can't refuse to overwrite an object. `false` by default.
     pub allow_unconditional: bool,
+}
+
+impl StoreConfig {
+    /// The settings that decide what the store contains, by their keys. The nodes compare them. Paths and
+    /// the rate of a backup may suit each machine, and the store itself shows whether two URLs mean the same.
+    pub(crate) fn shared_settings(&self) -> BTreeMap<String, String> {
+        let hours = |time: Duration| (time.as_secs() / 3600).to_string();
+        let RetentionPolicy { window, daily, weekly, monthly } = self.retention;
+        let settings = [
+            ("interval_ms", self.interval.as_millis().to_string()),
+            ("backup_every_h", hours(self.backup_every)),
+            ("backup_window", self.backup_window.map_or_else(|| "none".to_owned(), |w| w.to_string())),
+            ("retention_days", (window.as_secs() / 86_400).to_string()),
+            ("keep_daily", daily.to_string()),
+            ("keep_weekly", weekly.to_string()),
+            ("keep_monthly", monthly.to_string()),
+            ("verify_every_h", hours(self.verify_every.unwrap_or_default())),
+        ];
+        settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
 }
 
 /// Reads a file with the keys of a store.

@@ -72,6 +72,8 @@ pub(crate) enum StoreTask {
 pub(crate) struct OpenStore {
     pub(crate) store: Store,
     pub(crate) can_delete: bool,
+    /// Whether the storage refuses to overwrite an object.
+    pub(crate) is_conditional: bool,
 }
 
 /// Identifies a log in a store. What a node knows about the store holds for one such log only.
@@ -108,6 +110,9 @@ pub(crate) struct ShipOrder {
     pub(crate) last_verified_ms: Option<u64>,
     /// The node that makes a base backup now.
     pub(crate) backup_on: Option<NodeName>,
+    /// Whether a node has answered the last order with other settings than the primary's.
+    #[serde(default)]
+    pub(crate) settings_differ: bool,
 }
 
 /// How far a node has come with an order.
@@ -149,6 +154,9 @@ pub(crate) struct ShipAnswer {
     #[serde(default)]
     pub(crate) verified_ms: Option<u64>,
     pub(crate) is_backing_up: bool,
+    /// The node's settings that must be the same on all nodes. Empty: the node runs an older version.
+    #[serde(default)]
+    pub(crate) settings: BTreeMap<String, String>,
 }
 
 /// What the shipper has found in the store.
@@ -286,6 +294,7 @@ mod tests {
             last_backup_ms: None,
             last_verified_ms: None,
             backup_on: None,
+            settings_differ: false,
         };
         let mut shipping = Shipping::new(order, Mark { time_ms: 5000, offset: 10 }, at(100));
         assert_eq!(shipping.behind(at(100)), Duration::ZERO);

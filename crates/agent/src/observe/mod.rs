@@ -20,6 +20,6 @@ pub(crate) use disk_space::run_disk_space_monitor;
 pub(crate) use events::{EventsRequest, events_after, events_for_peer, run_event_writer};
 pub(crate) use kept_data::{KeptEntry, kept_entries, run_kept_data_cleanup};
 pub(crate) use metrics::run_metrics;
-pub(crate) use problems::{claim_finding, problem_finding, store_finding};
+pub(crate) use problems::{claim_finding, expiry_finding, problem_finding, store_finding};
 pub(crate) use reachability::run_reachability_checks;
 pub(crate) use reporter::{is_readable, is_steady, own_report, run_inspector, run_reporter};

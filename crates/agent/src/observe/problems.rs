@@ -7,7 +7,7 @@ use trine_engine::{Finding, Inspection, Role, Severity};
 use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{NodeName, NodeProblem, ProblemKind};
 
-use crate::node::{Node, ProbeFailures, ReconcilerState};
+use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
 
 /// From this age on, the data that readers see counts as old.
 const MAX_LAG: Duration = Duration::from_secs(60);
@@ -85,6 +85,25 @@ pub(crate) fn store_finding(node: &Node) -> Option<Finding> {
         more: 0,
         why: "Clients notice nothing. But the newest changes may be lost with the nodes.".to_owned(),
         remedy: "repair the store. `trine backup list` shows what can be restored.".to_owned(),
+    })
+}
+
+/// A finding of `trine doctor` about a store in which the agents delete nothing.
+pub(crate) fn expiry_finding(node: &Node) -> Option<Finding> {
+    let cause = match node.store.open.borrow().as_ref()? {
+        OpenStore { is_conditional: false, .. } => {
+            "the storage overwrites objects (store.allow_unconditional)"
+        }
+        OpenStore { can_delete: false, .. } => "the agent has no right to delete objects",
+        OpenStore { .. } => return None,
+    };
+    Some(Finding {
+        severity: Severity::Note,
+        what: "old backups do not expire by themselves".to_owned(),
+        places: vec![cause.to_owned()],
+        more: 0,
+        why: "The store grows with each backup, and with the log.".to_owned(),
+        remedy: "run `trine store gc` regularly on one machine that has the right to delete.".to_owned(),
     })
 }
 

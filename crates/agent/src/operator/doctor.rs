@@ -15,7 +15,9 @@ use trine_protocol::NodeName;
 use trine_transport::CallRefused;
 
 use crate::node::Node;
-use crate::observe::{KeptEntry, claim_finding, clone_finding, kept_entries, problem_finding, store_finding};
+use crate::observe::{
+    KeptEntry, claim_finding, clone_finding, expiry_finding, kept_entries, problem_finding, store_finding,
+};
 
 /// How long the checks of one node may take: a little longer than the limit of the engine.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(11);
@@ -92,6 +94,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     );
     found.extend(crate::controller::config_findings(node));
     found.extend(store_finding(node));
+    found.extend(expiry_finding(node));
     found.extend(claim_finding(node));
     found.extend(clone_finding(node));
     found.extend(problem_finding(node, &found));

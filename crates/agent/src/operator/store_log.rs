@@ -214,7 +214,8 @@ mod tests {
                 NewSeries { series, cluster, engine, preset: None, is_customized: false, created_ms: 0 };
             Store::open_or_create(url.bucket().unwrap(), new, keys.clone(), false).await.unwrap().0
         };
-        t.node.store.open.send_replace(Some(OpenStore { store: create("test").await, can_delete: true }));
+        let open = OpenStore { store: create("test").await, can_delete: true, is_conditional: true };
+        t.node.store.open.send_replace(Some(open));
         require_store_log(&t.node, POSITION).await.unwrap();
         create("test.r200").await;
         assert_eq!(require_store_log(&t.node, POSITION).await.unwrap_err().code, ErrorCode::Unsafe);

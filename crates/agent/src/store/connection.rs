@@ -103,5 +103,5 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, St
         };
         Blocking::Threads.run(write).await?;
     }
-    Ok(OpenStore { store, can_delete: features.can_delete })
+    Ok(OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional })
 }

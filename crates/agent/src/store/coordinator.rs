@@ -93,6 +93,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         last_backup_ms: None,
         last_verified_ms: None,
         backup_on: None,
+        settings_differ: false,
     };
     if let Some(earlier) = earlier
         && let Some(shared) = order.history.shared_with(earlier.log.epoch)
@@ -150,7 +151,10 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         if order.last_backup_ms.is_some() {
             had_backup = cx.node.clock.now();
         }
-        let problem = log_problem(cx, &takeover, &answers).or_else(|| backup_problem(cx, &order, had_backup));
+        let difference = settings_difference(cx, &answers);
+        change_order(&cx.node, |next| next.settings_differ = difference.is_some());
+        let problem = log_problem(cx, &takeover, &answers).or(difference);
+        let problem = problem.or_else(|| backup_problem(cx, &order, had_backup));
         cx.node.store.set_problem(StoreTask::Coordinator, problem);
         if is_done {
             tokio::select! {
@@ -314,6 +318,21 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
          directory between them",
         node.me()
     ))
+}
+
+/// Describes a setting that a node has with another value than the primary.
+fn settings_difference(cx: &Context, answers: &Answers) -> Option<String> {
+    let own = cx.config.shared_settings();
+    answers.iter().find_map(|(other, answer)| {
+        answer.as_ref().ok()?.settings.iter().find_map(|(key, theirs)| {
+            let ours = own.get(key).filter(|ours| *ours != theirs)?;
+            Some(format!(
+                "store.{key} is {theirs} on {other}, but {ours} on {}: make [store] the same on all nodes. \
+                 Until then, no backup expires",
+                cx.node.me()
+            ))
+        })
+    })
 }
 
 /// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is

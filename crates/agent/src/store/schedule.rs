@@ -199,7 +199,10 @@ impl Schedule {
 
 async fn expire(cx: &Context) {
     let state = &cx.node.store;
-    let Some(open) = state.open.borrow().clone().filter(|open| open.can_delete) else { return };
+    let open = state.open.borrow().clone().filter(|open| open.can_delete && open.is_conditional);
+    // One node with a shorter retention must not delete what the other nodes are told to keep.
+    let is_agreed = state.order.borrow().as_ref().is_some_and(|order| !order.settings_differ);
+    let Some(open) = open.filter(|_| is_agreed) else { return };
     let error = open.store.expire(&cx.config.retention, cx.node.clock.wall_ms()).await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));
     state.set_problem(StoreTask::Expiry, problem);

@@ -36,9 +36,7 @@ pub(crate) async fn accept_order(
     order: ShipOrder,
 ) -> Result<ShipAnswer, String> {
     let state = &node.store;
-    if node.config.store.is_none() {
-        return Err(NO_STORE.to_owned());
-    }
+    let config = node.config.store.as_ref().ok_or_else(|| NO_STORE.to_owned())?;
     let cluster = node.state();
     if order.log.epoch != cluster.epoch || cluster.primary() != Some(from) {
         return Err(format!("{from} is not known as the primary of epoch {}", order.log.epoch));
@@ -66,6 +64,7 @@ pub(crate) async fn accept_order(
         progress: state.shipped.borrow().clone(),
         survey: state.survey.borrow().clone(),
         is_backing_up: *state.is_backing_up.borrow(),
+        settings: config.shared_settings(),
     })
 }
 

@@ -30,8 +30,8 @@ pub struct BackupList {
     pub series: String,
     /// The recovery windows, oldest first. There is a gap between any two of them.
     pub restorable: Vec<RecoveryWindowView>,
-    /// The ends of the logs that the present log does not continue, one for each epoch. A stale primary or a
-    /// failover with data loss leaves such a tail.
+    /// The ends of the logs that the present log does not continue, one for each epoch. A tail is log
+    /// that was never acknowledged, or that a failover with data loss has given up.
     #[serde(default)]
     pub dead_tails: Vec<RestorePointView>,
     /// The base backups, oldest first.

@@ -50,7 +50,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
     for end in catalog.dead_tails() {
         let (epoch, end) = (end.position.epoch, describe_point(end, unit));
         print::line(format!(
-            "epoch {epoch} has a dead tail, which the present log does not continue\n  up to {end}"
+            "epoch {epoch} has a dead tail, which a failover has left behind\n  up to {end}"
         ));
     }
     catalog.damaged.iter().for_each(|error| print::line(format!("! {}", error_chain(error))));

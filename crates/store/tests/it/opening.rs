@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use trine_store::{BucketFeatures, Descriptor, Keyring, Store, StoreError, StoreUrl};
+use trine_store::{BucketFeatures, Descriptor, Keyring, RestoreTarget, Store, StoreError, StoreUrl};
 
-use crate::fixture::{Fixture, history, series};
+use crate::fixture::{Fixture, history, log_bytes, one_file, series};
 use crate::memory_bucket::MemoryBucket;
 
 async fn open(bucket: &Arc<MemoryBucket>, allow_unconditional: bool) -> Result<BucketFeatures, StoreError> {
@@ -37,6 +37,19 @@ async fn a_storage_that_overwrites_or_does_not_list_is_refused() {
         open(&bucket, true).await.unwrap(),
         BucketFeatures { is_conditional: false, can_delete: false }
     );
+}
+
+#[tokio::test]
+async fn backups_and_restores_need_no_right_to_delete() {
+    let (bucket, keys) = (Arc::new(MemoryBucket::default()), Keyring::generate().unwrap());
+    bucket.state().denies_delete = true;
+    let (store, _) = Store::open_or_create(bucket.clone(), series(), keys.clone(), false).await.unwrap();
+    let (f, line) = (Fixture { bucket, store, keys }, history(&[], 1));
+    f.ship(&line, 0..50).await;
+    let full = f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    f.back_up(&one_file(2), (1, 20..30), None, Some(&full)).await.unwrap();
+    let restored = f.restore(RestoreTarget::Latest).await.unwrap();
+    assert_eq!(restored, (one_file(2), 20..50, log_bytes(&line, 20..50)));
 }
 
 #[tokio::test]
