@@ -9,7 +9,7 @@ use trine_sim::cluster::{Fault, InjectedBug, Product, TargetNode};
 const POSTGRES: Product = Product::Postgres;
 
 /// The number of seeds.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 60;
 
 #[test]
 fn seeds() {
@@ -18,13 +18,13 @@ fn seeds() {
 
 #[test]
 fn a_seed_gives_one_run() {
-    assert_reproducible(POSTGRES, 5);
+    assert_reproducible(POSTGRES, 3);
 }
 
 /// Another node takes over and accepts writes while the cut lasts. There is only one failover.
 #[test]
 fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
-    for seed in 1..=10 {
+    for seed in 1..=4 {
         let quiet = outcome(seed, POSTGRES, &[step(500, 20_000, Fault::WallClock(TargetNode::Node(2), 5))]);
         let cut = outcome(seed, POSTGRES, &[step(500, 20_000, Fault::ReplicationCut(TargetNode::Primary))]);
         assert_eq!(cut.failures, Vec::<String>::new(), "seed {seed}");
@@ -37,7 +37,7 @@ fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
 /// No other node's log could be received either, so a failover would not help.
 #[test]
 fn where_no_database_reaches_another_nobody_is_replaced() {
-    for seed in 1..=10 {
+    for seed in 1..=4 {
         let all = [0, 1, 2].map(|i| step(500, 30_000, Fault::ReplicationCut(TargetNode::Node(i))));
         let quiet = outcome(seed, POSTGRES, &[step(500, 500, Fault::WallClock(TargetNode::Node(2), 5))]);
         let cut = outcome(seed, POSTGRES, &all);

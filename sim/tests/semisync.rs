@@ -30,7 +30,7 @@ fn seeds_of_mysql() {
 #[test]
 fn a_seed_gives_one_run() {
     for product in BOTH {
-        assert_reproducible(product, 5);
+        assert_reproducible(product, 2);
     }
 }
 

@@ -192,7 +192,7 @@ fn postgres_a_damaged_page_is_found() {
         for table in ["t", "of_app"] {
             leads.rows(&format!(
                 "create table public.{table} with (autovacuum_enabled = off) as \
-                 select i, repeat('x', 100) as x from generate_series(1, 60000) i"
+                 select i, repeat('x', 100) as x from generate_series(1, 10000) i"
             ))?;
         }
         // The tables of `app` are read in another way than those of other roles.
@@ -209,7 +209,7 @@ fn postgres_a_damaged_page_is_found() {
         for table in ["t", "of_app"] {
             let path = leads.value(&format!("select pg_relation_filepath('public.{table}')"))?;
             let file = s.cluster.node(&standby).data().join(path);
-            OpenOptions::new().write(true).open(&file)?.write_all_at(b"!", 8192 * 700 + 5000)?;
+            OpenOptions::new().write(true).open(&file)?.write_all_at(b"!", 8192 * 120 + 5000)?;
         }
         let ended = s.cluster.database(&standby)?;
         s.cluster.signal(ended, rustix::process::Signal::KILL)?;
