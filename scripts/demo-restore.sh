@@ -65,12 +65,19 @@ echo "at $moment: $expected"
 say "The client commits 500 more, and then somebody deletes half of the table"
 write 500
 psql -Xq "$old" -c 'delete from orders where id % 2 = 0'
-wait_for_store
 rows "$old"
+psql -Xq "$old" -c 'create table load (n int primary key)'
+# Each line of this file is the number of a commit that was acknowledged.
+seq -f 'insert into load values (%.0f) returning n;' 10000000 |
+    psql -XAtq -v ON_ERROR_STOP=1 "$old" >"$work/acknowledged" 2>/dev/null &
+began_ms=$(date +%s%3N)
+wait_for_store
 "$trine" status --dir "$work/shop"
 
-say "All three nodes are killed, and their disks are wiped. Only the store and the key are left"
-for node in n1 n2 n3; do "$trine" local kill-node "$node" --dir "$work/shop"; done
+say "All three nodes are killed under load, and their disks are wiped. Only the store and its key are left"
+load_ms=$(($(date +%s%3N) - began_ms))
+for node in n1 n2 n3; do "$trine" local kill-node "$node" --dir "$work/shop" & done
+wait
 "$trine" local down --dir "$work/shop" --wipe
 "$trine" backup list "${from[@]}"
 
@@ -79,4 +86,14 @@ say "trine restore ${from[*]} --to $moment --dir $work/restored"
 found=$(rows "$(uri "$work/restored")")
 printf '\nat the moment: %s\nrestored:      %s\n' "$expected" "$found"
 if [ "$found" != "$expected" ]; then echo "error: the rows differ" >&2; exit 1; fi
+"$trine" local down --dir "$work/restored" --wipe >/dev/null
+
+say "The same with --to latest"
+"$trine" restore "${from[@]}" --to latest --dir "$work/restored" >/dev/null
+acknowledged=$(tail -n 1 "$work/acknowledged")
+IFS='|' read -r count last <<<"$(psql -XAt "$(uri "$work/restored")" -c 'select count(*), max(n) from load')"
+if [ "$count" != "$last" ]; then echo "error: rows before the last one are missing" >&2; exit 1; fi
+lost=$((acknowledged > last ? acknowledged - last : 0))
+printf '\n%s of %s commits under load are lost with all three nodes: about the last %s ms\n' \
+    "$lost" "$acknowledged" $((lost * load_ms / acknowledged))
 say "The rows are the same. docs/backup.md says how to do this with your own cluster"
