@@ -93,6 +93,7 @@ export class FakeStore {
             cluster: "prod",
             series: SERIES,
             restorable: this.windows.map(([from, to]) => ({ from: this.point(from), to: this.point(to) })),
+            dead_tails: this.windows.slice(0, 1).map(([from]) => this.point(from)),
             backups: this.backups,
             holds: this.holds,
             last_verified: this.backups.findLast(({ verified }) => verified)?.id ?? null,

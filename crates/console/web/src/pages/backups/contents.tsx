@@ -33,6 +33,12 @@ export function Sizes({ catalog }: { catalog: Catalog }) {
                 Compressed. “Other” is the indexes, and the blocks of backups that have left the list. These
                 blocks stay while a newer backup uses them.
             </p>
+            {catalog.dead_tails?.length ? (
+                <p class="quiet">
+                    Failovers have left log behind that is never restored. These dead tails end at{" "}
+                    {list(catalog.dead_tails.map(({ position }) => position))}.
+                </p>
+            ) : null}
         </Section>
     );
 }

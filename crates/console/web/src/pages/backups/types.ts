@@ -31,6 +31,8 @@ export interface Catalog {
     config_file: string;
     series: string;
     restorable: { from: Point; to: Point }[];
+    /** An earlier version does not send this. */
+    dead_tails?: Point[];
     backups: Backup[];
     holds: Hold[];
     last_verified: string | null;
