@@ -403,7 +403,11 @@ fn timeout_failure(seconds: u64, cluster: &LocalCluster, last: Option<&Status>) 
                 Some(problem) => format!("{} is {} ({problem})", n.name, n.state),
                 None => format!("{} is {}", n.name, n.state),
             };
-            format!("it is {}: {}", s.health, s.nodes.iter().map(node).collect::<Vec<_>>().join(", "))
+            let nodes = s.nodes.iter().map(node).collect::<Vec<_>>().join(", ");
+            // A problem of the store, for example, is not that of a node.
+            let texts = s.troubles.iter().map(|trouble| &trouble.text).filter(|text| !nodes.contains(*text));
+            let troubles: String = texts.flat_map(|text| ["\n  ", text]).collect();
+            format!("it is {}: {nodes}{troubles}", s.health)
         },
     );
     let logs = cluster.dir.join("n*/log");
