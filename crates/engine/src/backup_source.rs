@@ -93,13 +93,10 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
 
     /// Starts the copy that [`recover`](Self::recover) has made in `folder`, where no client reaches it, and
     /// checks it with the database's own tools. The copy may be changed. Returns the names of the checks.
-    /// Empty: the engine knows no check.
     ///
     /// # Errors
     /// The copy does not start, or a check finds damage.
-    async fn check_restored(&self, _folder: &Path) -> Result<Vec<&'static str>, EngineError> {
-        Ok(Vec::new())
-    }
+    async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError>;
 }
 
 /// The result of [`BackupSource::read_log`].

@@ -1,7 +1,7 @@
 //! The unit in which a database's log is measured.
 
 use trine_protocol::{Epoch, Position};
-use trine_store::Descriptor;
+use trine_store::{Descriptor, LogHistory};
 
 use crate::transaction_number::{MAX_EPOCH, count_of, epoch_of, first_of};
 
@@ -16,6 +16,9 @@ pub enum OffsetUnit {
 }
 
 impl OffsetUnit {
+    /// The assumed size of a transaction in bytes.
+    pub const TRANSACTION_BYTES: u64 = 1 << 10;
+
     /// Formats a position for people: `12/3A00C0FF` as in PostgreSQL, or `3:57` for the 57th transaction, in
     /// epoch 3.
     #[must_use]
@@ -63,6 +66,28 @@ impl OffsetUnit {
         let comparable = self == Self::Bytes || epoch_of(from.offset) == epoch_of(to.offset);
         comparable.then(|| to.offset.saturating_sub(from.offset))
     }
+
+    /// The size in bytes of the log of `history` between two offsets. A transaction counts as 1 KiB.
+    #[must_use]
+    pub fn estimate_bytes(self, history: &LogHistory, from: u64, to: u64) -> u64 {
+        if self == Self::Bytes {
+            return to.saturating_sub(from);
+        }
+        let ends = history.earlier.iter().map(|end| end.offset).filter(|end| (from..to).contains(end));
+        let offsets: Vec<u64> = [from].into_iter().chain(ends).chain([to.max(from)]).collect();
+        // In a new epoch, MySQL counts on, and MariaDB begins anew. The smaller number is right for MySQL,
+        // and may be too small for MariaDB.
+        let count = |(from, to): (&u64, &u64)| {
+            let (from, to) = (count_of(*from), count_of(*to));
+            to.checked_sub(from).unwrap_or(to)
+        };
+        offsets
+            .iter()
+            .zip(offsets.iter().skip(1))
+            .map(count)
+            .sum::<u64>()
+            .saturating_mul(Self::TRANSACTION_BYTES)
+    }
 }
 
 #[cfg(test)]
@@ -79,6 +104,18 @@ mod tests {
         for text in ["300/39", "3:", "3:1099511627776", "16777216:0", "14:30:05"] {
             assert_eq!(OffsetUnit::Transactions.parse(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn the_jump_of_the_numbers_is_no_log() {
+        let place = |epoch: u64, count| Position { epoch: Epoch(epoch), offset: (epoch << 40) + count };
+        let history = LogHistory { earlier: vec![place(1, 50), place(2, 70)], epoch: Epoch(4) };
+        let kib = |from: Position, to: Position| {
+            OffsetUnit::Transactions.estimate_bytes(&history, from.offset, to.offset) >> 10
+        };
+        assert_eq!(kib(place(2, 60), place(4, 100)), 40);
+        assert_eq!(kib(place(2, 60), place(4, 5)), 15);
+        assert_eq!(kib(place(4, 9), place(2, 60)), 0);
     }
 
     #[test]

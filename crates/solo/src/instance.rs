@@ -151,6 +151,7 @@ impl SoloInstance {
         let settings = config.store.as_ref().ok_or(SoloError::NoStore)?;
         let (bucket, keys) = (settings.url.bucket()?, load_store_keys(&settings.key_file)?);
         Descriptor::check_not_missing(&*bucket, &new.series).await?;
+        new.check_may_begin(&*bucket).await?;
         let (store, features) = match Store::open_or_create(bucket, new, keys, false).await {
             Err(StoreError::Unconditional) => return Err(SoloError::Unconditional),
             opened => opened?,

@@ -36,11 +36,13 @@ impl<'a> StoreCopy<'a> {
     ///
     /// # Errors
     /// [`StoreError::OtherCopy`]: the target has other content under one of the names.
-    /// [`StoreError::CopyInUse`], or a storage fails.
+    /// [`StoreError::CopyInUse`], [`StoreError::OtherProgram`], or a storage fails.
     pub async fn plan(source: &'a Store, target: &'a dyn Bucket) -> Result<Self, StoreError> {
         let series = &source.descriptor().series;
-        if Descriptor::read(target, series).await?.is_some_and(|found| found != *source.descriptor()) {
-            return Err(StoreError::OtherCopy(source.full_name(DESCRIPTOR)));
+        match Descriptor::read(target, series).await? {
+            Some(found) if found == *source.descriptor() => {}
+            Some(_) => return Err(StoreError::OtherCopy(source.full_name(DESCRIPTOR))),
+            None => Descriptor::check_not_foreign(target, series).await?,
         }
         BucketFeatures::probe(target, &source.full_name(PROBES)).await?;
         let listed = target.list(series, "").await.map_err(StoreError::bucket("list", series))?;

@@ -1,17 +1,38 @@
 //! The object that says whose backups a folder of the store contains.
 
+use std::time::Duration;
+
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::keyring::random_hex;
 use crate::store::PROBES;
-use crate::{Bucket, BucketError, Keyring, StoreError};
+use crate::{Bucket, BucketError, BucketFeatures, Keyring, StoreError};
 
 /// The name of the descriptor, below the folder of its series.
 pub(crate) const DESCRIPTOR: &str = "store.json";
 
 /// The newest format that this version can read, and the format that it writes.
 const FORMAT: u32 = 1;
+
+/// What the folder of a series contains. The crate's documentation describes these entries.
+const SERIES_ENTRIES: [&str; 13] = [
+    DESCRIPTOR,
+    "access",
+    "bases",
+    "boundaries",
+    "claims",
+    "data",
+    "epochs",
+    "holds",
+    "log",
+    "parts",
+    PROBES,
+    "secrets",
+    "verified",
+];
+/// How many objects of a folder are looked at to see whose folder it is.
+const SAMPLE_OBJECTS: usize = 100;
 
 /// Describes a series: the log of one cluster, with its base backups.
 ///
@@ -57,6 +78,21 @@ pub struct NewSeries {
     pub created_ms: u64,
 }
 
+impl NewSeries {
+    /// Checks that the series exists, or that this machine may begin it in this storage.
+    ///
+    /// # Errors
+    /// [`StoreError::OtherProgram`], [`StoreError::ClockSkew`], or the storage fails. No object is left.
+    pub async fn check_may_begin(&self, bucket: &dyn Bucket) -> Result<(), StoreError> {
+        if Descriptor::read(bucket, &self.series).await?.is_some() {
+            return Ok(());
+        }
+        Descriptor::check_not_foreign(bucket, &self.series).await?;
+        let features = BucketFeatures::probe(bucket, &format!("{}/{PROBES}", self.series)).await?;
+        features.check_clock(self.created_ms, Duration::ZERO)
+    }
+}
+
 impl Descriptor {
     /// Whether the offsets of the log are numbers of transactions. Otherwise they count bytes.
     #[must_use]
@@ -69,7 +105,7 @@ impl Descriptor {
     /// # Errors
     /// The storage fails.
     pub async fn list(bucket: &dyn Bucket) -> Result<Vec<Self>, StoreError> {
-        let folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the folders"))?;
+        let folders = top_folders(bucket).await?;
         let reads: Vec<_> = folders.iter().map(|series| Self::read_if_intact(bucket, series)).collect();
         let mut all: Vec<Self> = try_join_all(reads).await?.into_iter().flatten().collect();
         all.sort_by_key(|descriptor| descriptor.created_ms);
@@ -100,6 +136,27 @@ impl Descriptor {
             return Ok(());
         }
         Err(StoreError::NoDescriptor(series.to_owned()))
+    }
+
+    /// Checks that the storage is not that of another program: it has a series, or no folder with objects.
+    /// The folder of `series` may have any objects.
+    ///
+    /// # Errors
+    /// [`StoreError::OtherProgram`], or the storage fails.
+    pub async fn check_not_foreign(bucket: &dyn Bucket, series: &str) -> Result<(), StoreError> {
+        let mut folders = top_folders(bucket).await?;
+        folders.retain(|folder| folder != series && folder != PROBES);
+        let mut refusal = None;
+        for folder in &folders {
+            match Self::read_if_intact(bucket, folder).await {
+                Ok(Some(_)) => return Ok(()),
+                Ok(None) => refusal = refusal.or(check_sample(bucket, folder).await.err()),
+                // The folder may be that of a cluster with other credentials.
+                Err(StoreError::Bucket { source: BucketError::Denied(_), .. }) => {}
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        refusal.map_or(Ok(()), Err)
     }
 
     pub(crate) async fn read(bucket: &dyn Bucket, series: &str) -> Result<Option<Self>, StoreError> {
@@ -150,6 +207,23 @@ impl Descriptor {
         }
         Ok(())
     }
+}
+
+/// Checks that the first objects in a folder without a descriptor may be those of a series. A series that
+/// begins has only probes, and a first copy gets its descriptor last.
+async fn check_sample(bucket: &dyn Bucket, folder: &str) -> Result<(), StoreError> {
+    let sample =
+        bucket.list_some(folder, SAMPLE_OBJECTS).await.map_err(StoreError::bucket("list", folder))?;
+    let is_own = |name: &str| name.split('/').nth(1).is_some_and(|entry| SERIES_ENTRIES.contains(&entry));
+    let foreign = sample.into_iter().find(|object| !is_own(&object.name));
+    foreign.map_or(Ok(()), |object| Err(StoreError::OtherProgram(object.name)))
+}
+
+/// The folders of a storage, without those of its file system, such as `lost+found` and `.snapshot`.
+async fn top_folders(bucket: &dyn Bucket) -> Result<Vec<String>, StoreError> {
+    let mut folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the folders"))?;
+    folders.retain(|folder| folder != "lost+found" && !folder.starts_with('.'));
+    Ok(folders)
 }
 
 fn object_name(series: &str) -> String {

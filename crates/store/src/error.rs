@@ -38,6 +38,20 @@ pub enum StoreError {
     /// The storage does not return what it was given.
     #[error("the store has accepted the object {0}, but does not list or return it: use another store")]
     Forgetful(String),
+    /// The clocks of this machine and of the storage differ too much.
+    #[error(
+        "this machine's clock is {minutes} min {} the store's clock: set the clock that is wrong",
+        if *is_ahead { "ahead of" } else { "behind" }
+    )]
+    ClockSkew {
+        /// The difference in minutes.
+        minutes: u64,
+        /// Whether this machine's clock shows the later time.
+        is_ahead: bool,
+    },
+    /// The storage has only the objects of another program.
+    #[error("the store has files of another program, such as {0:?}: give trine an empty folder or prefix")]
+    OtherProgram(String),
     /// There is no descriptor.
     #[error(
         "the store lacks this cluster's folder {0}: mount the store or put it back. To begin anew, use \

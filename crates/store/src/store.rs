@@ -80,6 +80,12 @@ impl Store {
         Self { blocking, ..self }
     }
 
+    /// The same series in a storage that has a copy of it.
+    #[must_use]
+    pub fn in_bucket(&self, bucket: Arc<dyn Bucket>) -> Self {
+        Self { bucket, cache: None, ..self.clone() }
+    }
+
     pub(crate) fn with_cache(self, cache: ObjectCache) -> Self {
         Self { cache: Some(Arc::new(cache)), ..self }
     }
@@ -227,7 +233,9 @@ impl Store {
             let name = object.name.strip_prefix(&folder)?.strip_prefix('/')?.to_owned();
             Some(ObjectInfo { name, ..object })
         };
-        let mut objects: Vec<ObjectInfo> = listed.into_iter().filter_map(relative).collect();
+        // A server may begin the listing too early.
+        let wanted = listed.into_iter().filter(|object| object.name > after);
+        let mut objects: Vec<ObjectInfo> = wanted.filter_map(relative).collect();
         objects.sort_by(|a, b| a.name.cmp(&b.name));
         objects.dedup_by(|a, b| a.name == b.name);
         Ok(objects)

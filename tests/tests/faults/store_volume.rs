@@ -85,7 +85,9 @@ fn each_target_has_exactly_its_values_across_a_failover_and_a_lost_shipper() -> 
         expected.push(("name:idle".to_owned(), ledger(cluster)?));
         s.clients()?.stop()?;
         wait_restorable(cluster)?;
-        verify_deep(cluster)?;
+        let verified = verify_deep(cluster)?;
+        ensure!(verified["checks"][0] == "start", "{verified}");
+        ensure!(!cluster.node("n1").dir.join("verify").exists(), "the test restore has left its folder");
 
         check_no_gap(&store, cluster)?;
         let list = store.json(cluster, &["backup", "list"])?;

@@ -206,6 +206,7 @@ pub(super) struct StoreTable {
     pub(super) backup_mb_s: Option<Spanned<i64>>,
     pub(super) verify_every_h: Option<Spanned<i64>>,
     pub(super) verify_dir: Option<Spanned<PathBuf>>,
+    pub(super) verify_start: Option<bool>,
     #[serde(default)]
     pub(super) allow_unconditional: bool,
 }

@@ -35,6 +35,9 @@ pub struct StoreConfig {
     pub verify_every: Option<Duration>,
     /// The folder in which a test restore makes its own folder. `None`: the node's folder.
     pub verify_dir: Option<PathBuf>,
+    /// For a volume: whether a test restore starts the database. `None`, the default: unless a table
+    /// `[database]` describes the database.
+    pub verify_start: Option<bool>,
     /// Whether a storage is accepted that can't refuse to overwrite an object. `false` by default.
     pub allow_unconditional: bool,
 }
@@ -121,6 +124,7 @@ impl Checker<'_> {
             backup_rate: rate << 20,
             verify_every: (verify_hours > 0).then(|| Duration::from_secs(verify_hours * 3600)),
             verify_dir: t.verify_dir.as_ref().map(|dir| dir.get_ref().clone()),
+            verify_start: t.verify_start,
             allow_unconditional: t.allow_unconditional,
         })
     }

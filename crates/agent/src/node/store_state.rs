@@ -62,6 +62,7 @@ pub(crate) enum StoreTask {
     Database,
     Backup,
     Damage,
+    Clock,
     Verification,
     Expiry,
     AccessRules,

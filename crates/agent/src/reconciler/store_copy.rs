@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine::{EngineError, EpochHistory, FetchedBackup, ReplicationStopped};
+use trine_engine::{EngineError, EpochHistory, FetchedBackup, OffsetUnit, ReplicationStopped};
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
 use trine_store::{BackupId, LogHistory, Manifest, RestorePlan, Store, StoreError};
@@ -41,8 +41,6 @@ const REPLAY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A clone is faster than the replay of a log that is larger than the data. A log up to this size, in bytes,
 /// is short in any case.
 const SHORT_LOG_BYTES: u64 = 256 << 20;
-/// The assumed size of a transaction in bytes, for a log that counts transactions.
-const TRANSACTION_BYTES: u64 = 1 << 10;
 /// The maximum length of a reason in an event.
 const MAX_REASON_LENGTH: usize = 600;
 
@@ -124,7 +122,7 @@ async fn make_copy(
     let me = node.me().to_string();
     let first = plan(node, &store, move |backup| backup.node != me && backup.damage.is_none()).await?;
     let log_bytes = match first.log.transactions {
-        Some(count) => count.saturating_mul(TRANSACTION_BYTES),
+        Some(count) => count.saturating_mul(OffsetUnit::TRANSACTION_BYTES),
         None => first.log.to.saturating_sub(first.log.from),
     };
     let backup = first.backup;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trine_platform::{Blocking, error_chain};
 use trine_protocol::Moment;
-use trine_store::{Keyring, NewSeries, Store, StoreError};
+use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError};
 
 use super::{Context, series_name};
-use crate::config::{VolumeSection, load_store_keys};
+use crate::config::{ConfigError, VolumeSection, load_store_keys};
 use crate::node::{OpenStore, StoreTask};
 
 /// The file in the node's folder with the URL and the series that this node has opened last.
@@ -19,16 +19,32 @@ const USED_STORE_FILE: &str = "store.used";
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after the storage has failed its test. Each test leaves an object if the agent may not delete.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(30);
 /// How long opening or checking may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the storage is tested anew, because its rights may change.
 const TEST_INTERVAL: Duration = Duration::from_secs(86_400);
+/// The same while the clocks differ, because the storage's clock may be the one that is corrected.
+const CLOCK_TEST_INTERVAL: Duration = Duration::from_secs(300);
 
 /// What the open store was opened with.
 struct Opened {
     store: Store,
+    features: BucketFeatures,
     key_id: String,
     at: Moment,
+}
+
+/// Why the store can't be used.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionError {
+    #[error(transparent)]
+    Keys(#[from] ConfigError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the store does not answer")]
+    TimedOut,
 }
 
 /// Keeps the store open. A new key in the key file, or a new series, takes effect without a restart.
@@ -41,9 +57,17 @@ pub(super) async fn keep_open(cx: &Context) {
             return;
         };
         let checked = timeout(TIMEOUT, check(cx, &series, &mut opened)).await;
-        let problem = checked.unwrap_or_else(|_| Err("the store does not answer".to_owned())).err();
-        let pause = if problem.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
-        cx.node.store.set_problem(StoreTask::Connection, problem);
+        let error = checked.unwrap_or(Err(ConnectionError::TimedOut)).err();
+        let pause = match &error {
+            None => CHECK_INTERVAL,
+            Some(ConnectionError::Store(StoreError::ClockSkew { .. } | StoreError::Unconditional)) => {
+                REFUSED_INTERVAL
+            }
+            Some(_) => RETRY_INTERVAL,
+        };
+        cx.node.store.set_problem(StoreTask::Connection, error.map(|error| error_chain(&error)));
+        // The shipping goes on: a log with wrong times is better than no log.
+        cx.node.store.set_problem(StoreTask::Clock, opened.as_ref().and_then(|o| clock_problem(cx, o)));
         tokio::select! {
             () = sleep(pause) => {}
             () = async { drop(states.wait_for(|state| series_name(state) != series).await) } => {}
@@ -51,31 +75,40 @@ pub(super) async fn keep_open(cx: &Context) {
     }
 }
 
-async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), String> {
+fn clock_problem(cx: &Context, opened: &Opened) -> Option<String> {
+    let clock = &cx.node.clock;
+    let error = opened.features.check_clock(clock.wall_ms(), clock.now().since(opened.at)).err()?;
+    Some(error.to_string())
+}
+
+async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), ConnectionError> {
     let path = cx.config.key_file.clone();
-    let keys = Blocking::Threads.run(move || load_store_keys(&path)).await.map_err(|e| error_chain(&e))?;
+    let keys = Blocking::Threads.run(move || load_store_keys(&path)).await?;
     let now = cx.node.clock.now();
-    if let Some(Opened { store, key_id, at }) = opened {
+    let interval =
+        if cx.node.store.has_problem(StoreTask::Clock) { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
+    if let Some(Opened { store, key_id, at, .. }) = opened {
         let is_there = match store.check_present().await {
             Err(StoreError::NoSeries(_)) => false,
-            present => present.map(|()| store.descriptor().series == series).map_err(|e| error_chain(&e))?,
+            present => present.map(|()| store.descriptor().series == series)?,
         };
         if !is_there {
             *opened = None;
             cx.node.store.open.send_replace(None);
-        } else if *key_id == keys.current_id() && now.since(*at) < TEST_INTERVAL {
+        } else if *key_id == keys.current_id() && now.since(*at) < interval {
             return Ok(());
         }
     }
     let key_id = keys.current_id();
-    let open = open(cx, series, keys).await.map_err(|e| error_chain(&e))?;
+    let (store, features) = open(cx, series, keys).await?;
+    let open = OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional };
     tracing::info!(url = %cx.config.url, series, key_id, can_delete = open.can_delete, "the store is open");
-    *opened = Some(Opened { store: open.store.clone(), key_id, at: now });
+    *opened = Some(Opened { store: open.store.clone(), features, key_id, at: now });
     cx.node.store.open.send_replace(Some(open));
     Ok(())
 }
 
-async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, StoreError> {
+async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, BucketFeatures), StoreError> {
     let url = cx.config.url.clone();
     let bucket = Blocking::Threads.run(move || url.bucket()).await?;
     let (record, used) = (cx.node.config.dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
@@ -95,7 +128,8 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, St
         is_customized: volume.is_some_and(VolumeSection::is_customized),
         created_ms: cx.node.clock.wall_ms(),
     };
-    let (store, features) = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;
+    new.check_may_begin(&*bucket).await?;
+    let opened = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;
     if !was_used {
         let write = move || {
             let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());
@@ -103,5 +137,5 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<OpenStore, St
         };
         Blocking::Threads.run(write).await?;
     }
-    Ok(OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional })
+    Ok(opened)
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use trine_api::{ApiError, BackupRequest, BackupStatus};
+use trine_engine::OffsetUnit;
 use trine_platform::error_chain;
 use trine_protocol::Moment;
-use trine_store::{Store, StoreError};
+use trine_store::{Manifest, Store, StoreError};
 
 use super::Context;
 use super::backup::{BackupError, describe_damage, make_backup};
@@ -18,6 +19,10 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::fr
 const MAX_FAILURES: u32 = 3;
 /// How often the shipper lists the newest log, to find pieces that the storage has accepted and lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A log up to this size, in bytes, is replayed in seconds, and makes no backup due.
+const SHORT_LOG_BYTES: u64 = 256 << 20;
+/// A long log makes at most this many backups within `store.backup_every_h`: by default, one in an hour.
+const MAX_BACKUPS_PER_INTERVAL: u32 = 24;
 
 /// What the shipper remembers about the automatic backups.
 #[derive(Default)]
@@ -35,8 +40,28 @@ struct Schedule {
 /// The store had the whole log from the newest backup up to `offset`.
 struct CheckedLog {
     survey: BackupSurvey,
+    base: Option<BaseExtent>,
     offset: u64,
     at: Moment,
+}
+
+/// The offset at which a base backup ends, and the size of its files in bytes.
+#[derive(Clone, Copy)]
+struct BaseExtent {
+    end: u64,
+    size: u64,
+}
+
+impl BaseExtent {
+    fn of(backup: &Manifest) -> Self {
+        Self { end: backup.end.offset, size: backup.size }
+    }
+
+    /// Whether a new backup is due, because a restore would mostly replay `log_bytes` of log. The backup has
+    /// begun `age` ago, and `every` is `store.backup_every_h`.
+    fn is_outgrown(self, log_bytes: u64, age: Duration, every: Duration) -> bool {
+        log_bytes > SHORT_LOG_BYTES.max(self.size / 4) && age >= every / MAX_BACKUPS_PER_INTERVAL
+    }
 }
 
 /// Accepts a person's request. The backup begins when no other backup runs on this node.
@@ -150,15 +175,23 @@ impl Schedule {
         checked.survey.started_ms = checked.survey.started_ms.filter(|ms| Some(*ms) >= useless_before);
         state.survey.send_replace(Some(checked.survey.clone()));
         let (every, now_ms) = (cx.config.backup_every, clock.wall_ms());
-        let is_due = |last_ms: u64| match cx.config.backup_window {
-            Some(window) => window.is_due(last_ms, every, now_ms),
-            None => Duration::from_millis(now_ms.abs_diff(last_ms)) >= every,
+        let unit = OffsetUnit::of_store(open.store.descriptor());
+        let is_due = |last_ms: u64| {
+            let age = Duration::from_millis(now_ms.abs_diff(last_ms));
+            let is_outgrown = |base: BaseExtent| {
+                base.is_outgrown(unit.estimate_bytes(&order.history, base.end, stored), age, every)
+            };
+            match cx.config.backup_window {
+                Some(window) => window.is_due(last_ms, every, now_ms),
+                None => age >= every || checked.base.is_some_and(is_outgrown),
+            }
         };
         // A log without a base backup can't be restored, so this backup waits for no window.
         if self.is_unfinished || checked.survey.started_ms.is_none_or(is_due) {
             self.is_unfinished = true;
             let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
             (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
+            checked.base = Some(BaseExtent::of(&made));
             state.survey.send_replace(Some(checked.survey.clone()));
             state.set_problem(StoreTask::Damage, describe_damage(&made));
             expire(cx).await;
@@ -177,23 +210,24 @@ impl Schedule {
         stored: u64,
     ) -> Result<CheckedLog, StoreError> {
         let now = node.clock.now();
-        let newest = match self.checked.take().filter(|checked| checked.survey.log == order.log) {
+        let (newest, base) = match self.checked.take().filter(|checked| checked.survey.log == order.log) {
             Some(checked) if now.since(checked.at) < CHECK_INTERVAL => return Ok(checked),
             Some(checked) if !node.store.has_problem(StoreTask::Damage) => {
-                checked.survey.started_ms.zip(Some(checked.offset))
+                (checked.survey.started_ms.zip(Some(checked.offset)), checked.base)
             }
             _ => {
                 let mut backups = store.backups().await?;
                 backups.retain(|backup| order.history.contains(backup.end));
                 node.store.set_problem(StoreTask::Damage, backups.last().and_then(describe_damage));
-                backups.iter().rfind(|backup| backup.name.is_none()).map(|b| (b.started_ms, b.start))
+                let newest = backups.iter().rfind(|backup| backup.name.is_none());
+                (newest.map(|backup| (backup.started_ms, backup.start)), newest.map(BaseExtent::of))
             }
         };
         let mut survey = BackupSurvey { log: order.log.clone(), started_ms: None };
         if let Some((started_ms, from)) = newest {
             survey.started_ms = store.has_log(&order.history, from, stored).await?.then_some(started_ms);
         }
-        Ok(CheckedLog { survey, offset: stored, at: now })
+        Ok(CheckedLog { survey, base, offset: stored, at: now })
     }
 }
 
@@ -203,7 +237,30 @@ async fn expire(cx: &Context) {
     // One node with a shorter retention must not delete what the other nodes are told to keep.
     let is_agreed = state.order.borrow().as_ref().is_some_and(|order| !order.settings_differ);
     let Some(open) = open.filter(|_| is_agreed) else { return };
-    let error = open.store.expire(&cx.config.retention, cx.node.clock.wall_ms()).await.err();
+    let expired = async {
+        let (features, now_ms) = (open.store.probe().await?, cx.node.clock.wall_ms());
+        // The task for the connection reports such a clock.
+        if features.check_clock(now_ms, Duration::ZERO).is_err() {
+            return Ok(());
+        }
+        open.store.expire(&cx.config.retention, now_ms).await.map(drop)
+    };
+    let error = expired.await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));
     state.set_problem(StoreTask::Expiry, problem);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_of_a_quarter_of_the_data_makes_a_backup_due_once_in_an_hour() {
+        let is_due = |size_mb: u64, log_mb: u64, minutes: u64| {
+            let (age, day) = (Duration::from_secs(minutes * 60), Duration::from_secs(86_400));
+            BaseExtent { end: 0, size: size_mb << 20 }.is_outgrown(log_mb << 20, age, day)
+        };
+        assert!(is_due(4000, 1001, 60) && is_due(10, 257, 60));
+        assert!(!is_due(4000, 1000, 600) && !is_due(4000, 9000, 59) && !is_due(10, 256, 600));
+    }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use trine_volume::detach_stale_mounts;
 
 use crate::config::Config;
 
@@ -79,6 +80,8 @@ impl VerifyFolder {
 
 /// Removes everything but the lock file.
 fn remove_content(path: &Path) -> io::Result<()> {
+    // A verification of a volume that was killed leaves its mount.
+    detach_stale_mounts(&path.join("data")).map_err(io::Error::other)?;
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {

@@ -1,6 +1,9 @@
 //! `trine store check`: tests a store, without reading its backups.
 
+use std::time::Duration;
+
 use serde_json::json;
+use trine_platform::{BootClock, Clock};
 use trine_store::{BucketFeatures, Catalog, Descriptor, Store, StoreError};
 
 use super::open::{StoreAddress, open_url};
@@ -13,10 +16,12 @@ pub(super) async fn check(args: &StoreArgs) -> CliResult {
     let bucket = url.bucket()?;
     let (series, features, mut problems) = if Descriptor::list(&*bucket).await?.is_empty() {
         trine_agent::load_store_keys(&key_file)?;
+        Descriptor::check_not_foreign(&*bucket, "").await?;
         (None, BucketFeatures::probe(&*bucket, "probes").await?, Vec::new())
     } else {
         let store = open_url(&url, &key_file, cluster.as_deref()).await?;
-        (Some(store.descriptor().series.clone()), store.probe().await?, unreadable(&store).await?)
+        let problems = unreadable(&store).await?;
+        (Some(store.descriptor().series.clone()), store.probe().await?, problems)
     };
     let key = match &series {
         None => "not tried: the store has no backups yet".to_owned(),
@@ -26,6 +31,7 @@ pub(super) async fn check(args: &StoreArgs) -> CliResult {
     if !features.is_conditional && !allow_unconditional {
         problems.push(StoreError::Unconditional.to_string());
     }
+    problems.extend(features.check_clock(BootClock.wall_ms(), Duration::ZERO).err().map(|e| e.to_string()));
     if args.json {
         print::json(&json!({
             "series": series,

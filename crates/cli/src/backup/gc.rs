@@ -1,5 +1,7 @@
 //! `trine store gc`: one round of expiry, or its preview.
 
+use std::time::Duration;
+
 use serde_json::json;
 use trine_platform::{BootClock, Clock};
 use trine_store::{BackupFate, ExpiryPlan, Manifest, RetentionPeriod};
@@ -14,6 +16,9 @@ pub(super) async fn gc(args: &GcArgs) -> CliResult {
     let (url, cluster) =
         (args.url.as_ref().unwrap_or(&config.url), args.cluster.as_ref().unwrap_or(&cluster_id));
     let store = open_url(url, &config.key_file, Some(cluster)).await?;
+    if !args.dry_run {
+        store.probe().await?.check_clock(BootClock.wall_ms(), Duration::ZERO)?;
+    }
     let plan = ExpiryPlan::new(&store, &config.retention, BootClock.wall_ms()).await?;
     let (objects, bytes, joined) = (plan.deleted_objects(), plan.deleted_bytes, plan.joined_pieces());
     let summary = json!({

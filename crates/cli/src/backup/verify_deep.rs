@@ -80,7 +80,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     } else {
         print::line(format!("restored the base backup {backup} and the log after it"));
         print::line(match passed.as_slice() {
-            [] => "the database was not started: trine knows no check for it".to_owned(),
+            [] => "the database was not started: set store.verify_start = true for this".to_owned(),
             tools => format!("passed: {}", tools.join(", ")),
         });
     }
@@ -120,10 +120,18 @@ async fn restore_and_check(
     let (data, name) = (folder.join("restored"), format!("the base backup {}", plan.backup.id));
     let fetched = fetch_files(store, &plan, &data, &[]).await?;
     fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
-    let failed = |error: EngineError| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT);
+    let failed = |error: EngineError| match error {
+        EngineError::Config(_) => Failure::with_cause(&name, &error),
+        _ => Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT),
+    };
     let bar = log_bar(&plan);
     source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
     drop(bar);
+    // A second process of an unknown database may take a fixed port of the node's own, or call other systems.
+    let start = config.store.as_ref().and_then(|store| store.verify_start);
+    if config.volume.as_ref().is_some_and(|volume| !start.unwrap_or(!volume.is_customized())) {
+        return Ok(Vec::new());
+    }
     print::note("checking the restored copy");
     source.check_restored(&data).await.map_err(failed)
 }

@@ -64,7 +64,12 @@ async fn a_copy_is_checked_like_the_store() {
     let run = |store, command: &str, code| on_store(dir.path(), store, command, code);
     assert!(run("b", "store check", 0).contains("no backups yet"));
     let copy = format!("store copy --to {}", dir.path().join("b").display());
-    assert!(run("a", &copy, 0).starts_with("copied 4 objects"));
+    let other = dir.path().join("b/archive");
+    fs::create_dir(&other).and_then(|()| fs::write(other.join("info"), "")).unwrap();
+    assert!(run("a", &copy, 1).contains("another program") && run("b", "store check", 1).contains("another"));
+    fs::remove_dir_all(other).unwrap();
+    let said = run("a", &copy, 0);
+    assert!(said.starts_with("copied 4 objects") && said.contains("the copy ends at"), "{said}");
     assert!(run("a", &copy, 0).starts_with("copied 0 objects"));
     assert!(run("b", "store check", 0).contains("opens c1/"));
     run("b", "backup verify", 0);

@@ -118,7 +118,10 @@ impl Guard {
         // The database inherits its OOM score from the guard, and the guard from the agent, which a service
         // manager may protect. The score is therefore reset before the database starts.
         let score = std::fs::read_to_string(OOM_SCORE).unwrap_or_default();
-        let _ = std::fs::write(OOM_SCORE, "0");
+        // Only a test restore has the highest score: its database must be killed first.
+        if score.trim() != "1000" {
+            let _ = std::fs::write(OOM_SCORE, "0");
+        }
         let database = spawn(spec)?;
         // The guard is hardened only now: the database must inherit neither its priority nor its protection
         // from the OOM killer.

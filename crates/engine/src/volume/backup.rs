@@ -15,6 +15,7 @@ use trine_store::{CHUNK_BYTES, FileChunk, LogHistory, LogReader};
 use trine_volume::{SnapshotChunk, Volume, VolumeSnapshot};
 
 use super::log_receiver::ReplicationState;
+use super::replica::start_restored;
 use super::standby::own_history;
 use super::state::EngineState;
 use crate::guard::blocking;
@@ -138,6 +139,10 @@ impl BackupSource for VolumeBackups {
     ) -> Result<(), EngineError> {
         self.0.recover(folder, log, progress).await?;
         self.0.adopt(folder).map(drop)
+    }
+
+    async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError> {
+        start_restored(&self.0, folder).await.map(|()| vec!["start", "health check"])
     }
 }
 

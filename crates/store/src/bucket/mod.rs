@@ -37,6 +37,14 @@ pub trait Bucket: Send + Sync + fmt::Debug + 'static {
     /// A failure of the storage.
     async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError>;
 
+    /// Lists at most `limit` of the objects below `folder`.
+    ///
+    /// # Errors
+    /// A failure of the storage.
+    async fn list_some(&self, folder: &str, limit: usize) -> Result<Vec<ObjectInfo>, BucketError> {
+        Ok(self.list(folder, "").await?.into_iter().take(limit).collect())
+    }
+
     /// Lists the first parts of all names.
     ///
     /// # Errors

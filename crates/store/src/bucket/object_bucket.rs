@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -142,17 +142,17 @@ impl Bucket for ObjectBucket {
     }
 
     async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError> {
-        let info = |object: ObjectMeta| ObjectInfo {
-            name: object.location.into(),
-            size: object.size,
-            created_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
-        };
         let folder = Path::from(folder);
         let objects = match after {
             "" => self.objects.list(Some(&folder)),
             after => self.objects.list_with_offset(Some(&folder), &Path::from(after)),
         };
-        objects.map_ok(info).try_collect().await.map_err(bucket_error)
+        objects.map_ok(object_info).try_collect().await.map_err(bucket_error)
+    }
+
+    async fn list_some(&self, folder: &str, limit: usize) -> Result<Vec<ObjectInfo>, BucketError> {
+        let objects = self.objects.list(Some(&Path::from(folder))).take(limit);
+        objects.map_ok(object_info).try_collect().await.map_err(bucket_error)
     }
 
     async fn top_folders(&self) -> Result<Vec<String>, BucketError> {
@@ -172,6 +172,14 @@ impl Bucket for ObjectBucket {
     }
 }
 
+fn object_info(object: ObjectMeta) -> ObjectInfo {
+    ObjectInfo {
+        name: object.location.into(),
+        size: object.size,
+        created_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
+    }
+}
+
 fn bucket_error(error: Error) -> BucketError {
     let text = error_chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
     match error {
@@ -180,6 +188,9 @@ fn bucket_error(error: Error) -> BucketError {
             BucketError::Failed("the bucket does not exist: create it".to_owned())
         }
         Error::NotFound { .. } => BucketError::NotFound,
+        _ if text.contains("RequestTimeTooSkewed") => BucketError::Failed(
+            "the server says that this machine's clock is wrong: set the clock".to_owned(),
+        ),
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
             BucketError::Denied(shorten(&text, MAX_MESSAGE_BYTES))
         }

@@ -1,10 +1,15 @@
 //! Finds out what a storage can do.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{Bucket, BucketError};
 use crate::StoreError;
 use crate::keyring::random_hex;
+
+/// How far a machine's clock may be from the storage's clock. S3 refuses requests beyond the same limit.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
 
 /// What a storage can do besides creating, reading and listing objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +18,8 @@ pub struct BucketFeatures {
     pub is_conditional: bool,
     /// Whether the credentials allow deleting.
     pub can_delete: bool,
+    /// The storage's clock during the test, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
 }
 
 impl BucketFeatures {
@@ -28,24 +35,46 @@ impl BucketFeatures {
             Ok(()) | Err(BucketError::Exists) => {}
             Err(error) => return Err(StoreError::bucket("write", &name)(error)),
         }
-        let is_conditional = async {
+        let tested = async {
             let read = bucket.read(&name, Some(1..5)).await.map_err(StoreError::bucket("read", &name))?;
-            let listed = bucket.list(folder, "").await.map_err(StoreError::bucket("list", folder))?;
-            if read != content.slice(1..5) || !listed.iter().any(|object| object.name == name) {
+            let find_after = async |after| {
+                let listed = bucket.list(folder, after).await.map_err(StoreError::bucket("list", folder))?;
+                let found = listed.into_iter().find(|object| object.name == name);
+                found.ok_or_else(|| StoreError::Forgetful(name.clone()))
+            };
+            if read != content.slice(1..5) {
                 return Err(StoreError::Forgetful(name.clone()));
             }
+            let time_ms = find_after("").await?.created_ms;
+            // The listings of the log begin at a name that no object has.
+            find_after(name.get(..name.len() - 1).unwrap_or_default()).await?;
             match bucket.create(&name, content.clone()).await {
-                Ok(()) => Ok(false),
-                Err(BucketError::Exists) => Ok(true),
+                Ok(()) => Ok((false, time_ms)),
+                Err(BucketError::Exists) => Ok((true, time_ms)),
                 Err(error) => Err(StoreError::bucket("write", &name)(error)),
             }
         };
-        let is_conditional = is_conditional.await;
+        let tested = tested.await;
         let can_delete = match bucket.delete(&name).await {
             Ok(()) => Ok(true),
             Err(BucketError::Denied(_)) => Ok(false),
             Err(error) => Err(StoreError::bucket("delete", &name)(error)),
         };
-        Ok(Self { is_conditional: is_conditional?, can_delete: can_delete? })
+        let (is_conditional, time_ms) = tested?;
+        Ok(Self { is_conditional, can_delete: can_delete?, time_ms })
+    }
+
+    /// Compares this machine's clock with the storage's. The clock shows `now_ms`, in milliseconds since the
+    /// Unix epoch, and the test was `age` ago.
+    ///
+    /// # Errors
+    /// [`StoreError::ClockSkew`].
+    pub fn check_clock(&self, now_ms: u64, age: Duration) -> Result<(), StoreError> {
+        let (own, storage) = (Duration::from_millis(now_ms), Duration::from_millis(self.time_ms) + age);
+        let skew = own.abs_diff(storage);
+        if skew <= MAX_CLOCK_SKEW {
+            return Ok(());
+        }
+        Err(StoreError::ClockSkew { minutes: (skew.as_secs() + 30) / 60, is_ahead: own > storage })
     }
 }

@@ -23,6 +23,10 @@ pub(crate) struct BucketState {
     pub(crate) denies_list: bool,
     /// Listings leave out this object.
     pub(crate) unlisted: Option<String>,
+    /// Listings begin at the first object, whatever the request says.
+    pub(crate) ignores_start: bool,
+    /// Listings that begin at a name leave out the first object after this name.
+    pub(crate) starts_late: bool,
     /// After this many further creations and deletions, all of them fail.
     pub(crate) writes_left: Option<usize>,
 }
@@ -70,6 +74,12 @@ impl Bucket for MemoryBucket {
         if state.denies_list {
             return Err(BucketError::Denied("403".into()));
         }
+        let next = state.objects.keys().find(|name| name.as_str() > after);
+        let after = match next {
+            _ if state.ignores_start => "",
+            Some(next) if state.starts_late && !after.is_empty() => next,
+            _ => after,
+        };
         let is_listed = |name: &String| {
             name.starts_with(&format!("{folder}/"))
                 && name.as_str() > after

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use trine_platform::{BootClock, Clock};
 use trine_protocol::{Epoch, Position};
 use trine_store::{
     BaseWriter, BucketFeatures, Catalog, Descriptor, FileChunk, Keyring, Marks, NewBackup, RestoreTarget,
@@ -114,6 +115,7 @@ async fn round_trip(url: &StoreUrl, allow_unconditional: bool) -> Result<BucketF
     let (store, features) =
         Store::open_or_create(bucket.clone(), series(), keys, allow_unconditional).await?;
     assert_eq!(Descriptor::list(&*bucket).await?, [store.descriptor().clone()]);
+    features.check_clock(BootClock.wall_ms(), Duration::ZERO)?;
     store.write_history(&line).await?;
     let far = 1 << 30;
     for range in [0..50, 0..50, 40..100, far..far + 10] {
@@ -132,10 +134,10 @@ async fn round_trip(url: &StoreUrl, allow_unconditional: bool) -> Result<BucketF
     store.delete_backup("a", 0).await?;
     assert_eq!(bucket.list("c1/data", "").await.unwrap(), []);
     bucket.delete("c1/missing").await.unwrap();
-    Ok(features)
+    Ok(BucketFeatures { time_ms: 0, ..features })
 }
 
-const CAPABLE: BucketFeatures = BucketFeatures { is_conditional: true, can_delete: true };
+const CAPABLE: BucketFeatures = BucketFeatures { is_conditional: true, can_delete: true, time_ms: 0 };
 
 #[tokio::test]
 async fn a_server_that_knows_only_one_condition_is_enough() {

@@ -70,6 +70,12 @@ impl LogReplay {
         Ok(this)
     }
 
+    /// Opens the result of [`LogReplay::finish`] again.
+    pub(crate) fn open_finished(storage: Arc<dyn Storage>) -> Result<Self, VolumeError> {
+        let state = Checkpoint::read(&*storage)?.ok_or_else(|| VolumeError::Missing(storage.place()))?;
+        Ok(Self { storage, consistent_at: state.at.lsn, state, incomplete: Vec::new() })
+    }
+
     /// Applies the whole entries in `log`, which begins at the LSN `from`. The log may be cut anywhere. Skips
     /// the bytes that the replay has already.
     ///

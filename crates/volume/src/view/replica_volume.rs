@@ -62,7 +62,19 @@ impl ReplicaVolume {
     /// # Errors
     /// The errors of [`LogReplay::open`].
     pub fn open(storage: Arc<dyn Storage>) -> Result<Self, VolumeError> {
-        let replay = LogReplay::open(Arc::clone(&storage))?;
+        Self::with_replay(LogReplay::open(Arc::clone(&storage))?, storage)
+    }
+
+    /// Opens a copy that [`LogReplay::finish`] has made, and that nobody has opened since. This is for views
+    /// only: apply no log.
+    ///
+    /// # Errors
+    /// [`VolumeError::Missing`], [`VolumeError::Damaged`], or an error of the disk.
+    pub fn open_restored(storage: Arc<dyn Storage>) -> Result<Self, VolumeError> {
+        Self::with_replay(LogReplay::open_finished(Arc::clone(&storage))?, storage)
+    }
+
+    fn with_replay(replay: LogReplay, storage: Arc<dyn Storage>) -> Result<Self, VolumeError> {
         // A killed process may have left names that are not durable, and the replay relies on what they say.
         storage.sync_names(Folder::Control).map_err(failed("sync", &*storage))?;
         remove_unknown_objects(&*storage, replay.tree())?;

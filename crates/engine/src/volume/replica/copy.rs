@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 use trine_protocol::Position;
-use trine_volume::{DirectoryStorage, ReplicaVolume, VolumeError};
+use trine_volume::{DirectoryStorage, ReplicaVolume, Storage, VolumeError};
 
 use crate::EngineError;
 use crate::guard::blocking;
@@ -23,6 +23,19 @@ pub(super) struct ReplicaCopy {
 impl ReplicaCopy {
     /// Opens the copy in `folder`.
     pub(super) async fn open(&self, folder: &Path) -> Result<(), EngineError> {
+        self.open_with(folder, ReplicaVolume::open).await
+    }
+
+    /// Opens the result of a restore in `folder`, for views only.
+    pub(super) async fn open_restored(&self, folder: &Path) -> Result<(), EngineError> {
+        self.open_with(folder, ReplicaVolume::open_restored).await
+    }
+
+    async fn open_with(
+        &self,
+        folder: &Path,
+        open: fn(Arc<dyn Storage>) -> Result<ReplicaVolume, VolumeError>,
+    ) -> Result<(), EngineError> {
         let folder = folder.to_owned();
         self.locked(move |volume| {
             *volume = None;
@@ -30,7 +43,7 @@ impl ReplicaCopy {
                 return Err(EngineError::NoCopy(folder));
             }
             let storage = DirectoryStorage::open(&folder).map_err(EngineError::io("open", &folder))?;
-            *volume = Some(ReplicaVolume::open(Arc::new(storage)).map_err(copy_error("open the volume"))?);
+            *volume = Some(open(Arc::new(storage)).map_err(copy_error("open the volume"))?);
             Ok(())
         })
         .await

@@ -11,12 +11,15 @@
 //! | `slot.rs` | the two folders in which the views take turns |
 //! | `view_database.rs` | a mounted view with its database |
 //! | `session.rs` | a client's connection, which keeps its view open |
+//! | `test_restore.rs` | the start of the database on a view of a restored copy |
 
 mod copy;
 mod refresher;
 mod session;
 mod slot;
+mod test_restore;
 mod view_database;
 mod volume_replica;
 
+pub(super) use test_restore::start_restored;
 pub(super) use volume_replica::VolumeReplica;

@@ -32,6 +32,11 @@ impl ViewSlot {
         NAMES.map(|name| Self { config: Arc::clone(config), name, folder: dir.join(name) })
     }
 
+    /// The slot of a test restore in `folder`, which is a canonical path.
+    pub(super) fn of_test_restore(config: &VolumeConfig, folder: PathBuf) -> Self {
+        Self { config: Arc::new(config.clone()), name: "verify", folder }
+    }
+
     /// Ends what an earlier view or an earlier process has left here: a database, a dead mount, and blocks.
     pub(super) async fn clear(&self) -> Result<(), EngineError> {
         let this = self.clone();
@@ -89,15 +94,15 @@ impl ViewSlot {
         // The end of one view kills all processes in these folders.
         if spec.process_folders().iter().any(|folder| !folder.starts_with(&self.folder)) {
             return Err(EngineError::Config(
-                "a read replica runs two databases at a time, which can't share a working directory below \
-                 {dir}: set database.workdir to {run} or {data}"
+                "a read replica or a test restore runs a second database, which can't share a working \
+                 directory below {dir}: set database.workdir to {run} or {data}"
                     .to_owned(),
             ));
         }
         // The checks and the sessions would reach the database of the other view, or that of a node.
         if matches!(&spec.listen, ListenAddress::Unix(socket) if !socket.starts_with(&self.folder)) {
             return Err(EngineError::Config(
-                "a read replica runs two databases at a time, which can't share a socket: set \
+                "a read replica or a test restore runs a second database, which can't share a socket: set \
                  database.listen to a path in {run}"
                     .to_owned(),
             ));

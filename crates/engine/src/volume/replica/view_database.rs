@@ -75,6 +75,10 @@ impl ViewDatabase {
         })
     }
 
+    pub(super) fn instance(&self) -> &Instance {
+        &self.instance
+    }
+
     pub(super) fn position(&self) -> Position {
         self.view.position()
     }
