@@ -57,11 +57,12 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// early.
     async fn last_replay_barrier(&self) -> Option<u64>;
 
-    /// On any node: begins to read the files, once this node has applied the log up to `after`.
+    /// On any node: begins to read the files, once this node has applied the log up to `after`. An engine
+    /// that first copies its files limits this copy to `rate` bytes per second, if its tool can.
     ///
     /// # Errors
     /// [`EngineError::NotRunning`], [`EngineError::BackupFailed`], or an error of the database.
-    async fn snapshot(&self, after: Position) -> Result<Box<dyn Snapshot>, EngineError>;
+    async fn snapshot(&self, after: Position, rate: u64) -> Result<Box<dyn Snapshot>, EngineError>;
 
     /// Replays `log` onto the files of a snapshot in `folder`, which belongs to the agent's user. Afterwards
     /// [`Engine::adopt`](crate::Engine::adopt) accepts the folder. `progress` is called with the number of

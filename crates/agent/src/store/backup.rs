@@ -139,7 +139,7 @@ async fn store_files(
 ) -> Result<(u64, Position, u64), BackupError> {
     let node = &cx.node;
     let (before, _) = primary_sample(node).await?;
-    let mut snapshot = cx.source.snapshot(before).await?;
+    let mut snapshot = cx.source.snapshot(before, cx.config.backup_rate).await?;
     let (began, mut read) = (node.clock.now(), 0);
     let mut next = snapshot.next_chunk().await?;
     while let Some(chunk) = next {

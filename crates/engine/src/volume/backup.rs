@@ -95,7 +95,7 @@ impl BackupSource for VolumeBackups {
         None
     }
 
-    async fn snapshot(&self, after: Position) -> Result<Box<dyn Snapshot>, EngineError> {
+    async fn snapshot(&self, after: Position, _rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {
         let began = self.0.clock.now();
         loop {
             let volume = self.0.volume()?;

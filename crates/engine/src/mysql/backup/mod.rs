@@ -205,8 +205,8 @@ impl BackupSource for MysqlBackups {
         Some(self.foreign_events_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
     }
 
-    async fn snapshot(&self, after: Position) -> Result<Box<dyn Snapshot>, EngineError> {
-        Ok(Box::new(self.make_snapshot(after).await?))
+    async fn snapshot(&self, after: Position, rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {
+        Ok(Box::new(self.make_snapshot(after, rate).await?))
     }
 
     async fn recover(

@@ -45,7 +45,11 @@ impl MysqlBackups {
         self.mysql.paths.tools.join("backup")
     }
 
-    pub(super) async fn make_snapshot(&self, after: Position) -> Result<FolderSnapshot, EngineError> {
+    pub(super) async fn make_snapshot(
+        &self,
+        after: Position,
+        rate: u64,
+    ) -> Result<FolderSnapshot, EngineError> {
         if let Some(why) = self.table_without_backup().await {
             return Err(EngineError::BackupFailed(why));
         }
@@ -57,13 +61,14 @@ impl MysqlBackups {
         self.check_space(size)?;
         // The same process answers after the copy. So the database was not replaced meanwhile.
         let (process, mut session) = self.session().await?;
+        let bandwidth = self.replace_clone_bandwidth(rate >> 20).await?;
         let applied = tokio::select! {
-            applied = self.copy(&scratch, before, &mut session) => applied?,
-            error = self.wait_for_full_disk() => {
-                self.end_clone().await?;
-                return Err(error);
-            }
+            applied = self.copy(&scratch, before, &mut session) => applied,
+            error = self.wait_for_full_disk() => self.end_clone().await.and(Err(error)),
         };
+        // The setting also limits a rebuild of this node.
+        let reset = self.replace_clone_bandwidth(bandwidth).await;
+        let applied = applied.and_then(|applied| reset.map(|_| applied))?;
         // Such a table may have been created since the first look.
         if let Some(why) = self.table_without_backup().await {
             return Err(EngineError::BackupFailed(why));
@@ -115,6 +120,19 @@ impl MysqlBackups {
         }
     }
 
+    /// On MySQL: sets how fast a clone writes, in MiB/s, and returns the old limit. 0 is no limit.
+    async fn replace_clone_bandwidth(&self, limit: u64) -> Result<u64, EngineError> {
+        const ACTION: &str = "limit the copy for a base backup";
+        if self.mysql.config.dialect != Dialect::MySql {
+            return Ok(0);
+        }
+        let (process, mut session) = self.session().await?;
+        let old = session.value(ACTION, "select @@global.clone_max_data_bandwidth").await?;
+        session.run(ACTION, &format!("set global clone_max_data_bandwidth = {limit}")).await?;
+        self.return_session(process, session);
+        Ok(old)
+    }
+
     /// MySQL goes on with a clone although its client has left.
     async fn end_clone(&self) -> Result<(), EngineError> {
         const ACTION: &str = "end the copy for a base backup";
@@ -156,6 +174,9 @@ impl MysqlBackups {
     }
 
     /// Copies and prepares the data. A copy that is prepared needs no particular version of the tool later.
+    ///
+    /// The tool's `--throttle` is not used, because it also slows the copy of the redo log. Under a light
+    /// load, this copy ended three minutes after that of the data.
     async fn run_mariadb_backup(&self, to: &Path) -> Result<(), EngineError> {
         const TOOL: &str = "mariadb-backup";
         let (mysql, paths) = (&self.mysql, &self.mysql.paths);

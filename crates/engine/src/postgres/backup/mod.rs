@@ -168,7 +168,7 @@ impl BackupSource for PostgresBackups {
         blocking(move || files::tablespaces_changed_ms(&data)).await
     }
 
-    async fn snapshot(&self, after: Position) -> Result<Box<dyn Snapshot>, EngineError> {
+    async fn snapshot(&self, after: Position, _rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {
         Ok(Box::new(self.begin_snapshot(after).await?))
     }
 
