@@ -52,7 +52,7 @@ pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTar
 pub use copy::StoreCopy;
 pub use descriptor::{Descriptor, NewSeries};
 pub use error::StoreError;
-pub use inventory::{BackupVerification, Hold};
+pub use inventory::{BackupVerification, Hold, ReplayTime};
 pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, TailRead};
 pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};

@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_verification_is_due_after_its_time_after_an_upgrade_and_after_a_wrong_clock() {
         let due = |time_ms, version: &str| {
-            let last = BackupVerification { time_ms, version: version.to_owned() };
+            let last = BackupVerification { time_ms, version: version.to_owned(), replay: None };
             is_due(Some(&last), Duration::from_secs(10), 50_000)
         };
         assert!(is_due(None, Duration::MAX, 0));

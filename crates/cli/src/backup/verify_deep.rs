@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use trine_agent::{Config, SECRETS_FILE, Secrets, VERIFIER_VERSION, VerifyFolder};
 use trine_engine::{EngineError, OffsetUnit};
 use trine_platform::{BootClock, Clock};
-use trine_store::{BackupVerification, Catalog, RestorePlan, RestoreTarget, Store};
+use trine_store::{BackupVerification, Catalog, ReplayTime, RestorePlan, RestoreTarget, Store};
 
 use super::open::{node_config, open};
 use super::restore::{check_space, fetch_files, log_bar, log_bytes, plan};
@@ -64,15 +64,18 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let backup = plan.backup.id.clone();
     let path = VerifyFolder::path_of(&config);
     let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
-    let passed = tokio::select! {
+    let (passed, replay) = tokio::select! {
         passed = restore_and_check(&config, &store, plan, &path) => passed?,
         failure = wait_for_full_disk(&path) => return Err(failure),
         _ = interrupt.recv() => return Err(Failure::failed("interrupted")),
         _ = terminate.recv() => return Err(Failure::failed("interrupted")),
     };
     drop(folder);
-    let verification =
-        BackupVerification { time_ms: BootClock.wall_ms(), version: VERIFIER_VERSION.to_owned() };
+    let verification = BackupVerification {
+        time_ms: BootClock.wall_ms(),
+        version: VERIFIER_VERSION.to_owned(),
+        replay: Some(replay),
+    };
     let recorded = store.record_verified(&backup, verification).await;
     recorded.map_err(|e| Failure::with_cause("the backup is intact, but this can't be recorded", &e))?;
     if args.store.json {
@@ -95,13 +98,13 @@ async fn wait_for_full_disk(folder: &Path) -> Failure {
     Failure::failed(format!("the disk of {} is nearly full", folder.display())).hint(SPACE_HINT)
 }
 
-/// Returns the names of the checks that the restored copy has passed.
+/// Returns the names of the checks that the restored copy has passed, and the time of the replay.
 async fn restore_and_check(
     config: &Config,
     store: &Store,
     plan: RestorePlan,
     folder: &Path,
-) -> CliResult<Vec<&'static str>> {
+) -> CliResult<(Vec<&'static str>, ReplayTime)> {
     // The log needs space twice: as files, and as the changes that it makes.
     check_space(folder, plan.backup.size + 2 * log_bytes(&plan).unwrap_or(0) + RESERVED_BYTES)
         .map_err(|failure| failure.hint(SPACE_HINT))?;
@@ -124,14 +127,16 @@ async fn restore_and_check(
         EngineError::Config(_) => Failure::with_cause(&name, &error),
         _ => Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT),
     };
-    let bar = log_bar(&plan);
+    let (bar, length, began) = (log_bar(&plan), plan.log.length(), BootClock.now());
     source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
     drop(bar);
+    let duration_ms = u64::try_from(BootClock.now().since(began).as_millis()).unwrap_or(u64::MAX);
+    let replay = ReplayTime { length, duration_ms };
     // A second process of an unknown database may take a fixed port of the node's own, or call other systems.
     let start = config.store.as_ref().and_then(|store| store.verify_start);
     if config.volume.as_ref().is_some_and(|volume| !start.unwrap_or(!volume.is_customized())) {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), replay));
     }
     print::note("checking the restored copy");
-    source.check_restored(&data).await.map_err(failed)
+    Ok((source.check_restored(&data).await.map_err(failed)?, replay))
 }

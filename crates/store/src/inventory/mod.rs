@@ -24,7 +24,7 @@ pub(crate) use hold::HOLDS;
 pub use hold::Hold;
 pub(crate) use pin::Pin;
 pub(crate) use record::Record;
-pub use verification::BackupVerification;
+pub use verification::{BackupVerification, ReplayTime};
 pub(crate) use verification::{VERIFIED, Verified};
 
 /// The records of a store. Its methods are the rules of what stays, and do no I/O.

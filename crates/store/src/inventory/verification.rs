@@ -14,6 +14,18 @@ pub struct BackupVerification {
     pub time_ms: u64,
     /// The version of the programs that have restored and checked the backup.
     pub version: String,
+    /// How long the replay has taken. `None`: an older version has made the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay: Option<ReplayTime>,
+}
+
+/// How long a test restore has taken to fetch and replay its log, with the start of the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayTime {
+    /// The length of the log, in bytes or in transactions.
+    pub length: u64,
+    /// The time in milliseconds.
+    pub duration_ms: u64,
 }
 
 /// The content of an object in [`VERIFIED`].

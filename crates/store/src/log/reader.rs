@@ -53,6 +53,12 @@ impl LogReader {
         Self { history, from, to, transactions: None, source, parts, batches: stream::empty().boxed() }
     }
 
+    /// The length of the whole log, in bytes or in transactions.
+    #[must_use]
+    pub fn length(&self) -> u64 {
+        self.transactions.unwrap_or(self.to - self.from)
+    }
+
     /// Begins anew, and keeps the fetched pieces in `folder`, up to `room` further bytes. A later reader with
     /// this folder does not fetch them again. Nobody else may have access to the folder.
     #[must_use]

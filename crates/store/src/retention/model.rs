@@ -183,7 +183,8 @@ impl StoreModel {
                     inventory.holds.push(record(0, hold));
                 }
                 Object::Verified => {
-                    let verification = BackupVerification { time_ms: 0, version: String::new() };
+                    let verification =
+                        BackupVerification { time_ms: 0, version: String::new(), replay: None };
                     inventory.verified.push(record(0, Verified { pin: pins[0].clone(), verification }));
                 }
                 Object::Blocks(_) | Object::Piece(_) => {}

@@ -28,7 +28,7 @@ async fn full_store() -> Fixture {
     f.bucket.state().now_ms = 2 * DAY_MS;
     let increment = f.back_up(&files(2), (2, 60..70), None, Some(&full)).await.unwrap();
     f.store
-        .record_verified(&increment.id, BackupVerification { time_ms: 1, version: "1".into() })
+        .record_verified(&increment.id, BackupVerification { time_ms: 1, version: "1".into(), replay: None })
         .await
         .unwrap();
     let scope = HoldScope::Restore(Box::new(full), 30);

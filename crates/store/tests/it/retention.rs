@@ -133,7 +133,7 @@ async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
     for day in 0..=15 {
         pass_day(&f, day, &mut parent).await;
         ids.push(parent.clone().unwrap().id);
-        let verification = BackupVerification { time_ms: day * DAY_MS, version: "1".into() };
+        let verification = BackupVerification { time_ms: day * DAY_MS, version: "1".into(), replay: None };
         if day == 2 || day == 12 {
             f.store.record_verified(ids.last().unwrap(), verification.clone()).await.unwrap();
             assert_eq!(Catalog::read(&f.store).await.unwrap().last_verified().unwrap().1, &verification);
@@ -143,7 +143,10 @@ async fn the_last_verified_backup_stays_until_a_newer_one_is_verified() {
             assert_eq!(f.restore(RestoreTarget::Backup(ids[2].to_string())).await.unwrap().0, one_file(2));
         }
     }
-    let late = f.store.record_verified(&ids[2], BackupVerification { time_ms: 0, version: "1".into() }).await;
+    let late = f
+        .store
+        .record_verified(&ids[2], BackupVerification { time_ms: 0, version: "1".into(), replay: None })
+        .await;
     assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
 }
 
@@ -152,7 +155,10 @@ async fn a_backup_whose_log_has_expired_does_not_become_the_last_verified_one() 
     let f = old_store().await;
     let old = &f.store.backups().await.unwrap().into_iter().find(|backup| backup.name.is_none()).unwrap();
     f.store.expire(&RETENTION, 10 * DAY_MS).await.unwrap();
-    let late = f.store.record_verified(&old.id, BackupVerification { time_ms: 0, version: "1".into() }).await;
+    let late = f
+        .store
+        .record_verified(&old.id, BackupVerification { time_ms: 0, version: "1".into(), replay: None })
+        .await;
     assert!(matches!(late, Err(StoreError::NoSuchBackup(_))));
     assert_eq!(Catalog::read(&f.store).await.unwrap().verification(old), None);
 }

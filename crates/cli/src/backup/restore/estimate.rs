@@ -1,13 +1,15 @@
-//! How long a restore reads, estimated from a sample.
+//! How long a restore takes: the reading by a sample, and the replay by the last test restore.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use trine_store::{LogReader, RestorePlan, Store, StoreError};
+use trine_store::{LogReader, ReplayTime, RestorePlan, Store, StoreError};
 
 /// How long the base backup is read for the sample, and how long the log.
 const SAMPLE_TIME: Duration = Duration::from_secs(3);
+/// A test restore says nothing about a log that is this many times as long as its own.
+const MAX_EXTRAPOLATION: u64 = 100;
 
 /// The time in which this machine fetches, decrypts and checks the two parts of a restore. `None`: the store
 /// has delivered nothing of the part.
@@ -25,7 +27,7 @@ impl ReadEstimate {
             read.fetch_add(amount, Ordering::Relaxed);
         };
         let backup = sample(store.read_backup(&plan.backup, None, &count), &read, plan.backup.size).await;
-        let length = plan.log.transactions.unwrap_or(plan.log.to - plan.log.from);
+        let length = plan.log.length();
         Self { backup, log: sample(read_log(plan.log, count), &read, length).await }
     }
 
@@ -44,9 +46,25 @@ impl ReadEstimate {
         format!(
             "  reading      about {total}: base backup {backup}, log {log}\n\
              {indent}This rests on reading each for up to {} s on this machine.\n\
-             {indent}The disk, the replay and the clones of the other nodes add to it.",
+             {indent}The disk and the clones of the other nodes add to it.",
             SAMPLE_TIME.as_secs()
         )
+    }
+}
+
+/// How long the replay of `length` bytes or transactions takes, at the rate of the last test restore. The
+/// start of the database is in this rate, so a longer log gets rather too much time.
+pub(super) fn replay_time(tested: Option<ReplayTime>, length: u64) -> Option<Duration> {
+    let tested = tested.filter(|tested| length <= tested.length.saturating_mul(MAX_EXTRAPOLATION))?;
+    let factor = length as f64 / tested.length.max(1) as f64;
+    Duration::try_from_secs_f64(tested.duration_ms as f64 / 1000.0 * factor).ok()
+}
+
+/// The line for `--dry-run`.
+pub(super) fn describe_replay(time: Option<Duration>) -> String {
+    match time.map(round_up) {
+        Some(time) => format!("  replay       about {time} more, at the rate of the last test restore"),
+        None => "  replay       unknown: no test restore has had enough log".to_owned(),
     }
 }
 
@@ -91,6 +109,13 @@ fn round_up(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_short_test_restore_says_nothing_about_a_long_replay() {
+        let tested = Some(ReplayTime { length: 1000, duration_ms: 2000 });
+        assert!(describe_replay(replay_time(tested, 100_000)).contains("about 4 min"));
+        assert_eq!((replay_time(tested, 100_001), replay_time(None, 1)), (None, None));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_sample_is_scaled_to_the_whole_and_silence_is_no_estimate() {

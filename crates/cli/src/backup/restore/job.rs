@@ -9,7 +9,7 @@ use trine_engine::{Engine, OffsetUnit};
 use trine_platform::BootClock;
 use trine_store::{Catalog, RestorePlan, RestoreTarget, Store};
 
-use super::estimate::ReadEstimate;
+use super::estimate::{ReadEstimate, describe_replay, replay_time};
 use super::{check_space, fetch_files, free_space, log_bar, log_bytes, plan};
 use crate::backup::hold::RestoreHold;
 use crate::backup::list::describe_point;
@@ -75,10 +75,14 @@ impl RestoreJob {
         let mut summary = self.summary(Value::Null);
         let show = |text: String| if is_json { print::note(text) } else { print::line(text) };
         show(self.describe());
+        let tested = self.catalog.last_verified().and_then(|(_, verification)| verification.replay);
+        let replay = replay_time(tested, self.plan.log.length());
         let estimate = ReadEstimate::measure(&self.store, self.plan).await;
         show(estimate.describe());
+        show(describe_replay(replay));
         if let Some(fields) = summary.as_object_mut().filter(|_| is_json) {
             fields.insert("read_seconds".to_owned(), json!(estimate.total().map(|time| time.as_secs_f64())));
+            fields.insert("replay_seconds".to_owned(), json!(replay.map(|time| time.as_secs_f64())));
             print::json(&summary);
         }
     }

@@ -188,7 +188,8 @@ pub(super) async fn verifier(world: &World) {
         };
         world.storage.pause(2 * DAY_MS).await;
         world.verified.borrow_mut().1.push(backup.clone());
-        let verification = BackupVerification { time_ms: party.clock_ms(), version: "1".into() };
+        let verification =
+            BackupVerification { time_ms: party.clock_ms(), version: "1".into(), replay: None };
         match party.store.record_verified(&backup.id, verification).await {
             Ok(()) => world.verified.borrow_mut().0.push(backup),
             Err(StoreError::NoSuchBackup(_)) => world.count("a verification comes too late"),
