@@ -61,14 +61,13 @@ impl MysqlBackups {
         self.check_space(size)?;
         // The same process answers after the copy. So the database was not replaced meanwhile.
         let (process, mut session) = self.session().await?;
-        let bandwidth = self.replace_clone_bandwidth(rate >> 20).await?;
         let applied = tokio::select! {
-            applied = self.copy(&scratch, before, &mut session) => applied,
-            error = self.wait_for_full_disk() => self.end_clone().await.and(Err(error)),
+            applied = self.copy(&scratch, before, rate, &mut session) => applied?,
+            error = self.wait_for_full_disk() => {
+                self.end_clone().await?;
+                return Err(error);
+            }
         };
-        // The setting also limits a rebuild of this node.
-        let reset = self.replace_clone_bandwidth(bandwidth).await;
-        let applied = applied.and_then(|applied| reset.map(|_| applied))?;
         // Such a table may have been created since the first look.
         if let Some(why) = self.table_without_backup().await {
             return Err(EngineError::BackupFailed(why));
@@ -120,19 +119,6 @@ impl MysqlBackups {
         }
     }
 
-    /// On MySQL: sets how fast a clone writes, in MiB/s, and returns the old limit. 0 is no limit.
-    async fn replace_clone_bandwidth(&self, limit: u64) -> Result<u64, EngineError> {
-        const ACTION: &str = "limit the copy for a base backup";
-        if self.mysql.config.dialect != Dialect::MySql {
-            return Ok(0);
-        }
-        let (process, mut session) = self.session().await?;
-        let old = session.value(ACTION, "select @@global.clone_max_data_bandwidth").await?;
-        session.run(ACTION, &format!("set global clone_max_data_bandwidth = {limit}")).await?;
-        self.return_session(process, session);
-        Ok(old)
-    }
-
     /// MySQL goes on with a clone although its client has left.
     async fn end_clone(&self) -> Result<(), EngineError> {
         const ACTION: &str = "end the copy for a base backup";
@@ -152,6 +138,7 @@ impl MysqlBackups {
         &self,
         to: &Path,
         before: u64,
+        rate: u64,
         session: &mut MysqlSession,
     ) -> Result<Range<u64>, EngineError> {
         let mysql = &self.mysql;
@@ -166,6 +153,9 @@ impl MysqlBackups {
                 // The session is not one of the agent's own, so a seal may end it.
                 let (socket, password) = (mysql.paths.socket(), &mysql.config.superuser_password);
                 let mut cloning = MysqlSession::open(&socket, mysql.info(), USER, password).await?;
+                // A rebuild sets its own limit.
+                let limit = format!("set global clone_max_data_bandwidth = {}", rate >> 20);
+                cloning.run("limit the copy for a base backup", &limit).await?;
                 let clone = format!("clone local data directory = {}", literal(&to.display().to_string()));
                 cloning.run("copy its data for a base backup", &clone).await?;
                 Ok(before..mysql.log_end(session).await?.number)

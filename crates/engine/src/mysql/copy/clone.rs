@@ -22,6 +22,7 @@ use trine_protocol::NodeName;
 use super::{CopyOffer, receive_offer};
 use crate::common::files::remove_tree;
 use crate::mysql::session::{MysqlSession, USER, column, literal};
+use crate::mysql::settings::value_of;
 use crate::mysql::state::Mysql;
 use crate::{EngineError, PeerConnector, PeerRequest, Progress};
 
@@ -148,6 +149,10 @@ impl Mysql {
         let copied = async {
             const ACTION: &str = "copy the primary's data";
             session.run(ACTION, &format!("set global clone_valid_donor_list = '127.0.0.1:{port}'")).await?;
+            // A base backup leaves its own limit behind.
+            let own = value_of(&self.config.parameters, "clone_max_data_bandwidth");
+            let limit: u64 = own.and_then(|limit| limit.parse().ok()).unwrap_or(0);
+            session.run(ACTION, &format!("set global clone_max_data_bandwidth = {limit}")).await?;
             let clone = format!(
                 "clone instance from {USER}@'127.0.0.1':{port} identified by {} data directory = {} require \
                  no ssl",
