@@ -30,7 +30,9 @@ use crate::sql::Sql;
 
 /// The time limit for a new cluster to become healthy, and for a cluster to become healthy again after a
 /// fault.
-pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
+///
+/// On two busy cores, the first copies of MySQL alone have taken 50 s.
+pub const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
 
 /// The network namespaces of a cluster: one for everything, or one for each machine on a switch.
 #[derive(Debug)]
