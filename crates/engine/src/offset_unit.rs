@@ -75,8 +75,8 @@ impl OffsetUnit {
         }
         let ends = history.earlier.iter().map(|end| end.offset).filter(|end| (from..to).contains(end));
         let offsets: Vec<u64> = [from].into_iter().chain(ends).chain([to.max(from)]).collect();
-        // In a new epoch, MySQL counts on, and MariaDB begins anew. The smaller number is right for MySQL,
-        // and may be too small for MariaDB.
+        // In a new epoch, MySQL counts on, and MariaDB begins anew. So the difference of two counts is exact
+        // for MySQL, and may be too small for MariaDB.
         let count = |(from, to): (&u64, &u64)| {
             let (from, to) = (count_of(*from), count_of(*to));
             to.checked_sub(from).unwrap_or(to)

@@ -82,7 +82,7 @@ impl NewSeries {
     /// Checks that the series exists, or that this machine may begin it in this storage.
     ///
     /// # Errors
-    /// [`StoreError::OtherProgram`], [`StoreError::ClockSkew`], or the storage fails. No object is left.
+    /// [`StoreError::OtherProgram`], [`StoreError::ClockSkew`], or the storage fails.
     pub async fn check_may_begin(&self, bucket: &dyn Bucket) -> Result<(), StoreError> {
         if Descriptor::read(bucket, &self.series).await?.is_some() {
             return Ok(());

@@ -25,7 +25,7 @@ const REFUSED_INTERVAL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the storage is tested anew, because its rights may change.
 const TEST_INTERVAL: Duration = Duration::from_secs(86_400);
-/// The same while the clocks differ, because the storage's clock may be the one that is corrected.
+/// How often the storage is tested while the clocks differ. Only a test reads the storage's clock.
 const CLOCK_TEST_INTERVAL: Duration = Duration::from_secs(300);
 
 /// What the open store was opened with.

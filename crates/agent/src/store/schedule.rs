@@ -239,11 +239,8 @@ async fn expire(cx: &Context) {
     let Some(open) = open.filter(|_| is_agreed) else { return };
     let expired = async {
         let (features, now_ms) = (open.store.probe().await?, cx.node.clock.wall_ms());
-        // The task for the connection reports such a clock.
-        if features.check_clock(now_ms, Duration::ZERO).is_err() {
-            return Ok(());
-        }
-        open.store.expire(&cx.config.retention, now_ms).await.map(drop)
+        features.check_clock(now_ms, Duration::ZERO)?;
+        open.store.expire(&cx.config.retention, now_ms).await
     };
     let error = expired.await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));

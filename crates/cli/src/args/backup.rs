@@ -174,7 +174,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "NUMBER", requires = "in_place")]
     #[arg(conflicts_with_all = ["dir", "from", "cluster", "to", "events_in", "dry_run"])]
     pub(crate) join: Option<u64>,
-    /// Only show what would be restored, and how long it takes to read
+    /// Only show what would be restored, and how long it takes
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Print one JSON object

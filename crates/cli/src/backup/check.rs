@@ -20,8 +20,7 @@ pub(super) async fn check(args: &StoreArgs) -> CliResult {
         (None, BucketFeatures::probe(&*bucket, "probes").await?, Vec::new())
     } else {
         let store = open_url(&url, &key_file, cluster.as_deref()).await?;
-        let problems = unreadable(&store).await?;
-        (Some(store.descriptor().series.clone()), store.probe().await?, problems)
+        (Some(store.descriptor().series.clone()), store.probe().await?, unreadable(&store).await?)
     };
     let key = match &series {
         None => "not tried: the store has no backups yet".to_owned(),

@@ -118,7 +118,7 @@ impl Guard {
         // The database inherits its OOM score from the guard, and the guard from the agent, which a service
         // manager may protect. The score is therefore reset before the database starts.
         let score = std::fs::read_to_string(OOM_SCORE).unwrap_or_default();
-        // Only a test restore has the highest score: its database must be killed first.
+        // The highest score stays. A test restore sets it, so that its database is killed first.
         if score.trim() != "1000" {
             let _ = std::fs::write(OOM_SCORE, "0");
         }

@@ -324,7 +324,7 @@ async fn the_database_has_an_oom_score_of_its_own() {
     let node = shell("sleep 60", "ready = { command = ['true'] }");
     // The guard inherits the score from its parent: a shell that changes its own score.
     let script = "echo \"$0\" >/proc/self/oom_score_adj; exec \"$@\"";
-    for of_agent in ["-900", "300"] {
+    for (of_agent, expected) in [("-900", "0"), ("300", "0"), ("1000", "1000")] {
         let may =
             Command::new("sh").args(["-ec", script, of_agent, "true"]).output().unwrap().status.success();
         if !may {
@@ -335,7 +335,7 @@ async fn the_database_has_an_oom_score_of_its_own() {
         let instance = Instance::new(node.spec.clone(), GuardCommand { program: "sh".into(), args });
         instance.start().await.unwrap();
         let (guard, database) = instance.pids().unwrap();
-        assert_eq!(score(database), "0", "the agent's is {of_agent}");
+        assert_eq!(score(database), expected, "the agent's is {of_agent}");
         assert!(["-1000", of_agent].contains(&score(guard).as_str()), "{}", score(guard));
         instance.kill();
         wait_stopped(&instance).await;
