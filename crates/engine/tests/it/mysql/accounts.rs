@@ -101,7 +101,9 @@ async fn expired_accounts_hold_up_no_promotion(cluster: Cluster) {
     node.engine.set_sync(&SyncSetting::Alone).await.unwrap();
     node.engine.promote(Epoch(3), &[].into(), sealed).await.unwrap();
     node.pass_barrier(3).await;
-    assert!(can_log_in(&node, "trine").await && can_log_in(&node, "trine_replication").await);
+    // The accounts are repaired one after the other, and the barrier needs only the first.
+    wait_until("the receivers come in", || can_log_in(&node, "trine_replication")).await;
+    assert!(can_log_in(&node, "trine").await);
 }
 
 async fn a_changed_password_of_clients_is_noticed(cluster: Cluster) {
