@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
-# The argument `store` runs only bench/store.sh and bench/solo.sh.
+# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
@@ -10,6 +10,7 @@ bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not 
 cargo build --release -p trine -p trine-bench -p trine-tests
 if [ "${1:-store}" = store ]; then
     bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/release/trine"
+    bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/release/trine"
     bash scripts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/release/trine"
     [ $# -eq 0 ] || exit 0
 fi

@@ -3,8 +3,8 @@
 
 mod common;
 
-use common::{assert_noticed, assert_reproducible, campaign, outcome, step};
-use trine_sim::cluster::{Fault, InjectedBug, Product, TargetNode};
+use common::{assert_noticed, assert_reproducible, campaign, outcome, plan, runner, step};
+use trine_sim::cluster::{Fault, InjectedBug, Plan, Product, TargetNode};
 
 const POSTGRES: Product = Product::Postgres;
 
@@ -32,6 +32,21 @@ fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
         let (some, all) = (cut.acknowledged, quiet.acknowledged);
         assert!(2 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
     }
+}
+
+/// The lease is a second.
+#[test]
+fn a_single_node_opens_without_waiting_for_a_lease() {
+    let (dir, only) = (tempfile::tempdir().unwrap(), TargetNode::Node(0));
+    let steps = [step(100, 50, Fault::AgentKilled(only)), step(3000, 50, Fault::PowerOff(only))];
+    let runner = runner(dir.path(), false);
+    let opened_ms = (1..=5).map(|seed| {
+        let run = runner.run(&Plan { nodes: 1, acks: 0, ..plan(seed, POSTGRES, &steps) }).unwrap();
+        assert_eq!(run.failures, Vec::<String>::new(), "seed {seed}");
+        run.opened_ms
+    });
+    let opened_ms: Vec<u64> = opened_ms.collect();
+    assert!(opened_ms.iter().any(|ms| *ms < 1000), "{opened_ms:?}");
 }
 
 /// No other node's log could be received either, so a failover would not help.

@@ -57,6 +57,7 @@ searches! {
     lease_slow_holder: "lease, slow holder";
     lease_fast_holder: "lease, fast holder";
     lease_one_fast_voter: "lease, one fast voter";
+    lease_one_node: "lease, one node";
     recovery_after_a_crash: "recovery, crash";
     recovery_after_a_loss: "recovery, loss";
 }

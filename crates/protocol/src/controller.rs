@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::{Change, Durability, Evidence, OperatorRequest};
-use crate::election::{ElectionResult, elect, elect_without, rule_for};
+use crate::election::{ElectionResult, are_leases_over, elect, elect_without, rule_for};
 use crate::failure_history::{DATABASE_FAILS, FailureHistory};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
 use crate::report::{CopyState, DatabaseState, NodeReport, Repair, is_streaming};
@@ -158,7 +158,7 @@ impl Controller {
         match verdict {
             ElectionResult::Elect { primary, rule, caretaker, position, evidence } => {
                 let safe_since = first_seen(&mut self.safe_since, state.epoch, now);
-                let awaited = fresh.values().any(|r| is_about_to_seal(r, state.epoch));
+                let awaited = fresh.values().any(|r| is_about_to_seal(state, r));
                 if awaited && now.since(safe_since) < ELECTION_DELAY {
                     return Vec::new();
                 }
@@ -523,9 +523,10 @@ fn waits_for_rewind(report: &NodeReport) -> bool {
 
 /// Returns `true` if the database runs as a standby and the node has not finished its seal. The node will
 /// report the seal within milliseconds.
-fn is_about_to_seal(report: &NodeReport, epoch: Epoch) -> bool {
-    let done =
-        report.seal.is_some_and(|s| s.epoch == epoch && s.position.is_some() && s.lease_left.is_zero());
+fn is_about_to_seal(state: &ClusterState, report: &NodeReport) -> bool {
+    let done = report
+        .seal
+        .is_some_and(|s| s.epoch == state.epoch && s.position.is_some() && are_leases_over(state, &s));
     !done
         && report.data == CopyState::Complete
         && matches!(report.database, DatabaseState::Following { .. } | DatabaseState::Sealed)

@@ -67,8 +67,7 @@ pub(crate) fn elect_without(
     };
     let mut missing = Vec::new();
 
-    let promised =
-        state.voters().filter(|n| reports.get(n).is_some_and(|r| has_promised(r, state.epoch))).count();
+    let promised = state.voters().filter(|n| reports.get(n).is_some_and(|r| has_promised(state, r))).count();
     if promised < state.majority() {
         missing.push(format!(
             "only {promised} of the voters have sealed and have no lease running ({} are needed)",
@@ -180,8 +179,18 @@ pub fn rule_for(state: &ClusterState, primary: NodeName, standbys: BTreeSet<Node
     SyncRule { primary, standbys, acks }
 }
 
-fn has_promised(report: &NodeReport, epoch: Epoch) -> bool {
-    report.promised >= epoch && report.seal.is_some_and(|s| s.epoch == epoch && s.lease_left.is_zero())
+fn has_promised(state: &ClusterState, report: &NodeReport) -> bool {
+    report.promised >= state.epoch
+        && report.seal.is_some_and(|seal| seal.epoch == state.epoch && are_leases_over(state, &seal))
+}
+
+/// Returns `true` if no primary can have a lease from the voter of this seal.
+///
+/// A voter that starts assumes that it has granted a lease. In a new cluster of one node, only this node could
+/// hold such a lease, and it has sealed. A new cluster of several nodes does wait: after a restore in place,
+/// another node may still be the primary of the cluster before.
+pub(crate) fn are_leases_over(state: &ClusterState, seal: &Seal) -> bool {
+    seal.lease_left.is_zero() || (state.is_uninitialized() && state.members.len() == 1)
 }
 
 /// Returns the seal of a complete copy in `epoch`, with its position.
@@ -239,7 +248,7 @@ fn last_resort(
         return None;
     }
     let has_lost_copy = |n: &NodeName| {
-        reports.get(n).is_some_and(|r| r.data != CopyState::Complete && has_promised(r, state.epoch))
+        reports.get(n).is_some_and(|r| r.data != CopyState::Complete && has_promised(state, r))
     };
     // The standbys that count, and those that may still report a copy that counts.
     let possible: BTreeSet<NodeName> = rules

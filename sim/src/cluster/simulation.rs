@@ -58,6 +58,8 @@ pub struct RunOutcome {
     pub epoch: u64,
     /// The time that passed in the simulation, in milliseconds.
     pub simulated_ms: u64,
+    /// When the cluster had served each client for the first time, in milliseconds.
+    pub opened_ms: u64,
 }
 
 /// Runs a plan on its own thread. Only the first run of a process is reproducible, because some libraries
@@ -114,6 +116,7 @@ pub(super) struct Simulation<'a> {
     pub(super) active: Vec<(u64, Step, usize)>,
     /// The nodes whose agents do not run.
     pub(super) down: BTreeSet<usize>,
+    opened_ms: u64,
 }
 
 impl<'a> Simulation<'a> {
@@ -191,7 +194,19 @@ impl<'a> Simulation<'a> {
             Ok(())
         });
         let (active, down, links) = (Vec::new(), BTreeSet::new(), Links::default());
-        Self { plan, sim, world, history, requests, trace: trace.clone(), links, hosts, active, down }
+        Self {
+            plan,
+            sim,
+            world,
+            history,
+            requests,
+            trace: trace.clone(),
+            links,
+            hosts,
+            active,
+            down,
+            opened_ms: 0,
+        }
     }
 
     fn run(mut self) -> RunOutcome {
@@ -216,7 +231,8 @@ impl<'a> Simulation<'a> {
         for failure in &failures {
             self.trace.line(now, "world", &format!("FAILURE: {failure}"));
         }
-        RunOutcome { failures, acknowledged, epoch, simulated_ms: now / MS, ..RunOutcome::default() }
+        let (simulated_ms, opened_ms) = (now / MS, self.opened_ms);
+        RunOutcome { failures, acknowledged, epoch, simulated_ms, opened_ms, ..RunOutcome::default() }
     }
 
     fn run_plan(&mut self) -> Result<(), String> {
@@ -225,6 +241,7 @@ impl<'a> Simulation<'a> {
         })
         .map_err(|()| format!("it does not open: {}", checks::describe(&lock(&self.world))))?;
         let opened = lock(&self.world).now;
+        self.opened_ms = opened / MS;
         let mut steps: VecDeque<Step> = self.plan.steps.iter().copied().collect();
         let end = opened + self.plan.duration_ms() * MS;
         while lock(&self.world).now < end {

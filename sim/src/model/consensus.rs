@@ -18,7 +18,8 @@ use super::{ModelCluster, Mutant, State};
 pub(super) const FIRST_EPOCH: u8 = 2;
 
 impl ModelCluster {
-    /// Returns a healthy cluster: the first node is an open primary, and all other nodes follow.
+    /// Returns a healthy cluster: the first node is an open primary, and all other nodes follow. A single
+    /// node begins before its first election instead, with a restored copy.
     pub(super) fn initial_state(&self) -> State {
         let member =
             |n: &NodeName| Member { zone: n.to_string(), address: String::new(), voter: true, priority: 100 };
@@ -81,6 +82,11 @@ impl ModelCluster {
         };
         s.opened.insert(FIRST_EPOCH);
         self.node_ids().for_each(|i| self.start(&mut s, i, false));
+        if self.scope.nodes == 1 {
+            s.history = vec![HashedState::new(created)];
+            assert!(self.commit(&mut s, 0, begin_epoch(zero, first.next(), false, None)));
+            return s;
+        }
         let setting = trine_protocol::sync_setting(&state, &rule);
         self.start_first_primary(&mut s, FIRST_EPOCH, self.setting(&setting));
         s

@@ -143,6 +143,15 @@ pub const SCOPES: &[Scope] = &[
         ..THREE
     },
     Scope {
+        name: "lease, one node",
+        about: "the first primary of a single node, while no time passes",
+        nodes: 1,
+        acks: 0,
+        clocks: &[0],
+        budget: Budget { writes: 1, epochs: 1, crashes: 1, agents: 1, renewals: 2, ..NOTHING },
+        ..THREE
+    },
+    Scope {
         name: "recovery, crash",
         about: "from each state a majority comes back",
         recovery: true,

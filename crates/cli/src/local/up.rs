@@ -27,6 +27,8 @@ use super::{access, down, names, ports, replica, scale};
 /// The number of nodes of a local cluster, except a clone.
 pub(crate) const NODES: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// The same for a clone, which may be healthy after a fraction of a second.
+const CLONE_POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// How long the started processes may take to stop after a failure.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -361,7 +363,7 @@ async fn wait_healthy(
         if Instant::now() >= deadline {
             return Err(timeout_failure(args.timeout, cluster, last.as_ref()));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(if cluster.nodes.len() == 1 { CLONE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 

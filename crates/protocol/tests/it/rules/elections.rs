@@ -44,6 +44,28 @@ fn an_election_wants_a_majority_of_promises_and_safe_data() {
 }
 
 #[test]
+fn only_the_first_primary_of_a_single_node_waits_for_no_lease() {
+    let elects_at_once = |mut state: ClusterState, members: usize| {
+        // The log of the first copy already uses epoch 1.
+        let begun = begin_epoch(&state);
+        apply_ok(&mut state, begun);
+        state.members.retain(|n, _| *n <= name(members));
+        let mut all = reports(&state);
+        all.values_mut().for_each(|r| r.seal.as_mut().unwrap().lease_left = Duration::from_secs(1));
+        let changes = step(&mut Controller::default(), &state, &all, at(0));
+        let is_elected = changes.iter().any(|change| matches!(change, Change::Elect { .. }));
+        assert_eq!(is_elected, matches!(run_election(&state, &all), ElectionResult::Elect { .. }));
+        is_elected
+    };
+    assert!(elects_at_once(new_cluster(), 1));
+    assert!(!elects_at_once(new_cluster(), 3));
+    assert!(!elects_at_once(ClusterState { begun: true, ..new_cluster() }, 1));
+    let mut one_voter = new_cluster();
+    one_voter.members.values_mut().skip(1).for_each(|member| member.voter = false);
+    assert!(!elects_at_once(one_voter, 3));
+}
+
+#[test]
 fn a_position_of_another_seal_counts_for_nothing() {
     let mut state = open_cluster();
     let begun = begin_epoch(&state);
