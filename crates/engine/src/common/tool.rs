@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
 use super::account::Account;
@@ -122,6 +122,15 @@ impl Tool<'_> {
 
 /// How much of a tool's output is kept, in bytes.
 const MAX_OUTPUT: usize = 64 << 10;
+
+/// Reads a tool's output to its end. Returns the last part.
+pub(crate) async fn read_output(mut output: impl AsyncRead + Unpin) -> String {
+    let (mut text, mut bytes) = (String::new(), [0; 4096]);
+    while let Ok(length @ 1..) = output.read(&mut bytes).await {
+        append_output(&mut text, &decode(bytes.get(..length)));
+    }
+    text
+}
 
 fn decode(bytes: Option<&[u8]>) -> String {
     String::from_utf8_lossy(bytes.unwrap_or_default()).replace('\r', "\n")

@@ -19,9 +19,7 @@ use crate::common::kept_log::free_space;
 use crate::common::safe_fs;
 use crate::common::tool::Tool;
 use crate::guard::blocking;
-use crate::mysql::copy::{
-    POSITION_FILES, excluded_folders, failure_reason, folder_size, parse_position, remove_isl_files,
-};
+use crate::mysql::copy::{POSITION_FILES, folder_size, parse_position, remove_isl_files};
 use crate::mysql::dialect::Dialect;
 use crate::mysql::dialect::mariadb::last_in_list;
 use crate::mysql::log_end::{LogEnd, epoch_of};
@@ -144,7 +142,7 @@ impl MysqlBackups {
         let mysql = &self.mysql;
         match mysql.config.dialect {
             Dialect::MariaDb => {
-                self.run_mariadb_backup(to).await?;
+                self.run_mariadb_backup(to, rate).await?;
                 let last = copied_to(to, session).await?;
                 mysql.account.write(&to.join(own::COPIED_TO), format!("{}\n", last.text).as_bytes())?;
                 Ok(last.number..last.number)
@@ -164,27 +162,13 @@ impl MysqlBackups {
     }
 
     /// Copies and prepares the data. A copy that is prepared needs no particular version of the tool later.
-    ///
-    /// The tool's `--throttle` is not used, because it also slows the copy of the redo log. Under a light
-    /// load, this copy ended three minutes after that of the data.
-    async fn run_mariadb_backup(&self, to: &Path) -> Result<(), EngineError> {
-        const TOOL: &str = "mariadb-backup";
-        let (mysql, paths) = (&self.mysql, &self.mysql.paths);
-        let tool =
-            Tool { program: mysql.binaries.tool(TOOL), account: &mysql.account, workdir: &paths.tools };
-        let target = format!("--target-dir={}", to.display());
-        let mut backup = vec![
-            format!("--defaults-extra-file={}", paths.credentials().display()),
-            "--backup".to_owned(),
-            format!("--datadir={}", paths.data.display()),
-            target.clone(),
-        ];
-        backup.extend(excluded_folders(&paths.data).map(|folders| format!("--databases-exclude={folders}")));
-        let said = tool.run(&backup, |_| {}).await?;
-        if !said.ok {
-            return Err(EngineError::Tool { tool: TOOL, output: failure_reason(&said.text) });
-        }
+    async fn run_mariadb_backup(&self, to: &Path, rate: u64) -> Result<(), EngineError> {
+        let mysql = &self.mysql;
+        mysql.copy_at_rate(to, rate).await?;
         remove_isl_files(to)?;
+        let program = mysql.binaries.tool("mariadb-backup");
+        let tool = Tool { program, account: &mysql.account, workdir: &mysql.paths.tools };
+        let target = format!("--target-dir={}", to.display());
         let said = tool.run(&["--no-defaults".to_owned(), "--prepare".to_owned(), target], |_| {}).await?;
         mysql.check_tool("mariadb-backup --prepare", &said)
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
@@ -14,7 +14,7 @@ use trine_protocol::NodeName;
 use super::CopyOffer;
 use super::backup_filter::{Filter, MAX_HEADER, excluded_folders};
 use crate::common::files::remove_file;
-use crate::common::tool::{Tool, ToolOutput, configure_command};
+use crate::common::tool::{Tool, ToolOutput, configure_command, read_output};
 use crate::mysql::dialect::mariadb::last_in_list;
 use crate::mysql::log_end::LogEnd;
 use crate::mysql::paths::own;
@@ -23,7 +23,7 @@ use crate::mysql::tunnel_messages::{receive_json, send_json};
 use crate::{EngineError, Progress, common::safe_fs};
 
 /// The length of the longest piece, in bytes.
-const MAX_PIECE: usize = 256 << 10;
+pub(super) const MAX_PIECE: usize = 256 << 10;
 /// Sent instead of a piece's length if the copy has failed. The reason follows.
 const FAILED: u32 = u32::MAX;
 /// The file in which a backup says how far it reaches: its newer name and its older name.
@@ -31,10 +31,8 @@ pub(in crate::mysql) const POSITION_FILES: [&str; 2] =
     ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
 
 impl Mysql {
-    /// Reads the data with `mariadb-backup`, and sends the backup in pieces. An empty piece says that the
-    /// backup is complete. Without it, a stream that ends is incomplete. If the tool fails, the reason is
-    /// sent last.
-    pub(crate) async fn send_backup(&self, to: &NodeName, mut stream: BoxStream) -> io::Result<()> {
+    /// The command that writes a backup of the running database to its standard output.
+    pub(super) fn backup_command(&self) -> Command {
         let program = self.binaries.tool("mariadb-backup");
         let mut command = Command::new(&program);
         command.arg(format!("--defaults-extra-file={}", self.paths.credentials().display()));
@@ -50,15 +48,28 @@ impl Mysql {
             .stderr(Stdio::piped())
             .current_dir(&self.paths.tools);
         configure_command(&mut command, &self.account);
-        let mut child = command.spawn()?;
-        let (Some(mut out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
+        command
+    }
+
+    /// Starts `mbstream`, which writes the files of the backup on its standard input into `folder`.
+    pub(super) fn start_unpacking(&self, folder: &Path) -> Result<Child, EngineError> {
+        let program = self.binaries.tool("mbstream");
+        let mut command = Command::new(&program);
+        command.args(["-x", "-C"]).arg(folder).current_dir(&self.paths.tools);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+        configure_command(&mut command, &self.account);
+        command.spawn().map_err(EngineError::io("run", program))
+    }
+
+    /// Reads the data with `mariadb-backup`, and sends the backup in pieces. An empty piece says that the
+    /// backup is complete. Without it, a stream that ends is incomplete. If the tool fails, the reason is
+    /// sent last.
+    pub(crate) async fn send_backup(&self, to: &NodeName, mut stream: BoxStream) -> io::Result<()> {
+        let mut child = self.backup_command().spawn()?;
+        let (Some(mut out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return Err(io::Error::other("the backup has no output"));
         };
-        let said = tokio::spawn(async move {
-            let mut said = String::new();
-            let _ = err.read_to_string(&mut said).await;
-            said
-        });
+        let said = tokio::spawn(read_output(err));
         let mut piece = vec![0; MAX_PIECE - MAX_HEADER];
         let mut filter = Filter::default();
         loop {
@@ -130,12 +141,7 @@ impl Mysql {
         node: &NodeName,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
-        let program = self.binaries.tool("mbstream");
-        let mut command = Command::new(&program);
-        command.args(["-x", "-C"]).arg(&self.paths.fresh).current_dir(&self.paths.tools);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-        configure_command(&mut command, &self.account);
-        let mut child = command.spawn().map_err(EngineError::io("run", program))?;
+        let mut child = self.start_unpacking(&self.paths.fresh)?;
         let (Some(mut into), Some(mut err)) = (child.stdin.take(), child.stderr.take()) else {
             return Err(EngineError::Tool { tool: "mbstream", output: "it accepts no input".into() });
         };
@@ -180,7 +186,7 @@ impl Mysql {
 }
 
 /// Returns the part of the tool's output that says why the tool failed, in one line.
-pub(in crate::mysql) fn failure_reason(said: &str) -> String {
+pub(super) fn failure_reason(said: &str) -> String {
     // `[00] 2026-12-18 19:45:41 Can't open dir ./lost+found`
     let plain =
         |line: &str| line.trim_start_matches(|c: char| "[]-: ".contains(c) || c.is_ascii_digit()).to_owned();

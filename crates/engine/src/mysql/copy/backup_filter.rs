@@ -13,7 +13,7 @@ const TABLE_EXTENSIONS: [&str; 8] = ["frm", "ibd", "isl", "MYD", "MYI", "MAD", "
 
 /// Returns the folders that `mariadb-backup` must leave out, as the value of its option
 /// `--databases-exclude`.
-pub(in crate::mysql) fn excluded_folders(data: &Path) -> Option<String> {
+pub(super) fn excluded_folders(data: &Path) -> Option<String> {
     let folders = fs::read_dir(data).into_iter().flatten().flatten();
     let names = folders.filter(|f| f.file_type().is_ok_and(|t| t.is_dir())).filter_map(|f| {
         let name = f.file_name().into_string().ok()?;
@@ -47,6 +47,10 @@ pub(super) struct Filter {
     passes: bool,
     /// Whether the stream has an unknown format. From there on everything is passed on.
     unknown: bool,
+    /// How many bytes of InnoDB's tablespaces the headers so far have announced.
+    pub(super) tablespace_bytes: u64,
+    /// Whether a header so far has announced a part of the redo log.
+    pub(super) has_redo_log: bool,
 }
 
 const MAGIC: &[u8] = b"XBSTCK01";
@@ -102,11 +106,24 @@ impl Filter {
         let path_end = BEFORE_PATH + path_length(&self.head).unwrap_or(0);
         let length = self.head.get(path_end..path_end + 8).and_then(|b| b.try_into().ok());
         self.content = length.map_or(0, u64::from_le_bytes);
+        let file = self.head.get(BEFORE_PATH..path_end).unwrap_or_default();
+        self.has_redo_log |= file.ends_with(b"ib_logfile0");
+        if is_tablespace(file) {
+            self.tablespace_bytes = self.tablespace_bytes.saturating_add(self.content);
+        }
         if self.passes {
             out.append(&mut self.head);
         }
         self.head.clear();
     }
+}
+
+/// Whether `mariadb-backup` copies this file without a lock. It copies a table that has changed its structure
+/// meanwhile once more, under a lock and with the extension `.new`.
+fn is_tablespace(path: &[u8]) -> bool {
+    let path = path.strip_prefix(b"./").unwrap_or(path);
+    let is_shared = !path.contains(&b'/') && (path.starts_with(b"ibdata") || path.starts_with(b"undo"));
+    is_shared || path.ends_with(b".ibd")
 }
 
 fn path_length(head: &[u8]) -> Option<usize> {
@@ -156,6 +173,18 @@ mod tests {
             let passed: Vec<u8> = whole.chunks(size).flat_map(|bytes| filter.pass(bytes)).collect();
             assert_eq!(passed, kept.concat(), "in pieces of {size}");
         }
+    }
+
+    #[test]
+    fn only_tablespaces_count_for_the_rate() {
+        let counts = |path: &&str| {
+            let mut filter = Filter::default();
+            filter.pass(&[piece(path, Some(b"abc")), piece(path, None)].concat());
+            filter.tablespace_bytes
+        };
+        assert_eq!(["app/t.ibd", "./ibdata1", "undo001"].iter().map(counts).sum::<u64>(), 9);
+        let urgent = ["ib_logfile0", "app/t.new", "undo/t.MYD", "aria_log.00000001"];
+        assert_eq!(urgent.iter().map(counts).sum::<u64>(), 0);
     }
 
     #[test]

@@ -3,11 +3,13 @@
 //! | file | what |
 //! |---|---|
 //! | `backup.rs`, `backup_filter.rs` | copies by `mariadb-backup`; folders that it must leave out |
+//! | `paced_backup.rs` | a copy of this node's own data by `mariadb-backup`, at a limited rate |
 //! | `clone.rs` | copies by MySQL's clone plugin |
 
 mod backup;
 mod backup_filter;
 mod clone;
+mod paced_backup;
 
 use std::io;
 use std::path::Path;
@@ -20,8 +22,7 @@ use tokio::time::sleep;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
-pub(super) use self::backup::{POSITION_FILES, failure_reason, parse_position, remove_isl_files};
-pub(super) use self::backup_filter::excluded_folders;
+pub(super) use self::backup::{POSITION_FILES, parse_position, remove_isl_files};
 use super::dialect::Dialect;
 use super::paths::own;
 use super::state::{Mysql, RunningState};
