@@ -23,6 +23,7 @@ use crate::settings;
 pub(crate) struct ClusterPlan {
     pub(crate) cluster: String,
     pub(crate) cluster_id: String,
+    pub(crate) secrets: Secrets,
     nodes: Vec<PlannedNode>,
 }
 
@@ -66,14 +67,22 @@ impl ClusterSpec<'_> {
 impl ClusterPlan {
     /// Creates and checks the configuration of every node, in memory. `dir_of` returns the folder of a node.
     pub(crate) fn new(wanted: &ClusterSpec<'_>, dir_of: impl Fn(&NodeSpec) -> PathBuf) -> CliResult<Self> {
-        let cluster_id = uuid::Uuid::new_v4().to_string();
+        Self::with_id(wanted, uuid::Uuid::new_v4().to_string(), dir_of)
+    }
+
+    /// Like [`new`](Self::new), for a cluster that has its id already.
+    pub(crate) fn with_id(
+        wanted: &ClusterSpec<'_>,
+        cluster_id: String,
+        dir_of: impl Fn(&NodeSpec) -> PathBuf,
+    ) -> CliResult<Self> {
         let mut nodes = Vec::new();
         for spec in wanted.nodes {
             let text = wanted.config_text(&cluster_id, spec, &dir_of(spec))?;
             let config = settings::check_config(&text, wanted.file)?;
             nodes.push(PlannedNode { spec: spec.clone(), text, config });
         }
-        Ok(Self { cluster: wanted.cluster.to_owned(), cluster_id, nodes })
+        Ok(Self { cluster: wanted.cluster.to_owned(), cluster_id, secrets: new_secrets(), nodes })
     }
 
     /// The configuration of every node.
@@ -86,8 +95,31 @@ impl ClusterPlan {
         self.nodes.iter().find(|n| n.spec.voter && n.config.me.priority > 0)
     }
 
+    /// The configuration of the node that creates the cluster, and its text.
+    pub(crate) fn seed_config(&self) -> CliResult<(&Config, &str)> {
+        let seed = self.seed().map(|node| (&node.config, node.text.as_str()));
+        seed.ok_or_else(|| Failure::wrong_use("no node may lead, so no node can have the first copy"))
+    }
+
+    /// Refuses a folder `out` that is in use.
+    pub(crate) fn check_unused(&self, out: &Path) -> CliResult {
+        for entry in list_entries(out)? {
+            // The folder of a node may already exist, as the mount point of its disk.
+            let is_node = self.configs().any(|config| config.node.as_str() == entry);
+            if !is_node || !list_entries(&out.join(&entry))?.is_empty() {
+                return Err(already_contains(out, &entry));
+            }
+        }
+        Ok(())
+    }
+
     /// Writes all files into `out`, which must be empty or missing. Overwrites no file.
     pub(crate) fn write(&self, out: &Path) -> CliResult {
+        self.write_to(out, |config| out.join(config.node.as_str()))
+    }
+
+    /// Like [`write`](Self::write), but `folder_of` says where the files of each node go.
+    pub(crate) fn write_to(&self, out: &Path, folder_of: impl Fn(&Config) -> PathBuf) -> CliResult {
         create_folder(out, 0o755)?;
         let authority = Authority::create(&self.cluster_id)
             .map_err(|e| Failure::with_cause("can't create the CA", &e))?;
@@ -95,20 +127,19 @@ impl ClusterPlan {
         create_folder(&out.join("ca"), 0o700)?;
         create_file(&out.join("ca/ca.pem"), &ca_cert, 0o644)?;
         create_file(&out.join("ca/ca.key"), &ca_key, 0o600)?;
-        let secrets = new_secrets();
         for node in &self.nodes {
             let name = &node.spec.name;
-            let dir = out.join(name.as_str());
+            let dir = folder_of(&node.config);
             create_folder(&dir, 0o755)?;
             create_certificates(&authority, name, &node.config.certified_addresses(), &dir.join("tls"))?;
             let path = dir.join(SECRETS_FILE);
-            secrets.create(&path).map_err(|e| io_failure("write", &path, &e))?;
+            self.secrets.create(&path).map_err(|e| io_failure("write", &path, &e))?;
             create_file(&dir.join(CONFIG_FILE), &node.text, 0o644)?;
             complete_store_key(&out.join("ca"), &node.config, &dir)?;
         }
         if let Some(seed) = self.seed() {
             let text = format!("{}\n", self.cluster_id);
-            create_file(&out.join(seed.spec.name.as_str()).join("seed"), &text, 0o644)?;
+            create_file(&folder_of(&seed.config).join("seed"), &text, 0o644)?;
         }
         Ok(())
     }
@@ -180,8 +211,7 @@ fn load_ca(folder: &Path) -> CliResult<Authority> {
 pub(crate) fn cert(args: &CertArgs) -> CliResult {
     let authority = load_ca(&args.ca)?;
     if let Some(first) = list_entries(&args.out)?.first() {
-        let message = format!("{} already contains {first}; nothing was overwritten", args.out.display());
-        return Err(Failure::wrong_use(message).hint("use a new or an empty folder"));
+        return Err(already_contains(&args.out, first));
     }
     create_certificates(&authority, &args.node, &args.addresses, &args.out)?;
     print::line(format!(
@@ -191,6 +221,12 @@ pub(crate) fn cert(args: &CertArgs) -> CliResult {
         args.out.display()
     ));
     Ok(())
+}
+
+/// The refusal of a folder that must be empty.
+pub(crate) fn already_contains(folder: &Path, entry: &str) -> Failure {
+    Failure::wrong_use(format!("{} already contains {entry}; nothing was overwritten", folder.display()))
+        .hint("use a new or an empty folder")
 }
 
 fn member_table(spec: &NodeSpec) -> Value {
@@ -288,14 +324,7 @@ pub(crate) fn init(args: &InitArgs) -> CliResult {
     };
     let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
     let plan = ClusterPlan::new(&wanted, dir_of)?;
-    let names: Vec<&str> = args.nodes.iter().map(|n| n.name.as_str()).collect();
-    for entry in list_entries(&out)? {
-        // The folder of a node may already exist, as the mount point of its disk.
-        if !names.contains(&entry.as_str()) || !list_entries(&out.join(&entry))?.is_empty() {
-            let message = format!("{} already contains {entry}; nothing was overwritten", out.display());
-            return Err(Failure::wrong_use(message).hint("use a new or an empty folder"));
-        }
-    }
+    plan.check_unused(&out)?;
     plan.write(&out)?;
     print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));
     for config in plan.configs() {
@@ -318,16 +347,23 @@ pub(crate) fn init(args: &InitArgs) -> CliResult {
             "  copy each folder to the same path on its machine (or use --node-dir), and keep the file modes",
         );
     }
+    last_steps(&plan, &out).into_iter().for_each(print::line);
+    Ok(())
+}
+
+/// What a person does when each folder is on its machine.
+pub(crate) fn last_steps(plan: &ClusterPlan, out: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
     if let Some(config) = plan.configs().next() {
         let dns = config.dns.iter().map(|dns| ("dns", dns.port));
         let ports = config.ports.named().into_iter().chain(dns).filter(|(_, port)| *port != 0);
         let ports: Vec<String> = ports.map(|(name, port)| format!("{name} {port}")).collect();
-        print::line(format!("  open these ports on each: {}", ports.join(", ")));
+        lines.push(format!("  open these ports on each: {}", ports.join(", ")));
     }
-    print::line("  on each: trine agent --config DIR/trine.toml");
-    print::line(format!(
+    lines.push("  on each: trine agent --config DIR/trine.toml".to_owned());
+    lines.push(format!(
         "Keep {} in a safe place: with its key, anybody can add nodes to this cluster.",
         out.join("ca").display()
     ));
-    Ok(())
+    lines
 }

@@ -98,16 +98,32 @@ fn a_cluster_comes_back_from_the_url_and_the_key_alone() -> Result<()> {
     ensure!(shipper(&old)? != lost);
     drop(old);
 
-    let empty = Cluster::create("store-machine", &Options::local())?;
-    let new = store.restore(&empty, "latest")?;
+    let new = Cluster::create("store-machines", &Options::network())?;
+    let nodes = new.nodes().iter().map(|node| format!("--node={0}={1},zone={0}", node.name, node.address));
+    let arguments: Vec<String> = nodes.chain([format!("--out={}", new.dir().display())]).collect();
+    let restore = |more: &[&str]| -> Result<(Option<i32>, String)> {
+        let all = ["restore"].into_iter().chain(arguments.iter().map(String::as_str));
+        let output = store.trine(&new, &all.chain(more.iter().copied()).collect::<Vec<_>>())?;
+        Ok((output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned()))
+    };
+    // The first run fails after it has created the folders.
+    let series = fs::read_dir(store.objects())?.next().context("no series")??.path();
+    fs::rename(series.join("data"), series.join("away"))?;
+    let (code, said) = restore(&[])?;
+    ensure!(code == Some(1) && new.config("n3").exists(), "{said}");
+    fs::rename(series.join("away"), series.join("data"))?;
+    let (code, said) = restore(&["--set=timing.lease_ms=2000"])?;
+    ensure!(code == Some(2) && said.contains("other arguments"), "{said}");
+    let (code, said) = restore(&[])?;
+    ensure!(code == Some(0) && said.contains("This machine is n1"), "{said}");
     NODES.iter().try_for_each(|node| new.start_node(node))?;
     new.wait_healthy().with_context(|| new.describe())?;
     add_step(&new, "b")?;
     ensure!(on_primary(&new, STEPS)? == "a,b" && on_primary(&new, "select count(*) from big")? == "300000");
     checks::copies_identical(&new)?;
     checks::amcheck(&new)?;
-    let again = store.trine(&empty, &["restore", "--config", &new.config("n1").to_string_lossy()])?;
-    ensure!(!again.status.success(), "a restore went into a running cluster");
+    let again = store.trine(&new, &["restore", "--config", &new.config("n1").to_string_lossy()])?;
+    ensure!(!again.status.success() && restore(&[])?.0 == Some(2), "a restore went into a running cluster");
     Ok(())
 }
 

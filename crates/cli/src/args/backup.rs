@@ -9,6 +9,7 @@ use trine_protocol::NodeName;
 use trine_store::{RestoreTarget, StoreUrl};
 
 use super::cluster::ClusterArgs;
+use super::setup::NodeSpec;
 use crate::since::parse_since;
 
 pub(super) const BACKUP_HELP: &str = "\
@@ -29,7 +30,11 @@ volume.
 On this machine:
   trine restore --from URL --key-file store.key --to '10 minutes ago' --dir DIR
 
-On three machines: run `trine init`, then on the first node, before its agent starts:
+For three machines, on the first of them:
+  trine restore --from URL --key-file store.key --out DIR \\
+    --node n1=IP1,zone=a --node n2=IP2,zone=b --node n3=IP3,zone=c
+
+Into the folders that `trine init` has created, on the first node, before its agent starts:
   trine restore --from URL --key-file store.key --config DIR/trine.toml
 
 With --in-place, the cluster itself goes back. It keeps its addresses, its certificates, and the passwords \
@@ -130,7 +135,8 @@ pub(crate) struct DeleteBackupArgs {
 #[derive(Debug, Args)]
 #[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]\n       \
     trine restore --in-place --to <TARGET> --yes <CLUSTER> [OPTIONS]")]
-#[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "config", "dry_run"])))]
+#[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "out", "config", "dry_run"])))]
+#[command(group(ArgGroup::new("created").args(["dir", "out"])))]
 pub(crate) struct RestoreArgs {
     /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://… [default with --in-place: store.url]
     #[arg(long, value_name = "URL", requires = "key_file", required_unless_present = "in_place")]
@@ -151,11 +157,21 @@ pub(crate) struct RestoreArgs {
     /// Create and start a local cluster in this new folder. With --in-place: the local cluster's folder
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
-    /// One setting of the local cluster's trine.toml; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", requires = "dir", conflicts_with = "in_place")]
+    /// Create the folders of a new cluster in this new folder, as `trine init` does. This machine gets the
+    /// data, and is the first node that may lead
+    #[arg(long, value_name = "DIR", requires = "nodes", conflicts_with_all = ["config", "in_place"])]
+    pub(crate) out: Option<PathBuf>,
+    /// With --out, a node: NAME=ADDRESS,zone=ZONE[,priority=N][,voter=false]; repeat it for each node
+    #[arg(long = "node", value_name = "NODE", requires = "out", conflicts_with_all = ["dir", "config"])]
+    pub(crate) nodes: Vec<NodeSpec>,
+    /// With --out: where each node's folder is on its machine [default: the same path as here]
+    #[arg(long, value_name = "PATH", requires = "out", conflicts_with_all = ["dir", "config"])]
+    pub(crate) node_dir: Option<PathBuf>,
+    /// One setting of the new cluster's trine.toml; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "created", conflicts_with = "in_place")]
     pub(crate) set: Vec<String>,
-    /// A file with the password of app for the local cluster, if a volume's data contains the old password
-    #[arg(long, value_name = "FILE", requires = "dir", conflicts_with = "in_place")]
+    /// A file with the password of app for the new cluster, if a volume's data contains the old password
+    #[arg(long, value_name = "FILE", requires = "created", conflicts_with = "in_place")]
     pub(crate) password_file: Option<PathBuf>,
     /// The configuration of the node that gets the data: the first node of a new cluster, or any node with
     /// --in-place

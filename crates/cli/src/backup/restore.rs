@@ -5,6 +5,7 @@ mod estimate;
 mod event;
 mod in_place;
 mod job;
+mod machines;
 mod nodes;
 
 use std::path::{Path, PathBuf};
@@ -51,7 +52,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     print::note(job.describe());
     let (summary, old) = (job.summary(Value::Null), args.delta.as_slice());
     if let Some(dir) = &args.dir {
-        let set = volume::local_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
+        let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,
@@ -69,7 +70,9 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
         )
         .await;
     }
-    if let Some(path) = &args.config {
+    if let Some(out) = &args.out {
+        machines::restore_for_machines(args, out, job).await?;
+    } else if let Some(path) = &args.config {
         let config = Config::load(path)?;
         restore_into(&config, job, &config.restore_dir(), old).await?;
         volume::note_password(store.descriptor());

@@ -17,8 +17,8 @@ use crate::print;
 const DESCRIBE_HINT: &str = "give each key of the old [database] with --set database.KEY=VALUE; or run \
     `trine init --engine volume --config FILE` with this table in FILE, and restore with --config";
 
-/// The settings of the local cluster that `trine restore --dir` or `trine clone` creates.
-pub(super) fn local_settings(
+/// The settings of the cluster that `trine restore` or `trine clone` creates.
+pub(super) fn new_settings(
     old: &Descriptor,
     set: &[String],
     password_file: Option<&Path>,
@@ -93,10 +93,15 @@ pub(super) fn note_password(old: &Descriptor) {
     }
 }
 
+/// Reads the password of `--password-file`.
+pub(super) fn read_password(file: &Path) -> CliResult<String> {
+    let text = fs::read_to_string(file).map_err(|e| io_failure("read", file, &e))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
 /// Gives all nodes of a new local cluster the password in `file`. `seed` is one of these nodes.
 pub(super) fn set_password(seed: &Config, file: &Path) -> CliResult {
-    let text = fs::read_to_string(file).map_err(|e| io_failure("read", file, &e))?;
-    let app_password = text.trim_end_matches(['\r', '\n']).to_owned();
+    let app_password = read_password(file)?;
     let secrets = Secrets { app_password, ..Secrets::load(&seed.dir.join(SECRETS_FILE))? };
     for member in &seed.members {
         let path = seed.dir.with_file_name(member.name.as_str()).join(SECRETS_FILE);

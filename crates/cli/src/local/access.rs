@@ -61,7 +61,7 @@ pub(crate) fn check(config: &Config, dir: &Path) -> CliResult {
                 meta.mode() & 0o7777
             );
             return Err(Failure::failed(message).hint(format!(
-                "use another --dir, such as /var/lib/trine, or allow the access: chmod o+x {}",
+                "use another folder, such as /var/lib/trine, or allow the access: chmod o+x {}",
                 folder.display()
             )));
         }

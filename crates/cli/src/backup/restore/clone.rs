@@ -42,7 +42,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
     let events_in = args.events_in.clone().or(parent_node);
     let target = args.to.as_ref().map(|to| event::resolve(to, events_in.as_slice())).transpose()?;
     let job = RestoreJob::new(store.clone(), target.unwrap_or(RestoreTarget::Latest)).await?;
-    let set = volume::local_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
+    let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
     if !Path::new("/dev/fuse").exists() {
         return Err(Failure::failed("a clone needs /dev/fuse, which does not exist here")
             .hint("load the kernel module (modprobe fuse), or use `trine restore`"));
