@@ -31,6 +31,8 @@ from datetime import datetime
 from pathlib import Path
 
 PORTS = ["api", "peer", "writer", "reader", "database"]
+# An older build does not know these ports.
+NEWER_PORTS = ["instance", "health"]
 HOST = "127.0.0.1"
 MYSQL = Path(os.environ.get("TRINE_TEST_MYSQL", "/var/cache/trine-mysql"), "quick")
 
@@ -62,6 +64,11 @@ class Cluster:
 
     def start(self):
         arguments = [f"--set=ports.{name}={self.first_port + n}" for n, name in enumerate(PORTS)]
+        for n, name in enumerate(NEWER_PORTS, len(PORTS)):
+            setting = f"--set=ports.{name}={self.first_port + n}"
+            trial = [self.program, "init", "--cluster=a", f"--node=n1={HOST},a", f"--out={self.folder}-{n}"]
+            if subprocess.run([*trial, setting], capture_output=True, check=False).returncode == 0:
+                arguments.append(setting)
         if self.engine == "redis":
             arguments += ["--engine=volume", "--set=preset=redis"]
         else:
@@ -178,7 +185,7 @@ def measure(what, a, b, pairs):
     low, median, high = statistics.quantiles(x / y for x, y in zip(figures[a], figures[b]))
     for name, values in zip("AB", figures.values()):
         print(f"{a.engine}, {what}, {name}: median {statistics.median(values):.0f}, most {max(values):.0f}")
-    print(f"A / B in {pairs} pairs: median {median:.2f}, quartiles {low:.2f} and {high:.2f}")
+    print(f"A / B in {pairs} pairs: median {median:.3f}, quartiles {low:.2f} and {high:.2f}")
     if what == "switchovers":
         for (step, _), of_a, of_b in zip(STEPS, zip(*a.steps), zip(*b.steps)):
             print(f"  A {statistics.median(of_a):4.0f}  B {statistics.median(of_b):4.0f}  {step}")
