@@ -46,6 +46,8 @@ package() {
         docker)    apt=docker.io  dnf=moby-engine  apk=docker     pacman=docker ;;
         # Only Debian's packages: other distributions use other names for programs and folders.
         firebird)  apt="firebird3.0-server firebird3.0-utils" dnf= apk= pacman= ;;
+        faketime)  apt=libfaketime dnf= apk= pacman= ;;
+        curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
         pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
         haproxy)   apt=haproxy    dnf=haproxy      apk=haproxy    pacman=haproxy ;;
@@ -126,6 +128,7 @@ for what in "$@"; do
                 [ "${NEXTEST_PROFILE:-}" != soak ] || have keytool || need java
                 if [ "$manager" = apt ]; then
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
+                    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime
                 fi
             fi
             # If no Docker daemon runs, the tests start one. Only root can do this.
@@ -135,6 +138,7 @@ for what in "$@"; do
             fi
             have haproxy || need haproxy
             [ "$what" != bench ] || have pgbackrest || need pgbackrest
+            [ "$what" != bench ] || have curl || need curl
             ;;
         *) die "install.sh knows postgres, mariadb, mysql, redis, tests, bench, fuzz, console, not $what" ;;
     esac

@@ -29,6 +29,10 @@ pub enum StoreFault {
     Slow,
     /// Four of five requests take effect, and their connections end without a reply.
     LostReplies,
+    /// Each deletion gets 403.
+    NoDeletions,
+    /// Each listing gets 403.
+    NoListings,
 }
 
 #[derive(Debug, Default)]
@@ -93,14 +97,16 @@ impl Drop for FaultyProxy<'_> {
 
 impl State {
     /// The fault that hits the next request.
-    fn draw(&mut self, is_write: bool) -> Option<StoreFault> {
+    fn draw(&mut self, request: &str) -> Option<StoreFault> {
         self.requests += 1;
         // A hash, so that no pattern of requests is always spared.
         let is_likely = !(self.requests.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).is_multiple_of(5);
         let hit = self.fault.filter(|fault| match fault {
             StoreFault::Down => true,
             StoreFault::Storm | StoreFault::LostReplies => is_likely,
-            StoreFault::Conflicts | StoreFault::Full | StoreFault::Slow => is_write,
+            StoreFault::Conflicts | StoreFault::Full | StoreFault::Slow => request.starts_with("PUT "),
+            StoreFault::NoDeletions => request.starts_with("DELETE ") || request.contains("?delete"),
+            StoreFault::NoListings => request.contains("list-type="),
         });
         self.hits += u64::from(hit.is_some());
         hit
@@ -111,11 +117,12 @@ impl State {
 fn serve(mut client: &TcpStream, state: &Mutex<State>) -> Result<()> {
     let (head, body) = read_request(client)?;
     let is_write = head.starts_with("PUT ");
-    let fault = state.lock().unwrap().draw(is_write);
+    let fault = state.lock().unwrap().draw(head.lines().next().unwrap_or_default());
     match fault {
         Some(StoreFault::Down | StoreFault::Storm) => return refuse(client, 503, "SlowDown"),
         Some(StoreFault::Conflicts) => return refuse(client, 409, "ConditionalRequestConflict"),
         Some(StoreFault::Full) => return refuse(client, 507, "XMinioStorageFull"),
+        Some(StoreFault::NoDeletions | StoreFault::NoListings) => return refuse(client, 403, "AccessDenied"),
         Some(StoreFault::Slow) => std::thread::sleep(SLOW_WRITE),
         Some(StoreFault::LostReplies) | None => {}
     }

@@ -224,6 +224,18 @@ impl S3Server {
         Ok(server)
     }
 
+    /// The names of the first thousand objects whose names contain `part`.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub fn objects(cluster: &Cluster, part: &str) -> Result<Vec<String>> {
+        let list = "exec 3<>/dev/tcp/127.0.0.1/9000 && \
+            printf 'GET /backups HTTP/1.0\\r\\nHost: 127.0.0.1\\r\\n\\r\\n' >&3 && cat <&3";
+        let reply = namespace::run(cluster.client_namespace().command("bash".as_ref()).args(["-c", list]))?;
+        let names = reply.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
+        Ok(names.filter(|name| name.contains(part)).map(str::to_owned).collect())
+    }
+
     /// The id of the server's process.
     #[must_use]
     pub fn pid(&self) -> u32 {

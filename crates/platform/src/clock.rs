@@ -1,7 +1,7 @@
 //! The clock that measures leases.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use trine_protocol::Moment;
 
@@ -31,8 +31,9 @@ impl Clock for BootClock {
         Moment::from_nanos(nanos(&t))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "this call goes through libc, so a test can shift it")]
     fn wall(&self) -> Duration {
-        Duration::from_nanos(nanos(&rustix::time::clock_gettime(rustix::time::ClockId::Realtime)))
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }
 }
 

@@ -41,6 +41,7 @@ mod service;
 mod solo;
 mod store;
 mod store_backups;
+mod store_clocks;
 mod store_copies;
 mod store_endurance;
 mod store_input;
