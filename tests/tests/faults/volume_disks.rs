@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use trine_tests::machine_lock::lock_machine;
 use trine_tests::volume::{VolumeScenario, redis_scenario};
-use trine_tests::{DiskKind, Options, StatusOutput, wait_until};
+use trine_tests::{Cluster, DiskKind, Options, StatusOutput, wait_until};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -46,6 +48,24 @@ fn a_primary_whose_disk_hangs_is_replaced() {
         ensure!(status.primary.as_deref() != Some("n1"), "the node whose disk hung took the lead back");
         Ok(())
     });
+}
+
+/// The stopped database writes nothing. So it can be killed while a thread of the mount waits for the disk.
+#[test]
+fn a_mount_that_waits_for_a_hanging_disk_ends_with_the_hang() -> Result<()> {
+    /// An unmount waits 2 s for the threads of the mount.
+    const HANG: Duration = Duration::from_secs(4);
+    let _lock = lock_machine()?;
+    let cluster = Cluster::up("v-mount-hangs", &n1_on(DiskKind::Freezable).volume("redis"))?;
+    let (epoch, folder) = (cluster.wait_healthy()?.epoch, cluster.node("n1").data().join("new"));
+    ensure!(cluster.primary()? == "n1");
+    cluster.signal(cluster.database("n1")?, Signal::STOP)?;
+    cluster.disk().freeze()?;
+    std::thread::spawn(|| fs::create_dir(folder));
+    cluster.wait_new_primary(epoch)?;
+    std::thread::sleep(HANG);
+    cluster.disk().thaw()?;
+    cluster.wait_healthy().with_context(|| cluster.describe()).map(drop)
 }
 
 #[test]

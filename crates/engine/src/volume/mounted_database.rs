@@ -167,11 +167,13 @@ impl MountedDatabase {
         if let Err(error) = blocking(move || this.mount.abort()).await {
             tracing::error!(
                 %error,
-                "the volume can't be unmounted: this node stays fenced until a person has fixed the mount"
+                "the mount of the volume has not ended, and this node stays fenced until it has: check the \
+                 disk, and the mount"
             );
-            // This node must not appear to be stopped: no other node may take over, and nothing may be
-            // started here again.
-            std::future::pending::<()>().await;
+            // Until then, this node must not appear to be stopped, and nothing may be started here again. A
+            // thread of the mount that waits for a hanging disk ends when the disk answers.
+            self.mount.ended().await;
+            tracing::info!("the mount of the volume has ended");
         }
     }
 }
