@@ -186,9 +186,9 @@ fn has_promised(state: &ClusterState, report: &NodeReport) -> bool {
 
 /// Returns `true` if no primary can have a lease from the voter of this seal.
 ///
-/// A voter that starts assumes that it has granted a lease. In a new cluster of one node, only this node could
-/// hold such a lease, and it has sealed. A new cluster of several nodes does wait: after a restore in place,
-/// another node may still be the primary of the cluster before.
+/// A voter that starts assumes that it has granted a lease. In a new cluster of one node, only this node
+/// could hold such a lease, and it has sealed. A new cluster of several nodes does wait: after a restore in
+/// place, another node may still be the primary of the cluster before.
 pub(crate) fn are_leases_over(state: &ClusterState, seal: &Seal) -> bool {
     seal.lease_left.is_zero() || (state.is_uninitialized() && state.members.len() == 1)
 }

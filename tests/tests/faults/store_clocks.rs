@@ -32,8 +32,10 @@ fn library() -> Option<PathBuf> {
 /// and may change while the program runs.
 fn with_clock(program: &Path, clock: &Path) -> Result<PathBuf> {
     let script = clock.with_extension(program.file_name().context("no name")?);
+    // With the library's fix for monotonic clocks, Python's threads spin instead of waiting.
     let text = format!(
         "#!/bin/sh\nexport FAKETIME_NO_CACHE=1 FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1\n\
+         export FAKETIME_FORCE_MONOTONIC_FIX=0\n\
          FAKETIME_TIMESTAMP_FILE={} LD_PRELOAD={} exec {} \"$@\"\n",
         clock.display(),
         library().context("no library")?.display(),
@@ -140,7 +142,8 @@ fn days_pass(may_delete: bool) -> Result<()> {
     let body = || {
         wait_restorable(cluster)?;
         let first = store_step(cluster, &store, "a")?;
-        let (first_piece, old_key) = (S3Server::objects(cluster, "/log/")?.remove(0), fs::read(&key_file)?);
+        let (first_backup, old_key) =
+            (S3Server::objects(cluster, "/bases/")?.remove(0), fs::read(&key_file)?);
         namespace::run(cluster.command().args(["store", "rotate-key"]).arg(&key_file))?;
         let opened = |log: String| log.matches("the store is open").count();
         wait_until("the new key", SOON, || {
@@ -152,18 +155,22 @@ fn days_pass(may_delete: bool) -> Result<()> {
                 .as_array()
                 .and_then(|all| all.last().cloned()))
         };
-        for (shift, step) in [("+2d", "b"), ("+4d", "c"), ("+6d", "d")] {
+        let jump = |shift: &str| {
             let before: Option<Value> = newest()?;
             set_clock(&clock, shift)?;
-            wait_until("the daily backup", SOON, || newest().map(|now| now != before))?;
+            wait_until("the daily backup", SOON, || newest().map(|now| now != before))
+        };
+        for (shift, step) in [("+2d", "b"), ("+4d", "c"), ("+6d", "d")] {
+            jump(shift)?;
             store_step(cluster, &store, step)?;
         }
-        let is_deleted = || Ok(S3Server::objects(cluster, &first_piece)?.is_empty());
+        let is_deleted = || Ok(S3Server::objects(cluster, &first_backup)?.is_empty());
         if !may_delete {
             let _ = proxy.set_fault(None);
             trine(&["store", "gc"])?;
             ensure!(!is_deleted()?, "deleted without a day in between");
-            set_clock(&clock, "+8d")?;
+            // The deletion goes by the time of the newest backup, not by this machine's clock alone.
+            jump("+8d")?;
             ensure!(trine(&["store", "gc", "--dry-run"])?.contains("would delete") && !is_deleted()?);
             trine(&["store", "gc"])?;
             let _ = proxy.set_fault(rights);

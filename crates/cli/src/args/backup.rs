@@ -135,7 +135,9 @@ pub(crate) struct DeleteBackupArgs {
 #[derive(Debug, Args)]
 #[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]\n       \
     trine restore --in-place --to <TARGET> --yes <CLUSTER> [OPTIONS]")]
-#[command(group(ArgGroup::new("into").required(true).multiple(true).args(["dir", "out", "config", "dry_run"])))]
+#[command(group(
+    ArgGroup::new("into").required(true).multiple(true).args(["dir", "out", "config", "dry_run"])
+))]
 #[command(group(ArgGroup::new("created").args(["dir", "out"])))]
 pub(crate) struct RestoreArgs {
     /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://… [default with --in-place: store.url]

@@ -16,8 +16,8 @@ use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
 use crate::failure::{CliResult, Failure};
 use crate::{local, print, settings};
 
-/// This file is in `--out` until the restore is complete, and has the id of the new cluster. Other folders may
-/// belong to a cluster that has run.
+/// This file is in `--out` until the restore is complete, and has the id of the new cluster. Other folders
+/// may belong to a cluster that has run.
 const UNFINISHED: &str = "restore.unfinished";
 
 /// The new cluster has the name and the database of the old one. A second run with the same arguments goes on
