@@ -59,6 +59,9 @@ pub struct Descriptor {
     pub key_id: String,
     /// A random text. Two nodes that read different texts do not use the same storage.
     pub instance: String,
+    /// The HMAC of the fields above, with the first key. `None`: an older version has begun the series.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<String>,
 }
 
 /// What a cluster says about a series that it begins. The fields are those of the [`Descriptor`].
@@ -178,7 +181,7 @@ impl Descriptor {
         let name = object_name(&new.series);
         let NewSeries { series, cluster, engine, preset, is_customized, created_ms } = new;
         let (key_id, instance) = (keys.current_id(), random_hex(8)?);
-        let descriptor = Self {
+        let mut descriptor = Self {
             format: FORMAT,
             series,
             cluster,
@@ -188,7 +191,9 @@ impl Descriptor {
             created_ms,
             key_id,
             instance,
+            signature: None,
         };
+        descriptor.signature = descriptor.sign(keys);
         let text = serde_json::to_vec_pretty(&descriptor).map_err(|_| StoreError::Encode(name.clone()))?;
         match bucket.create(&name, text.into()).await {
             Ok(()) | Err(BucketError::Exists) => Ok(()),
@@ -201,11 +206,26 @@ impl Descriptor {
         if self.format > FORMAT {
             return Err(StoreError::NewerFormat(self.format));
         }
-        if !keys.contains(&self.key_id) {
+        let Some(expected) = self.sign(keys) else {
             let name = format!("the store of {}", self.cluster);
             return Err(StoreError::WrongKey { name, id: self.key_id.clone() });
+        };
+        if self.signature.as_ref().is_some_and(|signature| *signature != expected) {
+            let why = "its signature does not match: put the file back from a copy, or correct its values \
+                       and remove the field \"signature\"";
+            return Err(StoreError::damaged(&object_name(&self.series), why));
         }
         Ok(())
+    }
+
+    /// `None`: the first key is missing. The signed text is a part of the format: a new field must not change
+    /// it, because older versions check it, too.
+    fn sign(&self, keys: &Keyring) -> Option<String> {
+        let Self {
+            format, series, cluster, engine, preset, is_customized, created_ms, key_id, instance, ..
+        } = self;
+        let fields = (format, series, cluster, engine, preset, is_customized, created_ms, key_id, instance);
+        keys.sign(key_id, &serde_json::to_vec(&fields).ok()?)
     }
 }
 

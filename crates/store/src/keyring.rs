@@ -6,7 +6,7 @@ use std::str::FromStr;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
-use ring::{digest, error::Unspecified};
+use ring::{digest, error::Unspecified, hmac};
 
 use crate::StoreError;
 
@@ -109,8 +109,12 @@ impl Keyring {
         hex(&self.current.id())
     }
 
-    pub(crate) fn contains(&self, id: &str) -> bool {
-        self.keys().any(|key| hex(&key.id()) == id)
+    /// The HMAC of a text that is not encrypted, in hexadecimal digits. `None`: the key `id` is missing.
+    pub(crate) fn sign(&self, id: &str, text: &[u8]) -> Option<String> {
+        let key = self.keys().find(|key| hex(&key.id()) == id)?;
+        let secret = Salt::new(HKDF_SHA256, &[]).extract(&key.0);
+        let key = hmac::Key::from(secret.expand(&[b"trine signature"], hmac::HMAC_SHA256).ok()?);
+        Some(hex(hmac::sign(&key, text).as_ref()))
     }
 
     fn keys(&self) -> impl Iterator<Item = &Key> {

@@ -90,6 +90,7 @@ fn a_store_that_was_never_verified_raises_the_alarm() -> Result<()> {
         let path = store.objects().join(series).join("store.json");
         let mut descriptor: serde_json::Value = serde_json::from_slice(&fs::read(&path)?)?;
         descriptor["created_ms"] = 0.into();
+        descriptor["signature"].take();
         let fresh = store.key_file().with_file_name("store.json");
         fs::write(&fresh, descriptor.to_string())?;
         fs::rename(fresh, path)?;

@@ -108,6 +108,7 @@ fn only_a_higher_incarnation_of_the_same_cluster_is_later() {
         created_ms: 0,
         key_id: String::new(),
         instance: String::new(),
+        signature: None,
     });
     assert_eq!(config.later_series(100, &all), [&all[3]]);
     assert!(config.later_series(200, &all).is_empty());

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use trine_platform::error_chain;
 use trine_store::{
-    BackupVerification, Catalog, HoldScope, NewHold, RestoreTarget, RetentionPolicy, Store, StoreError,
+    BackupVerification, Catalog, Descriptor, HoldScope, NewHold, RestoreTarget, RetentionPolicy, Store,
+    StoreError,
 };
 
 use crate::fixture::{Files, Fixture, history, log_bytes, noise};
@@ -79,8 +80,7 @@ async fn a_flipped_bit_a_cut_and_a_swap_are_named() {
             let mut flipped = content.to_vec();
             flipped[at] ^= 1 << (at % 8);
             let found = findings_after(&f, &intact, |state| replace(state, name, flipped)).await;
-            // The descriptor is not authenticated, so a flip in one of its values may go unnoticed.
-            assert!(found.contains(name) || name.ends_with("store.json"), "{name}, byte {at}: {found}");
+            assert!(found.contains(name), "{name}, byte {at}: {found}");
             let found = findings_after(&f, &intact, |state| replace(state, name, content.slice(..at))).await;
             assert!(found.contains(name), "{name}, cut at {at}: {found}");
         }
@@ -91,6 +91,22 @@ async fn a_flipped_bit_a_cut_and_a_swap_are_named() {
             };
             let found = findings_after(&f, &intact, swap).await;
             assert!(found.contains(name) || found.contains(other), "{name} and {other}: {found}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_flipped_bit_changes_a_value_of_the_descriptor() {
+    let f = Fixture::new().await;
+    let (name, intact) = ("c1/store.json", f.store.descriptor().clone());
+    let content = f.bucket.state().objects[name].0.clone();
+    for bit in 0..content.len() * 8 {
+        let mut flipped = content.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        replace(&mut f.bucket.state(), name, flipped);
+        // A flip in the name of the field "signature" leaves a descriptor like that of an older version.
+        if let Ok(store) = Store::open(f.bucket.clone(), "c1", f.keys.clone()).await {
+            assert_eq!(*store.descriptor(), Descriptor { signature: None, ..intact.clone() }, "bit {bit}");
         }
     }
 }
