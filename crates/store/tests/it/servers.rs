@@ -19,6 +19,9 @@ use crate::fixture::{Fixture, history, log_bytes, noise, one_file, series};
 
 /// The variable with the URL of the store, in the second process.
 const URL: &str = "TRINE_TEST_STORE";
+/// The variables with the server's program and with its own URL, in the second process.
+const PROGRAM: &str = "TRINE_TEST_SERVER";
+const ENDPOINT: &str = "TRINE_TEST_ENDPOINT";
 const CREDENTIALS: [(&str, &str); 4] = [
     ("AWS_ACCESS_KEY_ID", "S3RVER"),
     ("AWS_SECRET_ACCESS_KEY", "S3RVER"),
@@ -40,6 +43,28 @@ fetch(`http://127.0.0.1:${process.argv[1]}/test/backups?restype=container`, { me
     .then(response => process.exit(response.status === 201 ? 0 : 1));
 "#;
 
+/// Runs a step of the test of the object lock. The arguments are the step and moto's URL.
+const OBJECT_LOCK: &str = r#"
+import boto3, botocore.exceptions, sys
+s3, bucket = boto3.client('s3', endpoint_url=sys.argv[2], region_name='us-east-1'), {'Bucket': 'locked'}
+if sys.argv[1] == 'create':
+    s3.create_bucket(**bucket, ObjectLockEnabledForBucket=True)
+    rule = {'DefaultRetention': {'Mode': 'COMPLIANCE', 'Days': 1}}
+    s3.put_object_lock_configuration(
+        **bucket, ObjectLockConfiguration={'ObjectLockEnabled': 'Enabled', 'Rule': rule})
+elif sys.argv[1] == 'attack':
+    for version in s3.list_object_versions(**bucket, Prefix='copy/')['Versions']:
+        s3.delete_object(**bucket, Key=version['Key'])
+        try:
+            s3.delete_object(**bucket, Key=version['Key'], VersionId=version['VersionId'])
+            sys.exit(version['Key'] + ' is not locked')
+        except botocore.exceptions.ClientError:
+            pass
+else:
+    for marker in s3.list_object_versions(**bucket, Prefix='copy/')['DeleteMarkers']:
+        s3.delete_object(**bucket, Key=marker['Key'], VersionId=marker['VersionId'])
+"#;
+
 struct Server(Child);
 
 impl Drop for Server {
@@ -49,10 +74,11 @@ impl Drop for Server {
     }
 }
 
-/// Starts a server with the bucket `backups`, and waits for its port.
+/// Starts a server, and waits for its port. Each server except moto has the bucket `backups`.
 fn start(name: &str, program: &str, dir: &Path, port: &str) -> Server {
     let mut command = Command::new(program);
     match name {
+        "moto" => command.args(["-p", port]),
         "localbucket" => {
             std::fs::create_dir(dir.join("backups")).unwrap();
             command.args(["--port", port, "."])
@@ -100,8 +126,10 @@ fn with_server(name: &str, url: &str) -> Option<StoreUrl> {
     }
     let dir = tempfile::tempdir().unwrap();
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
-    let _server = start(name, String::from_utf8(installed.stdout).unwrap().trim(), dir.path(), &port);
+    let program = String::from_utf8(installed.stdout).unwrap();
+    let _server = start(name, program.trim(), dir.path(), &port);
     let mut test = Command::new(std::env::current_exe().unwrap());
+    test.env(PROGRAM, program.trim()).env(ENDPOINT, format!("http://127.0.0.1:{port}"));
     test.args(["--exact", std::thread::current().name().unwrap()]);
     let output = test.envs(CREDENTIALS).env(URL, url.replace("PORT", &port)).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
@@ -169,6 +197,31 @@ async fn azure_takes_a_store_and_a_copy() {
     f.ship(&history(&[], 1), 0..100).await;
     f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
     StoreCopy::plan(&f.store, &*target).await.unwrap().carry_out(&|_| {}).await.unwrap();
+    let copy = Fixture { store: Store::open(target, "c1", f.keys.clone()).await.unwrap(), ..f };
+    assert_eq!(copy.restore(RestoreTarget::Latest).await.unwrap().0, one_file(1));
+}
+
+#[tokio::test]
+async fn a_bucket_with_an_object_lock_is_restored_after_everything_was_deleted() {
+    let Some(url) = with_server("moto", "s3://locked/a?endpoint=http://127.0.0.1:PORT") else { return };
+    let run = |step: &str| {
+        let mut python = Command::new(Path::new(&std::env::var(PROGRAM).unwrap()).with_file_name("python"));
+        let output = python.args(["-c", OBJECT_LOCK, step, &std::env::var(ENDPOINT).unwrap()]).output();
+        assert!(output.as_ref().unwrap().status.success(), "{step}: {output:?}");
+    };
+    run("create");
+    // A deletion only hides a locked object, so expiry works as in any bucket.
+    assert_eq!(round_trip(&url, false).await.unwrap(), CAPABLE);
+
+    let target =
+        url.to_string().replace("locked/a", "locked/copy").parse::<StoreUrl>().unwrap().bucket().unwrap();
+    let f = Fixture::new().await;
+    f.ship(&history(&[], 1), 0..100).await;
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    StoreCopy::plan(&f.store, &*target).await.unwrap().carry_out(&|_| {}).await.unwrap();
+    run("attack");
+    assert_eq!(target.list("c1", "").await.unwrap(), []);
+    run("recover");
     let copy = Fixture { store: Store::open(target, "c1", f.keys.clone()).await.unwrap(), ..f };
     assert_eq!(copy.restore(RestoreTarget::Latest).await.unwrap().0, one_file(1));
 }
