@@ -187,10 +187,9 @@ pub async fn start(
     let source = config.store.as_ref().and_then(|_| engine.enable_backups());
     engine.attach().await?;
 
-    let serving = Arc::new(if claim.is_some() {
-        Serving::without_clients(clock.clone())
-    } else {
-        Serving::new(clock.clone())
+    let serving = Arc::new(match &claim {
+        Some(claim) => Serving::without_clients(clock.clone(), claim.max_lag().is_some()),
+        None => Serving::new(clock.clone()),
     });
     let metrics = Metrics::new(&config.cluster, config.node.as_str());
     let node = Arc::new(Node {

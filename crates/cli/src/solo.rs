@@ -47,6 +47,7 @@ pub(crate) fn run(args: &SoloArgs, file: Option<&Path>) -> CliResult {
         config: config.clone(),
         folder,
         lease: Duration::from_millis(args.lease_ms),
+        allows_lag: args.allow_store_lag,
         accepts_loss: args.accept_data_loss,
         new_secrets: SoloSecrets { secrets: create::new_secrets(), ca_cert, ca_key },
         write_files: Box::new(move |secrets| write_files(&config, &text, secrets).map_err(|e| e.message)),

@@ -38,6 +38,12 @@ pub trait Permit: Send + Sync + 'static {
     /// Returns whether the permission is valid at this moment. This is called before every write to a client,
     /// so it must be cheap: one reading of the clock, one atomic load, no lock.
     fn valid(&self) -> bool;
+
+    /// Returns whether the database's bytes have to wait at this moment. The session stays open, and goes on
+    /// when the pause is over. This is called as often as [`valid`](Self::valid).
+    fn is_paused(&self) -> bool {
+        false
+    }
 }
 
 impl<F: Fn() -> bool + Send + Sync + 'static> Permit for F {

@@ -91,6 +91,10 @@ impl SessionMonitor for ForwardedMonitor {
         self.0.permit.as_ref().is_none_or(|p| p.valid())
     }
 
+    fn is_paused(&self) -> bool {
+        self.0.permit.as_ref().is_some_and(|p| p.is_paused())
+    }
+
     fn changed(&self) -> impl Future<Output = ()> + Send + 'static {
         let (cancel, mut drain) = (self.0.cancel.clone(), self.0.drain.clone());
         async move {

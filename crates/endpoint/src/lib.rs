@@ -7,6 +7,7 @@
 //!
 //! * After a new route has been sent, clients receive no more bytes from the old primary, and its sessions
 //!   end at once. The same holds for the sessions of a local primary whose lease ([`Permit`]) has run out.
+//! * While a [`Permit`] is paused, the clients of its database receive no bytes, and their sessions stay.
 //! * While there is no primary, new connections wait. They are refused only after
 //!   [`EndpointLimits::hold_timeout`]. At the instance endpoint, they are refused at once.
 //! * When the endpoint ends a PostgreSQL or MySQL session, it sends the client an error message of that

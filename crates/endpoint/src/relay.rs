@@ -37,6 +37,9 @@ const MAX_READS: usize = 16;
 /// the counters.
 const COUNT_PORTION: u64 = 1 << 20;
 
+/// How often a session whose answer waits looks at its permit again.
+const PERMIT_INTERVAL: Duration = Duration::from_millis(25);
+
 thread_local! {
     static READ_BUFFER: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
 }
@@ -44,6 +47,12 @@ thread_local! {
 enum Event {
     Check,
     End(SessionEnd),
+}
+
+/// Why the database's bytes are not written to the client.
+enum Blocked {
+    PermitPaused,
+    Event(Event),
 }
 
 /// One session between its client and its database.
@@ -64,6 +73,8 @@ pub(crate) struct Relay<'a> {
     drain: bool,
     half_closed: Duration,
     timer: Option<(Pin<Box<Sleep>>, u64)>,
+    /// Wakes the session while its permit is paused.
+    permit_timer: Option<Pin<Box<Sleep>>>,
     /// The state of a pause, for sessions without a tracker.
     idle_detector: IdleDetector,
     /// Why no further bytes of the client may be forwarded.
@@ -111,6 +122,7 @@ impl<'a> Relay<'a> {
             drain: false,
             half_closed,
             timer: None,
+            permit_timer: None,
             idle_detector: IdleDetector::default(),
             refusal,
             held,
@@ -266,11 +278,11 @@ impl<'a> Relay<'a> {
     ) -> Result<(), Event> {
         let gate = || {
             if session_monitor.has_changed() {
-                Some(Event::Check)
+                Some(Blocked::Event(Event::Check))
             } else if !session_monitor.permitted() {
-                Some(Event::End(SessionEnd::PermitLost))
+                Some(Blocked::Event(Event::End(SessionEnd::PermitLost)))
             } else {
-                None
+                session_monitor.is_paused().then_some(Blocked::PermitPaused)
             }
         };
         let mut len = 0;
@@ -278,7 +290,14 @@ impl<'a> Relay<'a> {
             match self.down.poll_send(cx, self.client, buf.get(..len).unwrap_or_default(), gate) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(SendError::Event(event))) => return Err(event),
+                Poll::Ready(Err(SendError::Event(Blocked::Event(event)))) => return Err(event),
+                Poll::Ready(Err(SendError::Event(Blocked::PermitPaused))) => {
+                    let timer = self.permit_timer.insert(Box::pin(tokio::time::sleep(PERMIT_INTERVAL)));
+                    if timer.as_mut().poll(cx).is_ready() {
+                        cx.waker().wake_by_ref();
+                    }
+                    return Ok(());
+                }
                 Poll::Ready(Err(SendError::Closed)) => return Err(Event::End(SessionEnd::Client)),
             }
             if self.cut {

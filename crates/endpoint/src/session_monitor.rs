@@ -19,6 +19,9 @@ pub(crate) trait SessionMonitor {
     /// Returns whether the lease is valid. This is called before every write to the client.
     fn permitted(&self) -> bool;
 
+    /// Returns whether the database's bytes have to wait. This is called before every write to the client.
+    fn is_paused(&self) -> bool;
+
     /// Completes once [`Self::has_changed`] returns true.
     fn changed(&self) -> impl Future<Output = ()> + Send + 'static;
 
@@ -80,6 +83,10 @@ impl SessionMonitor for RouteMonitor {
 
     fn permitted(&self) -> bool {
         self.permit.as_ref().is_none_or(|p| p.valid())
+    }
+
+    fn is_paused(&self) -> bool {
+        self.permit.as_ref().is_some_and(|p| p.is_paused())
     }
 
     fn changed(&self) -> impl Future<Output = ()> + Send + 'static {

@@ -36,6 +36,9 @@ pub struct SoloInstance {
     pub folder: Arc<SoloFolder>,
     /// How long the instance serves without an answer of the store, and how long the next one waits.
     pub lease: Duration,
+    /// Whether clients get their answers however far the store is behind. Otherwise the answers wait while
+    /// the store lacks more than a lease and an interval of the log.
+    pub allows_lag: bool,
     /// Whether a person accepts the loss of log that the store has had.
     pub accepts_loss: bool,
     /// The secrets for a store that has none yet.
@@ -173,11 +176,12 @@ impl SoloInstance {
             self.check_store().await?;
             let (config, clock, folder) = (self.config.clone(), self.clock.clone(), self.folder.clone());
             let terms = (config.me.address.to_string(), self.lease);
+            let max_lag = (!self.allows_lag).then_some(self.lease);
             // The connections to the store belong to the runtime that opens them.
             let task = self.runtimes.claim.spawn(async move {
                 let store = open_store(&config).await?;
                 let claim = WaitingInstance::new(store.clone(), clock.clone(), folder, terms).claim().await?;
-                Ok(ClaimKeeper::start(store, clock, claim))
+                Ok(ClaimKeeper::start(store, clock, claim, max_lag))
             });
             AbortOnDropHandle::new(task).await.map_err(|error| AgentError::TaskEnded(error.to_string()))?
         };

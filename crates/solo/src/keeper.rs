@@ -37,6 +37,7 @@ pub(crate) struct PromotionRequest {
 pub(crate) struct ClaimKeeper {
     clock: Arc<dyn Clock>,
     first_epoch: Epoch,
+    max_lag: Option<Duration>,
     state: watch::Sender<KeeperState>,
     renew_now: Notify,
     promotions: mpsc::UnboundedSender<PromotionRequest>,
@@ -59,11 +60,12 @@ struct KeeperState {
 
 impl ClaimKeeper {
     /// Begins to renew `claim` on the present runtime, until the claim is lost or released. The receiver gets
-    /// the agent's requests.
+    /// the agent's requests. `max_lag` is the answer of [`StoreClaim::max_lag`].
     pub(crate) fn start(
         store: Store,
         clock: Arc<dyn Clock>,
         (holder, claim): (ClaimHolder, ClaimRecord),
+        max_lag: Option<Duration>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<PromotionRequest>) {
         let (promotions, requests) = mpsc::unbounded_channel();
         let (first_epoch, lease) = (claim.epoch, claim.lease);
@@ -76,7 +78,8 @@ impl ClaimKeeper {
             problem: None,
             origin: String::new(),
         });
-        let keeper = Arc::new(Self { clock, first_epoch, state, renew_now: Notify::new(), promotions });
+        let keeper =
+            Arc::new(Self { clock, first_epoch, max_lag, state, renew_now: Notify::new(), promotions });
         tokio::spawn(keeper.clone().renew(store, holder, lease));
         (keeper, requests)
     }
@@ -200,6 +203,10 @@ impl StoreClaim for ClaimKeeper {
 
     fn deadline(&self) -> Moment {
         self.state.borrow().deadline
+    }
+
+    fn max_lag(&self) -> Option<Duration> {
+        self.max_lag
     }
 
     fn problem(&self) -> Option<String> {

@@ -6,12 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::Signal;
 use trine_platform::{BootClock, Clock};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::docker::{self, Docker};
 use trine_tests::mariadb::{check_mariadb, check_mysql};
-use trine_tests::solo::{SoloGroup, solo_scenario};
+use trine_tests::solo::{SOLO_LEASE, SoloGroup, solo_scenario};
 use trine_tests::store::S3Server;
 use trine_tests::{Ack, Options, WriterReport, namespace, now_ns, wait_until};
 
@@ -234,6 +235,81 @@ fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one()
         let lost = lost(&report, &group.ids(&dsn)?);
         ensure!(lost.is_empty(), "lost: {lost:?}");
         group.stop(&mut instance)
+    });
+}
+
+/// The store takes the renewals, but no log. The instance is destroyed while its answers wait.
+fn lose_machine_while_log_is_refused(group: &mut SoloGroup) -> Result<()> {
+    const ANSWERS_WAIT: &str = "clients wait for their answers";
+    let mut first = group.start("n1")?;
+    group.wait_serving("n1")?;
+    let dsn = group.writers("n1")?;
+    let writer = group.writer(&dsn)?;
+    wait_stored(group, "n1")?;
+    // A file takes the place of the folder, or the other way round.
+    let (log, file) =
+        (group.store.objects().join("solo-main/log"), group.store.objects().with_extension("file"));
+    fs::write(&file, "")?;
+    let exchange = || renameat_with(CWD, &log, CWD, &file, RenameFlags::EXCHANGE);
+
+    exchange()?;
+    group.wait_said("n1", &["status"], ANSWERS_WAIT)?;
+    group.wait_said("n1", &["status"], " unavailable ")?;
+    group.wait_said("n1", &["doctor"], ANSWERS_WAIT)?;
+    exchange()?;
+    writer.wait_acked(50)?;
+    wait_stored(group, "n1")?;
+
+    exchange()?;
+    let refused = now_ns();
+    wait_until("twice the longest loss", SOON, || Ok(seconds(now_ns() - refused) > 6.0))?;
+    group.destroy("n1")?;
+    first.wait()?;
+    exchange()?;
+    let mut second = group.start("n2")?;
+    group.wait_serving("n2")?;
+    let (report, ids) = (writer.stop()?, group.ids(&dsn)?);
+    // A commit was answered after its request, and before its client saw the answer. So a client that is slow
+    // does not lengthen this time.
+    let lost = lost(&report, &ids);
+    let oldest = lost.iter().map(|ack| ack.acked_ns).min().context("the log was not refused")?;
+    let newest = lost.iter().map(|ack| ack.sent_ns).max().unwrap_or(oldest);
+    let length = Duration::from_nanos(newest.saturating_sub(oldest));
+    println!("{} rows of {length:.2?} are lost", lost.len());
+    ensure!(length <= SOLO_LEASE + Duration::from_secs(1), "the commits of {length:?} are lost");
+    group.stop(&mut second)
+}
+
+#[test]
+fn postgres_loses_at_most_a_lease_and_an_interval_if_only_the_log_is_refused() {
+    solo_scenario("solo-lag-pg", Options::network(), lose_machine_while_log_is_refused);
+}
+
+#[test]
+fn mariadb_loses_at_most_a_lease_and_an_interval_if_only_the_log_is_refused() {
+    let Some(()) = is_there(check_mariadb()) else { return };
+    let options = Options::network().with(TestDatabase::Mariadb);
+    solo_scenario("solo-lag-maria", options, lose_machine_while_log_is_refused);
+}
+
+#[test]
+fn a_volume_loses_at_most_a_lease_and_an_interval_if_only_the_log_is_refused() {
+    solo_scenario("solo-lag-redis", Options::network().volume("redis"), lose_machine_while_log_is_refused);
+}
+
+#[test]
+fn an_instance_that_allows_a_lag_answers_while_its_log_is_refused() {
+    solo_scenario("solo-lag-free", Options::network().volume("redis"), |group| {
+        let _instance = group.start_with("n1", &["--allow-store-lag"])?;
+        group.wait_serving("n1")?;
+        let writer = group.writer(&group.writers("n1")?)?;
+        let (log, file) =
+            (group.store.objects().join("solo-main/log"), group.store.objects().with_extension("file"));
+        fs::write(&file, "")?;
+        renameat_with(CWD, &log, CWD, &file, RenameFlags::EXCHANGE)?;
+        group.wait_said("n1", &["doctor"], "the store lacks more than")?;
+        writer.wait_acked(50)?;
+        writer.stop().map(drop)
     });
 }
 

@@ -15,6 +15,9 @@ const AWAITED: u8 = 0;
 const ADMITTED: u8 = 1;
 const DISMISSED: u8 = 2;
 
+/// The answers never wait for the store.
+const FOR_EVER: u64 = u64::MAX;
+
 /// The epoch that this node serves, if any, and its lease. The lease, the fence, the reconciler and the
 /// endpoints share it.
 #[derive(Debug)]
@@ -25,17 +28,38 @@ pub(crate) struct Serving {
     /// The epoch for which the database is a primary, or may be one. 0: none.
     epoch: watch::Sender<Epoch>,
     admission: AtomicU8,
+    /// From when the answers to clients wait for the store, in nanoseconds.
+    answer_until: AtomicU64,
 }
 
 impl Serving {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (epoch, admission) = (watch::channel(Epoch::ZERO).0, AtomicU8::new(ADMITTED));
-        Self { clock, lease_until: AtomicU64::new(0), epoch, admission }
+        Self {
+            clock,
+            lease_until: AtomicU64::new(0),
+            epoch,
+            admission,
+            answer_until: AtomicU64::new(FOR_EVER),
+        }
     }
 
     /// Like [`new`](Self::new), but no client is served before [`admit`](Self::admit).
-    pub(crate) fn without_clients(clock: Arc<dyn Clock>) -> Self {
-        Self { admission: AtomicU8::new(AWAITED), ..Self::new(clock) }
+    ///
+    /// With `waits_for_store`, no answer leaves before [`answer_until`](Self::answer_until) either.
+    pub(crate) fn without_clients(clock: Arc<dyn Clock>, waits_for_store: bool) -> Self {
+        let answer_until = AtomicU64::new(if waits_for_store { 0 } else { FOR_EVER });
+        Self { admission: AtomicU8::new(AWAITED), answer_until, ..Self::new(clock) }
+    }
+
+    /// Lets answers leave until `until`. Later ones wait for the next call.
+    pub(crate) fn answer_until(&self, until: Moment) {
+        self.answer_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// Whether clients would be served, but their answers wait for the store.
+    pub(crate) fn waits_for_store(&self) -> bool {
+        self.is_paused() && self.valid()
     }
 
     /// Whether clients have not been admitted yet.
@@ -106,6 +130,11 @@ impl Permit for Serving {
     fn valid(&self) -> bool {
         self.admits_clients() && self.clock.now().as_nanos() < self.lease_until.load(Ordering::SeqCst)
     }
+
+    fn is_paused(&self) -> bool {
+        let until = self.answer_until.load(Ordering::SeqCst);
+        until != FOR_EVER && self.clock.now().as_nanos() >= until
+    }
 }
 
 #[cfg(test)]
@@ -129,13 +158,25 @@ mod tests {
 
     #[test]
     fn clients_are_served_only_between_their_admission_and_their_dismissal() {
-        let serving = Serving::without_clients(Arc::new(ManualClock::default()));
+        let serving = Serving::without_clients(Arc::new(ManualClock::default()), false);
         serving.begin(Epoch(3), Moment::from_nanos(40));
         assert!(!serving.valid());
         serving.admit();
         assert!(serving.valid() && serving.dismiss());
         serving.admit();
         assert!(!serving.valid() && !serving.dismiss());
+    }
+
+    #[test]
+    fn answers_wait_for_the_store_only_where_this_is_asked_for() {
+        let clock = Arc::new(ManualClock::default());
+        let (bounded, free) =
+            (Serving::without_clients(clock.clone(), true), Serving::without_clients(clock.clone(), false));
+        assert!(bounded.is_paused());
+        bounded.answer_until(Moment::from_nanos(40));
+        assert!(!bounded.is_paused());
+        clock.0.store(40, Ordering::SeqCst);
+        assert!(bounded.is_paused() && !free.is_paused() && !Serving::new(clock).is_paused());
     }
 
     #[test]

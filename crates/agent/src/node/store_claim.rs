@@ -1,6 +1,7 @@
 //! What the agent of a group of one needs from its claim in the store.
 
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_protocol::{Epoch, Moment, Position};
@@ -14,6 +15,10 @@ pub trait StoreClaim: Send + Sync + fmt::Debug + 'static {
 
     /// The moment at which the lease in the store ends. Never blocks.
     fn deadline(&self) -> Moment;
+
+    /// How far the store may be behind, beyond one interval of the shipping, before the answers to clients
+    /// wait. `None`: they never wait.
+    fn max_lag(&self) -> Option<Duration>;
 
     /// Why the claim is not renewed, for people. `None`: it is.
     fn problem(&self) -> Option<String>;

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
 use trine_engine::{BackupSource, OffsetUnit};
 use trine_platform::RelayThreads;
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{Epoch, Moment, NodeName, Position};
 use trine_store::{LogHistory, Mark, Marks, Store};
 
 use super::catalog_cache::CatalogCache;
@@ -176,6 +176,8 @@ pub(crate) struct Shipping {
     pub(crate) order: ShipOrder,
     /// The latest sample of the log's end, and when it was taken.
     pub(crate) sample: (Mark, Moment),
+    /// When the database was asked for this sample. `None`: for the first one, this is unknown.
+    pub(crate) sample_asked: Option<Moment>,
     /// Like the marks of the order, but with the milliseconds since this machine's boot. So a wall clock that
     /// jumps hides no lag.
     pub(crate) ages: Marks,
@@ -194,7 +196,7 @@ impl Shipping {
             let age_ms = sample.time_ms.saturating_sub(oldest.time_ms);
             ages.add(Mark { time_ms: boot_ms(now).saturating_sub(age_ms), ..oldest });
         }
-        let mut shipping = Self { order, sample: (sample, now), ages };
+        let mut shipping = Self { order, sample: (sample, now), sample_asked: None, ages };
         shipping.add_sample(sample, now);
         shipping
     }
@@ -208,13 +210,22 @@ impl Shipping {
         self.ages.forget_before(self.order.stored.unwrap_or(0));
     }
 
+    /// The latest sample of the log's end, and when the database was asked for it.
+    pub(crate) fn asked_sample(&self) -> Option<(Position, Moment)> {
+        Some((Position { epoch: self.order.log.epoch, offset: self.sample.0.offset }, self.sample_asked?))
+    }
+
     /// The age of the oldest log that the store may lack.
     pub(crate) fn behind(&self, now: Moment) -> Duration {
         let oldest = self.ages.first_after(self.order.stored.unwrap_or(0));
         let known = Duration::from_millis(oldest.map_or(0, |mark| boot_ms(now).saturating_sub(mark.time_ms)));
         // A database that does not answer may have written anything since the last sample.
-        let silence = now.since(self.sample.1);
-        if silence > MAX_SAMPLE_AGE { known.max(silence) } else { known }
+        if self.is_silent(now) { known.max(now.since(self.sample.1)) } else { known }
+    }
+
+    /// Whether the latest sample is too old to say anything about the present.
+    pub(crate) fn is_silent(&self, now: Moment) -> bool {
+        now.since(self.sample.1) > MAX_SAMPLE_AGE
     }
 
     pub(crate) fn status(&self, url: String, unit: OffsetUnit, now: Moment) -> StoreStatus {

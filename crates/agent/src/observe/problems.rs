@@ -18,6 +18,23 @@ const MAX_PROBE_FAILURES: Duration = Duration::from_secs(60);
 /// The maximum length of a problem's text in a report, in bytes. Each report goes to every node.
 const MAX_TEXT_BYTES: usize = 500;
 
+/// Says why the answers of a group of one wait for the store. `None`: they do not wait.
+fn waiting_answers(node: &Node) -> Option<String> {
+    let shipping = node.store.shipping.borrow();
+    let shipping = shipping.as_ref();
+    let cause = if shipping.is_none_or(|shipping| shipping.is_silent(node.clock.now())) {
+        "the database does not tell the end of its log"
+    } else if shipping
+        .is_some_and(|now| now.order.log.begun_at.is_some() && now.order.last_backup_ms.is_none())
+    {
+        "the log in the store has no base backup yet"
+    } else {
+        "the log is written faster than it reaches the store"
+    };
+    let text = || format!("clients wait for their answers, because {cause} (see --allow-store-lag)");
+    node.serving.waits_for_store().then(text)
+}
+
 /// The problems of this node alone, the most important first. `trine status` shows the first one beside the
 /// node.
 pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
@@ -28,6 +45,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let alarm =
         if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };
     let claim = node.claim.as_ref().and_then(|claim| claim.problem());
+    let waiting = waiting_answers(node);
     let clone = node.clone_problem.borrow().clone();
     let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
         .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
@@ -35,6 +53,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         // This causes many of the others.
         (ProblemKind::Disk, disk.as_ref()),
         (ProblemKind::Store, claim.as_ref()),
+        (ProblemKind::Store, waiting.as_ref()),
         (ProblemKind::Store, clone.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
@@ -76,14 +95,20 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
 
 /// A finding of `trine doctor` about this node's problems with the store.
 pub(crate) fn store_finding(node: &Node) -> Option<Finding> {
-    let places: Vec<String> =
+    let mut places: Vec<String> =
         node.store.problems.borrow().values().map(|p| strip_os_error_codes(p)).collect();
+    let why = if let Some(waiting) = waiting_answers(node) {
+        places.push(waiting);
+        "The store is the only other copy. More answers would be more commits that only this machine has."
+    } else {
+        "Clients notice nothing. But the newest changes may be lost with the nodes."
+    };
     (!places.is_empty()).then(|| Finding {
         severity: Severity::Warning,
         what: "the backups are at risk".to_owned(),
         places,
         more: 0,
-        why: "Clients notice nothing. But the newest changes may be lost with the nodes.".to_owned(),
+        why: why.to_owned(),
         remedy: "repair the store. `trine backup list` shows what can be restored.".to_owned(),
     })
 }

@@ -41,7 +41,8 @@ pub(crate) async fn accept(
     let mut present = reachable_positions(node).await;
     // For a moment, a primary that has just failed still counts as writable.
     let answers = state.primary().is_some_and(|primary| present.contains_key(primary));
-    if answers && !matches!(state.epoch_state, EpochState::Electing { .. }) && status(node).writable {
+    let is_writable = status(node).writable || node.serving.waits_for_store();
+    if answers && !matches!(state.epoch_state, EpochState::Electing { .. }) && is_writable {
         return Err(ApiError::not_safe(
             "the cluster has a primary that takes writes: there is no need to accept data loss",
         ));
@@ -203,6 +204,10 @@ mod tests {
 
         fn deadline(&self) -> Moment {
             at(0)
+        }
+
+        fn max_lag(&self) -> Option<std::time::Duration> {
+            None
         }
 
         fn problem(&self) -> Option<String> {

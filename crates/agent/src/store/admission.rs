@@ -1,5 +1,6 @@
 //! In a group of one, the store is the only other copy. So clients are admitted only when the store can
-//! restore the present epoch, and a clean stop ships the rest of the log.
+//! restore the present epoch, their answers wait while the store is far behind, and a clean stop ships the
+//! rest of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +8,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, EventKind, Evidence, Position};
-use trine_store::StoreError;
 
 use super::Context;
 use super::coordinator::next_sample;
+use super::stored_time::StoredTime;
 use crate::lease::fence;
 use crate::node::{FenceReason, Node, ShipOrder, StoreClaim};
 
@@ -19,32 +20,50 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long the rest of the log may take on its way to the store.
 const SHIP_REST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Admits the clients, and then tells the claim how far the store has the log.
+/// Admits the clients. Then tells the claim how far the store has the log, and the endpoints how long they
+/// may answer.
 pub(super) async fn admit_clients(cx: &Context) {
     let node = &cx.node;
     let Some(claim) = &node.claim else { return };
+    let max_loss = claim.max_lag().map(|lag| lag + cx.config.interval);
     let mut shipping = node.store.shipping.subscribe();
+    let mut stored_time = StoredTime::default();
+    // Where the log has last begun anew, and whether a base backup is known to lead to the log since then.
+    let (mut begun_at, mut has_backup) = (None, false);
     while shipping.changed().await.is_ok() {
-        let Some(order) = shipping.borrow_and_update().as_ref().map(|now| now.order.clone()) else {
+        let Some((order, sample)) =
+            shipping.borrow_and_update().as_ref().map(|now| (now.order.clone(), now.asked_sample()))
+        else {
             continue;
         };
+        if let Some((end, asked)) = sample {
+            stored_time.add_sample(end, asked);
+        }
+        if order.log.begun_at.is_some() && order.log.begun_at != begun_at {
+            (begun_at, has_backup) = (order.log.begun_at, false);
+        }
         let Some(stored) = stored_in_epoch(&order) else { continue };
-        if !node.serving.awaits_admission() {
-            claim.record_stored(stored, false);
+        claim.record_stored(stored, false);
+        // After a gap, a backup may take hours. The orders tell of its end without a listing.
+        if !has_backup && (node.serving.awaits_admission() || order.last_backup_ms.is_some()) {
+            has_backup = is_restorable(node, &order, stored, None).await;
+        }
+        if !has_backup {
+            sleep(RETRY_PAUSE).await;
             continue;
         }
-        match is_restorable(node, &order, stored, None).await {
-            Ok(true) => {
-                let text = claim.allow_clients(stored).await;
-                node.serving.admit();
-                tracing::info!(epoch = %stored.epoch, "clients are served");
-                node.spawn_record_event(EventKind::Notification, text, Evidence::new());
-                continue;
-            }
-            Ok(false) => {}
-            Err(error) => tracing::warn!(error = error_chain(&error), "can't see what the store can restore"),
+        if let Some((moment, max_loss)) = stored_time.advance(stored).zip(max_loss) {
+            node.serving.answer_until(moment + max_loss);
         }
-        sleep(RETRY_PAUSE).await;
+        if node.serving.waits_for_store() && sample.is_some_and(|(end, _)| end > stored) {
+            node.store.ship_now.notify_one();
+        }
+        if node.serving.awaits_admission() {
+            let text = claim.allow_clients(stored).await;
+            node.serving.admit();
+            tracing::info!(epoch = %stored.epoch, "clients are served");
+            node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+        }
     }
 }
 
@@ -57,19 +76,20 @@ fn stored_in_epoch(order: &ShipOrder) -> Option<Position> {
 
 /// Whether the store has a base backup, and its log up to `stored`. A backup that has begun before
 /// `barrier_ms` does not count.
-async fn is_restorable(
-    node: &Node,
-    order: &ShipOrder,
-    stored: Position,
-    barrier_ms: Option<u64>,
-) -> Result<bool, StoreError> {
-    let Ok(open) = node.store.store_of(&order.log) else { return Ok(false) };
-    let backups = open.store.backups().await?;
-    let newest = backups.iter().rfind(|backup| order.history.contains(backup.end));
-    match newest.filter(|backup| Some(backup.started_ms) >= barrier_ms) {
-        Some(backup) => open.store.has_log(&order.history, backup.start, stored.offset).await,
-        None => Ok(false),
-    }
+async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position, barrier_ms: Option<u64>) -> bool {
+    let Ok(open) = node.store.store_of(&order.log) else { return false };
+    let look = async {
+        let backups = open.store.backups().await?;
+        let newest = backups.iter().rfind(|backup| order.history.contains(backup.end));
+        match newest.filter(|backup| Some(backup.started_ms) >= barrier_ms) {
+            Some(backup) => open.store.has_log(&order.history, backup.start, stored.offset).await,
+            None => Ok(false),
+        }
+    };
+    look.await.unwrap_or_else(|error| {
+        tracing::warn!(error = error_chain(&error), "can't see what the store can restore");
+        false
+    })
 }
 
 /// Fences this node when another instance has the claim. Unless a clock is wrong, the lease has ended before.
@@ -116,10 +136,8 @@ async fn wait_restorable(node: &Node, end: Position) -> bool {
         let barrier_ms = source.last_replay_barrier().await.filter(|ms| *ms <= node.clock.wall_ms());
         let order = node.store.shipping.borrow().as_ref().map(|now| now.order.clone());
         let Some(order) = order else { return false };
-        match is_restorable(node, &order, end, barrier_ms).await {
-            Ok(true) => return true,
-            Ok(false) => {}
-            Err(error) => tracing::warn!(error = error_chain(&error), "can't see what the store can restore"),
+        if is_restorable(node, &order, end, barrier_ms).await {
+            return true;
         }
         sleep(RETRY_PAUSE).await;
     }

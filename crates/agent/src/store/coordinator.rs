@@ -109,9 +109,20 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
 
 async fn sample(cx: &Context, epoch: Epoch) {
     let node = &cx.node;
+    let mut is_failure_logged = false;
     loop {
         let _ = timeout(SAMPLE_INTERVAL, node.store.sample_now.notified()).await;
-        if let Ok(end) = cx.source.log_end().await
+        let asked = node.clock.now();
+        let end = cx.source.log_end().await;
+        match &end {
+            Err(error) if !is_failure_logged && node.serving.waits_for_store() => {
+                tracing::warn!(error = error.chain(), "can't read the end of the log, so clients wait");
+                is_failure_logged = true;
+            }
+            Err(_) => {}
+            Ok(_) => is_failure_logged = false,
+        }
+        if let Ok(end) = end
             && end.epoch == epoch
         {
             // The clock is read after the log's end, so nothing before a mark is later than its time.
@@ -119,6 +130,7 @@ async fn sample(cx: &Context, epoch: Epoch) {
             node.store.shipping.send_modify(|shipping| {
                 if let Some(shipping) = shipping {
                     shipping.add_sample(mark, node.clock.now());
+                    shipping.sample_asked = Some(asked);
                 }
             });
         }

@@ -7,7 +7,7 @@
 //!
 //! Nothing here is in consensus, and nothing needs a fence: two shippers write the same bytes, and the store
 //! never restores what a stale primary has written. No commit and no failover waits for these tasks.
-//! Only in a group of one, the start and the clean stop do (`admission.rs`).
+//! Only a group of one waits for them (`admission.rs`).
 //!
 //! A node that needs a new copy reads the store, too (`fetch.rs`).
 
@@ -22,6 +22,7 @@ mod queries;
 mod resume;
 mod schedule;
 mod shipper;
+mod stored_time;
 mod takeover;
 mod verifier;
 mod verify_folder;

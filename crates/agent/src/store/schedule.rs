@@ -15,6 +15,8 @@ use crate::node::{BackupSurvey, Node, ShipOrder, StoreTask};
 
 /// The pause after a failed automatic backup doubles from the first of these times to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
+/// The clients of a group of one may wait for the backup, so each second of a pause is an outage.
+const MAX_PAUSE_WHILE_CLIENTS_WAIT: Duration = Duration::from_secs(10);
 /// This many failures in a row are a problem. A failover alone makes one or two backups fail.
 const MAX_FAILURES: u32 = 3;
 /// How often the shipper lists the newest log, to find pieces that the storage has accepted and lost.
@@ -147,7 +149,9 @@ impl Schedule {
     async fn run(&mut self, cx: &Context, order: &ShipOrder) {
         let clock = &cx.node.clock;
         let pause = RETRY_PAUSES.0.saturating_mul(1 << self.failures.saturating_sub(1).min(16));
-        if self.failed_at.is_some_and(|at| clock.now().since(at) < pause.min(RETRY_PAUSES.1)) {
+        let longest =
+            if cx.node.serving.waits_for_store() { MAX_PAUSE_WHILE_CLIENTS_WAIT } else { RETRY_PAUSES.1 };
+        if self.failed_at.is_some_and(|at| clock.now().since(at) < pause.min(longest)) {
             return;
         }
         let problem = match self.make_if_due(cx, order).await {

@@ -49,6 +49,10 @@ pub(crate) struct SoloArgs {
     #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo", conflicts_with = "replica")]
     #[arg(value_parser = clap::value_parser!(u64).range(1000..=600_000))]
     pub(crate) lease_ms: u64,
+    /// Answer clients however far the store is behind. A lost machine may then lose more than a lease and an
+    /// interval
+    #[arg(long, requires = "solo", conflicts_with = "replica")]
+    pub(crate) allow_store_lag: bool,
     /// One setting of trine.toml, such as store.interval_ms=500; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "from_store")]
     pub(crate) set: Vec<String>,

@@ -1,8 +1,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::Notify;
-use tokio::task::yield_now;
+use tokio::task::{JoinHandle, yield_now};
+use tokio::time::timeout;
 
 use super::*;
 use crate::counters::BusySessions;
@@ -16,6 +18,7 @@ struct TestMonitor(Arc<Inner>);
 struct Inner {
     notify: Notify,
     is_over: AtomicBool,
+    is_paused: AtomicBool,
     checks: AtomicUsize,
 }
 
@@ -40,6 +43,10 @@ impl SessionMonitor for TestMonitor {
         true
     }
 
+    fn is_paused(&self) -> bool {
+        self.0.is_paused.load(SeqCst)
+    }
+
     fn changed(&self) -> impl Future<Output = ()> + Send + 'static {
         let monitor = self.0.clone();
         async move {
@@ -62,13 +69,10 @@ impl SessionMonitor for TestMonitor {
     }
 }
 
-/// Regression test. A session missed the end of a switchover: it had already read the route before, was woken
-/// for that route afterwards, and this late wake-up used up the notification.
-#[tokio::test]
-async fn a_late_notification_does_not_hide_the_next_one() {
-    let (client, _client) = tokio::io::duplex(64);
-    let (backend, _backend) = tokio::io::duplex(64);
-    let monitor = TestMonitor::default();
+/// Starts a session. Returns the client's end, the database's end, and the session's task.
+fn start(monitor: &TestMonitor) -> (DuplexStream, DuplexStream, JoinHandle<SessionEnd>) {
+    let (client, clients_end) = tokio::io::duplex(64);
+    let (backend, databases_end) = tokio::io::duplex(64);
     let mut watching = monitor.clone();
     let session = tokio::spawn(async move {
         let mut client = Conn::Boxed(Box::new(client));
@@ -78,12 +82,42 @@ async fn a_late_notification_does_not_hide_the_next_one() {
             Relay::new(&mut client, backend, Vec::new(), None, Duration::from_secs(1), busy, &counters);
         relay.run(&mut watching).await
     });
+    (clients_end, databases_end, session)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_waits_while_the_permit_is_paused() {
+    let monitor = TestMonitor::default();
+    let (mut client, mut database, session) = start(&monitor);
+    let mut answer = [0; 4];
+    monitor.0.is_paused.store(true, SeqCst);
+    database.write_all(b"done").await.unwrap();
+    assert!(timeout(Duration::from_secs(60), client.read(&mut answer)).await.is_err());
+    monitor.0.is_paused.store(false, SeqCst);
+    timeout(Duration::from_secs(1), client.read_exact(&mut answer)).await.unwrap().unwrap();
+    assert_eq!(&answer, b"done");
+
+    // A session that ends during a pause does not send what has waited.
+    monitor.0.is_paused.store(true, SeqCst);
+    database.write_all(b"late").await.unwrap();
+    assert!(timeout(Duration::from_secs(1), client.read(&mut answer)).await.is_err());
+    monitor.0.is_over.store(true, SeqCst);
+    assert_eq!(session.await.unwrap(), SessionEnd::RouteChanged);
+    assert_eq!(client.read(&mut answer).await.unwrap(), 0);
+}
+
+/// Regression test. A session missed the end of a switchover: it had already read the route before, was woken
+/// for that route afterwards, and this late wake-up used up the notification.
+#[tokio::test]
+async fn a_late_notification_does_not_hide_the_next_one() {
+    let monitor = TestMonitor::default();
+    let (_client, _database, session) = start(&monitor);
     while monitor.0.checks.load(SeqCst) == 0 {
         yield_now().await;
     }
     monitor.notify().await;
     monitor.0.is_over.store(true, SeqCst);
     monitor.0.notify.notify_waiters();
-    let ended = tokio::time::timeout(Duration::from_secs(20), session).await;
+    let ended = timeout(Duration::from_secs(20), session).await;
     assert_eq!(ended.expect("in time").unwrap(), SessionEnd::RouteChanged);
 }
