@@ -104,7 +104,13 @@ fn a_survivor_takes_what_it_lacks(cluster: &Cluster, store: &TestStore, survivor
     fs::write(&piece, "damaged")?;
     failover(&["--yes"], 1, "No failover has begun")?;
     fs::write(&piece, content)?;
-    failover(&[], 3, "lost: nothing that the store has")?;
+    // MariaDB and MySQL stop the old database for the replay, so their position must be read again.
+    let is_stopped = matches!(cluster.status()?.more["engine"].as_str(), Some("mariadb" | "mysql"));
+    failover(
+        &[],
+        3,
+        if is_stopped { "the loss is not known yet" } else { "lost: nothing that the store has" },
+    )?;
     ensure!(count_entries(cluster, survivor, "before-failover-")? == 0);
 
     // The power fails again. Without the command, the node does no more than catch up.
