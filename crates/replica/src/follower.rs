@@ -29,6 +29,10 @@ const MAX_TIME_FULL: Duration = Duration::from_secs(5);
 /// The copy is replaced when the database has failed this often without getting further.
 const MAX_FAILURES: u32 = 4;
 
+/// The problem of a replica that has applied all of the log, and is stale.
+const NO_NEW_LOG: &str = "the store gets no new log: check the cluster. If its database is only idle, give \
+                          the replica --api, so that the primary confirms the end of its log";
+
 /// The task that keeps the database running and up to date.
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -193,9 +197,9 @@ impl Follower {
             TailRead::End => {
                 self.handle.note_log(tail, from, from);
                 if is_silent || polling.failures > 0 {
-                    // An idle volume is fresh if the cluster confirms the end of its log.
+                    // An idle database is fresh if the cluster confirms the end of its log.
                     let is_old = self.handle.condition().borrow().staleness.is_none_or(|age| age > SILENCE);
-                    self.handle.set_problem(is_old.then(|| "the store gets no new log".to_owned()));
+                    self.handle.set_problem(is_old.then(|| NO_NEW_LOG.to_owned()));
                 }
                 polling.due = now + self.config.interval / 2;
             }

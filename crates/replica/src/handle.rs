@@ -77,8 +77,8 @@ impl ReplicaHandle {
     /// Notes that the primary's log ended at `end` at some time after `asked`, which is a moment of this
     /// machine's clock. `end` must be of the replica's series.
     ///
-    /// An idle volume ships nothing, so only this call keeps its replica from getting stale. The call also
-    /// corrects the staleness on a machine whose clock is ahead.
+    /// An idle MariaDB, MySQL or volume ships nothing, so only this call keeps its replica from getting
+    /// stale. The call also corrects the staleness on a machine whose clock is ahead.
     pub fn confirm_log_end(&self, end: Position, asked: Moment) {
         let mut facts = self.facts();
         if facts.history.as_ref().is_some_and(|history| history.contains(end)) {

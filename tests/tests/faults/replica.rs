@@ -49,7 +49,10 @@ fn follow_with_one_copy(s: &Scenario, store: &TestStore, replica: &mut TestRepli
     replica.start()?;
     let options = WriterOptions { dsn: cluster.writers()?, ..WriterOptions::default() };
     let count = format!("select count(*) from {}", options.table);
-    let writer = s.writer_with(options)?;
+    let writer = s.writer_with(options.clone())?;
+    // An idle MariaDB or MySQL ships nothing, so its replica would get stale.
+    let trickle =
+        s.writer_with(WriterOptions { table: "trickle".into(), clients: 1, pace_ms: 200, ..options })?;
     add_step(cluster, replica, "a")?;
     replica.wait_result(STEPS, "a")?;
     let first = replica.wait_state("serving")?;
@@ -86,6 +89,7 @@ fn follow_with_one_copy(s: &Scenario, store: &TestStore, replica: &mut TestRepli
     add_step(cluster, replica, "e")?;
     fs::rename(&away, store.objects())?;
     replica.wait_result(STEPS, "a,b,c,d,e")?;
+    trickle.stop()?;
 
     ensure!(replica.end(Signal::TERM)?.success() && replica.processes().is_empty(), "no clean stop");
     ensure!(replica.copies() == 1, "the replica has made {} copies", replica.copies());
