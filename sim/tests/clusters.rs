@@ -34,6 +34,28 @@ fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
     }
 }
 
+/// The first node is lost with commits that no standby has, and comes back. The third node can't take the
+/// new primary's log. So the epoch opens only after the first node has removed these commits.
+#[test]
+fn an_atomic_rewind_lets_the_epoch_open() {
+    let steps = [
+        step(400, 600, Fault::ReplicationCut(TargetNode::Node(0))),
+        step(400, 20_000, Fault::ReplicationCut(TargetNode::Node(2))),
+        step(900, 3000, Fault::PowerOff(TargetNode::Node(0))),
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let runner = runner(dir.path(), false);
+    for seed in 1..=3 {
+        let [waits, atomic] = [false, true].map(|atomic_rewind| {
+            runner.run(&Plan { atomic_rewind, ..plan(seed, POSTGRES, &steps) }).unwrap()
+        });
+        assert_eq!(atomic.failures, Vec::<String>::new(), "seed {seed}");
+        let (few, many) = (waits.acknowledged, atomic.acknowledged);
+        println!("seed {seed}: {few} and {many} acknowledged");
+        assert!(many > 3 * few, "seed {seed}: {many} acknowledged, and {few} without: {}", atomic.story);
+    }
+}
+
 /// The lease is a second.
 #[test]
 fn a_single_node_opens_without_waiting_for_a_lease() {

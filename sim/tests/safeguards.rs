@@ -73,6 +73,8 @@ safeguards! {
     "choice" with "writes=1,losses=1,choices=1" breaks NO_LOST_COMMIT;
     a_copy_that_is_needed_to_open_is_rebuilt: without NoRebuildWhenStuck,
     "recovery, crash" with "writes=1,epochs=1,crashes=1" breaks RECOVERS;
+    an_atomic_rewind_does_not_wait: without AtomicRewindWaits,
+    "recovery, volume" with "writes=1,epochs=1" breaks RECOVERS;
 }
 
 #[test]

@@ -49,6 +49,7 @@ searches! {
     wiped: "wiped";
     reset: "reset";
     rebuild: "rebuild";
+    atomic_rewind: "atomic rewind";
     switchover: "switchover";
     gamble: "gamble";
     choice: "choice";
@@ -60,4 +61,5 @@ searches! {
     lease_one_node: "lease, one node";
     recovery_after_a_crash: "recovery, crash";
     recovery_after_a_loss: "recovery, loss";
+    recovery_on_a_volume: "recovery, volume";
 }

@@ -51,9 +51,10 @@ pub fn controller(bytes: &[u8]) {
             let _ = state.apply(&Command::new(by, 0, change));
         }
         for (node, ReceivedReport { report, .. }) in &heard {
-            let condition =
-                Condition { promised: report.promised, data: CopyState::Complete, needs: report.needs };
-            let _ = goal(&state, node, condition);
+            for atomic_rewind in [false, true] {
+                let (promised, data, needs) = (report.promised, CopyState::Complete, report.needs);
+                let _ = goal(&state, node, Condition { promised, data, needs, atomic_rewind });
+            }
         }
     }
 }

@@ -80,6 +80,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         OffsetUnit::Bytes
     }
 
+    /// Whether [`Engine::rejoin`] only truncates the log, so that the copy is complete at every moment, also
+    /// after a crash. Such a copy may be rewound while a sync rule names its node.
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
     /// Connects this engine to the engines of the other nodes. Called once, before every other method. An
     /// engine whose database connects to the other nodes by itself does not need this connection.
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {

@@ -83,6 +83,9 @@ pub struct Condition {
     pub data: CopyState,
     /// The repair that the copy needs before it can follow.
     pub needs: Option<Repair>,
+    /// Whether a rewind of this copy is atomic: the rewind only truncates the log, and the copy is complete
+    /// at every moment, also after a crash.
+    pub atomic_rewind: bool,
 }
 
 /// Returns what the node `me` should do now.
@@ -134,6 +137,14 @@ pub fn sync_setting(state: &ClusterState, rule: &SyncRule) -> SyncSetting {
 /// A rewind works in place, and the copy does not count as evidence until the rewind is complete. So a rewind
 /// is allowed only while no rule in force names this node. A rebuild writes into a new directory beside the
 /// old copy, and the old copy counts until the new one is complete.
+///
+/// The rules of the last open epoch name their nodes until the present epoch opens, and the present epoch may
+/// need one of these nodes to open. An atomic rewind does not wait for this. The copy counts at every moment,
+/// and it loses only entries that the primary lacks.
+///
+/// # Invariants
+/// No acknowledged entry is among these entries: `guarded_until` is set only until the epoch opens, and only
+/// if the primary was elected with everything that was acknowledged.
 fn repair(state: &ClusterState, me: &NodeName, condition: Condition) -> Option<Repair> {
     let asked = matches!(&state.request, Some((_, OperatorRequest::Rebuild { node })) if node == me);
     if asked || condition.data == CopyState::Missing {
@@ -149,6 +160,7 @@ fn repair(state: &ClusterState, me: &NodeName, condition: Condition) -> Option<R
     }
     let named = state.rules_in_force().iter().any(|r| r.nodes().any(|n| n == me));
     match condition.needs? {
+        Repair::Rewind if condition.atomic_rewind && state.guarded_until.is_some() => Some(Repair::Rewind),
         Repair::Rewind if named => {
             // The rules name this node until a barrier passes. The barrier waits for this copy, because no
             // other standby is left to acknowledge it. Only a rebuild ends this.

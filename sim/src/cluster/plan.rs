@@ -145,6 +145,10 @@ pub struct Plan {
     /// The database product whose behaviour is simulated.
     #[serde(default)]
     pub product: Product,
+    /// Whether a rewind only truncates the log, as on a volume. Only for [`Product::Postgres`], whose log
+    /// behaves like that of a volume otherwise.
+    #[serde(default)]
+    pub atomic_rewind: bool,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of standbys that must have a commit.
@@ -215,7 +219,20 @@ impl Plan {
         steps.extend(foreign_receiver(seed));
         steps.sort_by_key(|s| s.at);
         let product = Product::Postgres;
-        Self { seed, product, nodes, acks, available, priorities, clocks, sync, steps, cheat: None }
+        let atomic_rewind = seed.is_multiple_of(4);
+        Self {
+            seed,
+            product,
+            atomic_rewind,
+            nodes,
+            acks,
+            available,
+            priorities,
+            clocks,
+            sync,
+            steps,
+            cheat: None,
+        }
     }
 
     /// Returns the plan of the same seed with databases of this product. MariaDB and MySQL wait for only one
@@ -224,6 +241,7 @@ impl Plan {
     pub fn with_product(mut self, product: Product) -> Self {
         if product.is_semisync() {
             self.acks = 1;
+            self.atomic_rewind = false;
             self.steps.extend(log_reset(self.seed));
             self.steps.sort_by_key(|s| s.at);
         }
@@ -343,9 +361,10 @@ impl fmt::Display for Plan {
         let (n, acks) = (self.nodes, self.acks);
         let of = if self.product.is_semisync() { format!(" of {}", self.product) } else { String::new() };
         let durability = if self.available { "available" } else { "strict" };
+        let rewinds = if self.atomic_rewind { ", atomic rewinds" } else { "" };
         writeln!(
             f,
-            "seed {}{of}: {n} nodes, {acks} of the standbys, {durability}, priorities {:?}",
+            "seed {}{of}: {n} nodes, {acks} of the standbys, {durability}, priorities {:?}{rewinds}",
             self.seed, self.priorities
         )?;
         self.steps.iter().try_for_each(|s| writeln!(f, "  {s}"))

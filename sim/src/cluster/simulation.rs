@@ -142,6 +142,7 @@ impl<'a> Simulation<'a> {
         let mut world = World::new(StdRng::seed_from_u64(rng.random()), machines, time, trace.clone());
         world.bug = plan.cheat;
         world.product = plan.product;
+        world.atomic_rewind = plan.atomic_rewind;
         let world: Shared = Arc::new(Mutex::new(world));
         let history: SharedHistory = Arc::new(Mutex::new(ClientHistory::default()));
         let requests: RequestQueue = Arc::new(Mutex::new(VecDeque::new()));

@@ -60,6 +60,8 @@ pub(super) struct World {
     pub(super) bug: Option<InjectedBug>,
     /// The database product whose behaviour is simulated.
     pub(super) product: Product,
+    /// Whether a rewind only truncates the log, as on a volume.
+    pub(super) atomic_rewind: bool,
     /// The names of the machines. A copy, because they are needed every millisecond.
     pub(super) names: Arc<[NodeName]>,
     time: Arc<AtomicU64>,
@@ -90,6 +92,7 @@ impl World {
             violations: Vec::new(),
             bug: None,
             product: Product::default(),
+            atomic_rewind: false,
             names,
             time,
             next_id: 0,

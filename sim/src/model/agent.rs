@@ -34,7 +34,13 @@ impl ModelCluster {
         let seen = Arc::clone(&s.history[node.view]);
         let state = &seen.state;
         let Some(agent) = &node.agent else { return };
-        let condition = Condition { promised: agent.voter.promised(), data: node.copy, needs: agent.needs };
+        let atomic_rewind = self.scope.atomic_rewind && !self.has_mutant(Mutant::AtomicRewindWaits);
+        let condition = Condition {
+            promised: agent.voter.promised(),
+            data: node.copy,
+            needs: agent.needs,
+            atomic_rewind,
+        };
         match goal(state, &self.names[i], condition) {
             Goal::Idle(_) | Goal::Bootstrap => {}
             Goal::Seal { epoch } => self.seal(s, i, epoch_u8(epoch)),
@@ -288,6 +294,7 @@ impl ModelCluster {
             (Db::Primary(_), ..) => node.db = Db::Stopped,
             (Db::Following { epoch: e, .. }, ..) if *e != epoch => node.db = Db::Sealed,
             (_, _, None) => {}
+            (_, Some(Repair::Rewind), Some(_)) if self.scope.atomic_rewind => truncate(s, i, primary),
             (_, Some(repair), Some(upto)) => self.repair(s, i, primary, RepairTask { repair, epoch, upto }),
             (_, None, Some(_)) => self.connect(s, i, primary, epoch),
         }
@@ -348,6 +355,17 @@ impl ModelCluster {
             _ => None,
         };
         s.proposals.extend(asked.map(|number| Proposal::RebuildDone { by: i, number }));
+    }
+}
+
+/// An atomic rewind: removes the entries that the primary does not have.
+fn truncate(s: &mut State, i: usize, primary: usize) {
+    let common = s.nodes[i].log.common(&s.nodes[primary].log);
+    let node = &mut s.nodes[i];
+    node.log = node.log.prefix(common);
+    node.flushed = node.flushed.min(common);
+    if let Some(agent) = &mut node.agent {
+        (agent.needs, agent.sealed) = (None, None);
     }
 }
 

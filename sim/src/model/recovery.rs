@@ -84,9 +84,11 @@ impl ModelCluster {
             Some((self.names[*i].clone(), ReceivedReport { report: self.report(s, *i, here)?, at: now }))
         };
         let reports: BTreeMap<NodeName, ReceivedReport> = here.iter().filter_map(reports).collect();
+        // An alarm allows a rebuild instead of a rewind. With atomic rewinds, the cluster must not need this.
+        let drops_alarms = self.scope.atomic_rewind || self.has_mutant(Mutant::NoRebuildWhenStuck);
         for change in controller.step(s.latest(), &reports, now) {
             let raised = matches!(&change, trine_protocol::Change::RaiseAlarm { .. });
-            if !(raised && self.has_mutant(Mutant::NoRebuildWhenStuck)) {
+            if !(raised && drops_alarms) {
                 self.commit_change(s, change);
             }
         }

@@ -109,6 +109,8 @@ pub struct Scope {
     pub acks: usize,
     /// What happens if too few standbys are left.
     pub durability: Durability,
+    /// Whether a rewind only truncates the log, as on a volume.
+    pub atomic_rewind: bool,
     /// How often each event may happen.
     pub budget: Budget,
     /// For each node, the difference between the rate of its clock and true time, in parts per million.
@@ -164,6 +166,8 @@ pub enum Mutant {
     ReleaseWhileServing,
     /// A copy that is needed to open the epoch is never rebuilt.
     NoRebuildWhenStuck,
+    /// An atomic rewind waits until no sync rule names the node, as other rewinds do.
+    AtomicRewindWaits,
     /// An election with accepted loss does not wait for the node that the person has chosen.
     ChosenNotAwaited,
 }

@@ -13,6 +13,7 @@ const THREE: Scope = Scope {
     nodes: 3,
     acks: 1,
     durability: Durability::Strict,
+    atomic_rewind: false,
     budget: NOTHING,
     clocks: &[],
     recovery: false,
@@ -86,6 +87,13 @@ pub const SCOPES: &[Scope] = &[
         name: "rebuild",
         about: "a copy is made anew",
         budget: Budget { writes: 1, epochs: 1, rebuilds: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "atomic rewind",
+        about: "two failovers on a volume",
+        atomic_rewind: true,
+        budget: Budget { writes: 1, epochs: 2, ..NOTHING },
         ..THREE
     },
     Scope {
@@ -163,6 +171,14 @@ pub const SCOPES: &[Scope] = &[
         about: "from each state a majority comes back",
         recovery: true,
         budget: Budget { epochs: 1, losses: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "recovery, volume",
+        about: "from each state a majority comes back without a rebuild",
+        atomic_rewind: true,
+        recovery: true,
+        budget: Budget { writes: 1, epochs: 1, ..NOTHING },
         ..THREE
     },
 ];

@@ -48,6 +48,7 @@ pub(crate) fn plan(seed: u64, product: Product, steps: &[Step]) -> Plan {
     Plan {
         seed,
         product,
+        atomic_rewind: false,
         nodes: 3,
         acks: 1,
         available: false,

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -214,7 +215,7 @@ fn standbys_are_rebuilt_and_only_blocks_that_differ_are_sent() {
 #[test]
 fn database_that_cannot_start() {
     let dir = cluster::test_root().join(format!("{}-v-broken-command", process::own_id()));
-    let (script, broken) = (dir.join("redis"), dir.join("broken"));
+    let broken = dir.join("broken");
     // The first argument of the script is a path in the node's folder.
     let text = format!(
         "#!/bin/sh\nfor node in $(cat {} 2>/dev/null); do\n  case $1 in */$node/*) echo it is broken; exit 7 \
@@ -222,11 +223,7 @@ fn database_that_cannot_start() {
          done\nexec redis-server \"$@\"\n",
         broken.display()
     );
-    fs::create_dir_all(&dir).expect("a folder");
-    fs::write(&script, text).expect("a script");
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("a script that runs");
-    let command = format!("database.command={}", script.display());
-    let options = Options::local().set(&command).set("database.args=[\"{run}/redis.conf\"]");
+    let options = with_command(&dir, &text);
     redis_scenario("v-broken", options, |s| {
         let clients = s.clients()?;
         let status = s.cluster.wait_healthy()?;
@@ -262,6 +259,44 @@ fn database_that_cannot_start() {
         s.cluster.start_node(&primary)?;
         s.cluster.wait_healthy()?;
         clients.wait_acked(50)
+    });
+    let _ = fs::remove_dir_all(dir);
+}
+
+/// The rule of the last open epoch names the former primary until the next epoch opens, and that epoch may
+/// need this very copy. Here a database that starts slowly keeps the epoch closed.
+#[test]
+fn a_copy_is_rewound_before_the_epoch_opens() {
+    let dir = cluster::test_root().join(format!("{}-v-rewind-command", process::own_id()));
+    let blocked = dir.join("blocked");
+    let text = format!(
+        "#!/bin/sh\nwhile [ -e {} ]; do sleep 0.1; done\nexec redis-server \"$@\"\n",
+        blocked.display()
+    );
+    redis_scenario("v-rewind", with_command(&dir, &text), |s| {
+        s.clients()?.wait_acked(50)?;
+        let (status, (former, epoch)) = (s.cluster.wait_healthy()?, s.primary()?);
+        let standbys = status.standbys();
+        let agents = [s.cluster.agent(&standbys[0])?, s.cluster.agent(&standbys[1])?];
+        fs::write(&blocked, "")?;
+        agents.iter().try_for_each(|agent| s.cluster.signal(*agent, Signal::STOP))?;
+        fs::create_dir(s.cluster.node(&former).dir.join("data/only-on-the-former-primary"))?;
+        s.cluster.kill_nodes(&[&former, &standbys[0], &standbys[1]])?;
+        standbys.iter().try_for_each(|node| s.cluster.start_node(node))?;
+        let is_new = |s: &StatusOutput| s.epoch > epoch && s.primary.is_some();
+        s.cluster.wait_status("a new primary", SOON, is_new)?;
+
+        s.cluster.start_node(&former)?;
+        let follows = |s: &StatusOutput| s.node(&former).is_some_and(|n| n.data_epoch == Some(s.epoch));
+        let status = s.cluster.wait_status(&format!("{former} to follow"), SOON, follows)?;
+        ensure!(status.health == "unavailable", "the epoch is open although no database runs");
+        fs::remove_file(&blocked)?;
+        s.cluster.wait_healthy()?;
+        let rewound = format!("{former} was rewound");
+        let is_rewind = |e: &serde_json::Value| e["text"].as_str().is_some_and(|t| t.starts_with(&rewound));
+        ensure!(s.cluster.events()?.iter().any(is_rewind), "no event says that {rewound}");
+        s.clients()?.wait_acked(50)?;
+        not_rebuilt(s, &former)
     });
     let _ = fs::remove_dir_all(dir);
 }
@@ -309,6 +344,16 @@ fn a_standby_that_falls_behind_leaves_the_sync_rule_until_it_keeps_up() {
         ensure!(now.sync.standbys.len() == 2, "the sync rule still does without {slow}: {:?}", now.sync);
         not_rebuilt(s, slow)
     });
+}
+
+/// Returns the options of a cluster that starts Redis with `script`. The script is written into `dir`.
+fn with_command(dir: &Path, script: &str) -> Options {
+    let path = dir.join("redis");
+    fs::create_dir_all(dir).expect("a folder");
+    fs::write(&path, script).expect("a script");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a script that runs");
+    let command = format!("database.command={}", path.display());
+    Options::local().set(&command).set("database.args=[\"{run}/redis.conf\"]")
 }
 
 /// Checks that a node has caught up through its log, without a new copy.

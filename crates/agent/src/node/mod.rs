@@ -237,6 +237,7 @@ impl Node {
             promised: self.voter.promised(),
             data: self.inspection.borrow().copy,
             needs: self.reconciler.borrow().needs,
+            atomic_rewind: self.engine.has_atomic_rewind(),
         };
         goal(&self.state(), self.me(), condition)
     }

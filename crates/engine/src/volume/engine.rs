@@ -61,7 +61,7 @@ impl VolumeEngine {
             threads: Threads::start()?,
             log_threads: Threads::start_one("volume-log")?,
             neighbours: OnceLock::new(),
-            operation_lock: AsyncMutex::new(()),
+            operation_lock: Arc::default(),
             copy_lock: AsyncMutex::new(()),
             log_receiver: AsyncMutex::new(None),
             close_lock: AsyncMutex::new(()),
@@ -86,6 +86,10 @@ impl VolumeEngine {
 impl Engine for VolumeEngine {
     fn kind(&self) -> &'static str {
         "volume"
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        true
     }
 
     fn set_peers(&self, neighbours: Arc<dyn PeerConnector>) {

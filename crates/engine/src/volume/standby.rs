@@ -100,7 +100,7 @@ impl EngineState {
         history: &EpochHistory,
     ) -> Result<(), EngineError> {
         {
-            let _lock = self.operation_lock.lock().await;
+            let lock = Arc::clone(&self.operation_lock).lock_owned().await;
             let volume = self.standby_volume("rewind it")?;
             self.check_identity(&upstream.node, history)?;
             self.stop_replication().await;
@@ -122,7 +122,13 @@ impl EngineState {
             let saved = self.save_changes(&volume, &found).await;
             // A copy whose log can't be read is damaged.
             saved.map_err(|e| if e.is_no_space() { e } else { EngineError::NeedsRebuild(e.chain()) })?;
-            blocking(move || volume.truncate(common.end)).await.map_err(|error| match error {
+            // The truncation goes on if this future is dropped. It keeps the lock, so that no seal reads the
+            // position and no log is received before it has ended.
+            let truncate = move || {
+                let _lock = lock;
+                volume.truncate(common.end)
+            };
+            blocking(truncate).await.map_err(|error| match error {
                 VolumeError::AlreadyApplied { .. } | VolumeError::Invalid(_) => {
                     EngineError::NeedsRebuild(error.to_string())
                 }

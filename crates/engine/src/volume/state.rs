@@ -34,7 +34,7 @@ pub(super) struct EngineState {
     pub(super) log_threads: Threads,
     pub(super) neighbours: OnceLock<Arc<dyn PeerConnector>>,
     /// Locked by each operation that changes the copy, or opens or closes the volume.
-    pub(super) operation_lock: AsyncMutex<()>,
+    pub(super) operation_lock: Arc<AsyncMutex<()>>,
     /// Locked while a new copy is made.
     pub(super) copy_lock: AsyncMutex<()>,
     pub(super) log_receiver: AsyncMutex<Option<LogReceiver>>,

@@ -51,6 +51,12 @@ proptest! {
     }
 
     #[test]
+    fn atomic_rewinds_keep_the_promises(setup in setup(3, WITHIN, Mutant::None), actions in history(60),
+    away in away(3)) {
+        play(Setup { atomic_rewind: true, ..setup }, &actions, &away).map_err(TestCaseError::fail)?;
+    }
+
+    #[test]
     fn no_data_is_lost_whatever_the_clocks_do(setup in setup(3, WILD, Mutant::None), actions in history(60)) {
         World::new(setup).run(&actions).map_err(TestCaseError::fail)?;
     }

@@ -18,6 +18,7 @@ fn a_caretaker_is_lost_while_it_hands_over() {
         priorities: vec![0, 100, 100, 0, 100],
         acks: 2,
         durability: Durability::Strict,
+        atomic_rewind: false,
         mutant: Mutant::None,
         bounded: true,
     };

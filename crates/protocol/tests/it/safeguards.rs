@@ -62,6 +62,7 @@ fn play(mutant: Mutant, rates: [i64; 3], bounded: bool, history: &[Action]) -> R
         priorities: vec![100, 50, 90],
         acks: 1,
         durability: Durability::Strict,
+        atomic_rewind: false,
         mutant,
         bounded,
     };

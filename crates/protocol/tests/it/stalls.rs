@@ -12,6 +12,7 @@ fn healthy(nodes: usize, acks: usize, priorities: &[u32]) -> World {
         priorities: priorities.to_vec(),
         acks,
         durability: Durability::Strict,
+        atomic_rewind: false,
         mutant: Mutant::None,
         bounded: true,
     };

@@ -60,12 +60,31 @@ impl SimEngine {
             Ok(up)
         })
     }
+
+    /// An atomic rewind: removes the records that `upstream` does not have.
+    fn truncate(&self, upstream: &Upstream, history: &EpochHistory) -> Result<(), EngineError> {
+        let up = self.check_source(upstream, Some(history))?;
+        self.handle.with(|w, i| {
+            let source = w.machine(up).db.log.clone();
+            let db = &mut w.machine(i).db;
+            let common = db.log.iter().zip(&source).take_while(|(own, other)| own.id == other.id).count();
+            db.receiver = None;
+            db.log.truncate(common);
+            (db.flushed, db.replayed) = (db.flushed.min(common), db.replayed.min(common));
+            w.trace(format!("{} has truncated its log", w.name(i)));
+        });
+        Ok(())
+    }
 }
 
 #[async_trait]
 impl Engine for SimEngine {
     fn kind(&self) -> &'static str {
         "simulated"
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        self.handle.with(|w, _| w.atomic_rewind)
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
@@ -219,6 +238,9 @@ impl Engine for SimEngine {
     ) -> Result<(), EngineError> {
         let up = self.check_source(upstream, Some(history))?;
         self.handle.disk_delay(5, 20).await;
+        if self.has_atomic_rewind() {
+            return self.truncate(upstream, history);
+        }
         self.handle.with(|w, i| {
             let db = &mut w.machine(i).db;
             if db.copy == CopyState::Incomplete {

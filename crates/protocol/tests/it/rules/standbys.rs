@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trine_protocol::{
     ApplyOutcome, Change, ClusterSettings, ClusterState, Condition, Controller, CopyState, DatabaseState,
-    Durability, Goal, OperatorRequest, Repair, SyncSetting, goal, rule_for, sync_setting,
+    Durability, Goal, OperatorRequest, Position, Repair, SyncSetting, goal, rule_for, sync_setting,
 };
 
 use super::common::{
@@ -74,7 +74,8 @@ fn a_copy_is_rebuilt_when_only_it_could_let_the_epoch_open() {
     let change = elect_primary(&state, rule(2, &[3]));
     apply_ok(&mut state, change);
     let needs = Some(Repair::Rewind);
-    let condition = Condition { promised: state.epoch, data: CopyState::Complete, needs };
+    let condition =
+        Condition { promised: state.epoch, data: CopyState::Complete, needs, atomic_rewind: false };
     let repair = |state: &ClusterState| match goal(state, &name(1), condition) {
         Goal::Follow { repair, .. } => repair,
         other => panic!("{other:?}"),
@@ -100,6 +101,44 @@ fn a_copy_is_rebuilt_when_only_it_could_let_the_epoch_open() {
     assert_eq!(repair(&state), Some(Repair::Rewind));
     let cleared = step(&mut controller, &state, &reports(&state), at(32_000));
     assert!(cleared.iter().any(|c| matches!(c, Change::ClearAlarm { alarm } if alarm == "not-open")));
+}
+
+#[test]
+fn an_atomic_rewind_does_not_wait_for_the_epoch_to_open() {
+    let elected = |accept_loss| {
+        let mut state = open_cluster();
+        let mut begun = begin_epoch(&state);
+        if let Change::BeginEpoch { accept_loss: accepted, .. } = &mut begun {
+            *accepted = accept_loss;
+        }
+        let position = Position { epoch: state.epoch, offset: 100 };
+        apply_ok(&mut state, begun);
+        let mut change = elect_primary(&state, rule(2, &[1, 3]));
+        if let Change::Elect { position: elected_at, .. } = &mut change {
+            *elected_at = position;
+        }
+        apply_ok(&mut state, change);
+        state
+    };
+    let repair = |state: &ClusterState, atomic_rewind| {
+        let (data, needs) = (CopyState::Complete, Some(Repair::Rewind));
+        match goal(state, &name(1), Condition { promised: state.epoch, data, needs, atomic_rewind }) {
+            Goal::Follow { repair, .. } => repair,
+            other => panic!("{other:?}"),
+        }
+    };
+    let mut state = elected(false);
+    assert_eq!(repair(&state, true), Some(Repair::Rewind));
+    assert_eq!(repair(&state, false), None);
+    // This primary may lack acknowledged commits that n1 has.
+    assert_eq!(repair(&elected(true), true), None);
+    state.paused = Some("a test".to_owned());
+    assert_eq!(repair(&state, true), None);
+    state.paused = None;
+    // In an open epoch, the controller first removes n1 from the rule.
+    let epoch = state.epoch;
+    apply_ok(&mut state, Change::BarrierPassed { epoch });
+    assert_eq!(repair(&state, true), None);
 }
 
 /// n1 needs a rewind and is named in the first rule. The rule is to change to n3 alone, and then n3 is lost

@@ -75,7 +75,12 @@ impl World {
         }
         let node = &self.nodes[i];
         let agent = node.agent.as_ref().unwrap();
-        let condition = Condition { promised: agent.voter.promised(), data: node.copy, needs: agent.needs };
+        let condition = Condition {
+            promised: agent.voter.promised(),
+            data: node.copy,
+            needs: agent.needs,
+            atomic_rewind: self.setup.atomic_rewind,
+        };
         match goal(&state, &node.name, condition) {
             Goal::Idle(_) => {}
             Goal::Bootstrap => {
@@ -347,6 +352,7 @@ impl World {
                 };
                 match (repair, upstream) {
                     (_, None) => {}
+                    (Some(Repair::Rewind), Some(_)) if self.setup.atomic_rewind => self.truncate(i, p),
                     (Some(repair), Some(upto)) => self.repair(i, p, RepairTask { repair, epoch, upto }),
                     (None, Some(_)) => self.connect(i, p, epoch),
                 }
@@ -368,6 +374,16 @@ impl World {
         } else {
             agent.needs = Some(Repair::Rewind);
         }
+    }
+
+    /// An atomic rewind: removes the entries that the primary `p` does not have.
+    fn truncate(&mut self, i: usize, p: usize) {
+        let common = self.nodes[i].log.iter().zip(&self.nodes[p].log).take_while(|(a, b)| a == b).count();
+        let node = &mut self.nodes[i];
+        node.log.truncate(common);
+        node.flushed = node.flushed.min(common);
+        let agent = self.agent(i);
+        (agent.needs, agent.sealed) = (None, None);
     }
 
     /// Starts or completes a repair.

@@ -166,6 +166,8 @@ pub(crate) struct Setup {
     pub(crate) priorities: Vec<u32>,
     pub(crate) acks: usize,
     pub(crate) durability: Durability,
+    /// Whether a rewind only truncates the log, as on a volume.
+    pub(crate) atomic_rewind: bool,
     pub(crate) mutant: Mutant,
     /// Whether the clock rates keep to the bound of the lease. Only then are leases checked.
     pub(crate) bounded: bool,
@@ -176,7 +178,7 @@ impl fmt::Debug for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let clocks: Vec<(u64, i64)> = self.clocks.iter().map(|c| (c.offset_ms, c.ppm)).collect();
         let text = format!("clocks {clocks:?}, priorities {:?}, acks {}", self.priorities, self.acks);
-        write!(f, "{text}, {:?}, {:?}", self.durability, self.mutant)
+        write!(f, "{text}, {:?}, atomic rewind {}, {:?}", self.durability, self.atomic_rewind, self.mutant)
     }
 }
 
@@ -352,6 +354,14 @@ pub(crate) fn setup(nodes: usize, ppm: i64, mutant: Mutant) -> impl Strategy<Val
                     *p = 50;
                 }
             }
-            Setup { clocks, priorities, acks: nodes / 2, durability, mutant, bounded: ppm < 10_000 }
+            Setup {
+                clocks,
+                priorities,
+                acks: nodes / 2,
+                durability,
+                atomic_rewind: false,
+                mutant,
+                bounded: ppm < 10_000,
+            }
         })
 }
