@@ -81,7 +81,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     }
 
     /// Whether [`Engine::rejoin`] only truncates the log, so that the copy is complete at every moment, also
-    /// after a crash. Such a copy may be rewound while a sync rule names its node.
+    /// after a crash. Such a rewind need not wait for an epoch to open: see [`trine_protocol::goal()`].
     fn has_atomic_rewind(&self) -> bool {
         false
     }
@@ -225,8 +225,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// streams, or tries to stream.
     ///
     /// # Errors
-    /// [`EngineError::NeedsRebuild`]: only a rebuild helps now. After any other error nothing was changed:
-    /// try again.
+    /// [`EngineError::NeedsRebuild`]: only a rebuild helps now. After any other error, try again.
     async fn rejoin(
         &self,
         upstream: &Upstream,

@@ -37,8 +37,8 @@ pub enum ElectionResult {
 /// The node that the state leaves out (`without`) is not elected. Its copy counts, as evidence and for the
 /// first rule, if another copy reaches as far. If its copy reaches further than all others, only its promise
 /// counts. Then the election must be safe without that copy, the best of the other nodes must be able to
-/// lead, and the other nodes must be enough for the first rule. (The copy may need a rewind, and a copy that
-/// a rule names is never rewound.)
+/// lead, and the other nodes must be enough for the first rule. (The copy may need a rewind, and a rewind
+/// that is not atomic waits while a rule names the copy.)
 ///
 /// A person who accepts data loss accepts that of the preferred node, and no more. So an election that is not
 /// safe waits for the copy of this node, without a time limit. If the node fails, the person decides again.

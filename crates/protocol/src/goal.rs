@@ -134,17 +134,17 @@ pub fn sync_setting(state: &ClusterState, rule: &SyncRule) -> SyncSetting {
 
 /// Returns the repair that the node may do now.
 ///
-/// A rewind works in place, and the copy does not count as evidence until the rewind is complete. So a rewind
-/// is allowed only while no rule in force names this node. A rebuild writes into a new directory beside the
-/// old copy, and the old copy counts until the new one is complete.
+/// A rewind works in place. Unless the rewind is atomic, the copy does not count as evidence until the rewind
+/// is complete. So such a rewind is allowed only while no rule in force names this node. A rebuild writes
+/// into a new directory beside the old copy, and the old copy counts until the new one is complete.
 ///
 /// The rules of the last open epoch name their nodes until the present epoch opens, and the present epoch may
 /// need one of these nodes to open. An atomic rewind does not wait for this. The copy counts at every moment,
 /// and it loses only entries that the primary lacks.
 ///
 /// # Invariants
-/// No acknowledged entry is among these entries: `guarded_until` is set only until the epoch opens, and only
-/// if the primary was elected with everything that was acknowledged.
+/// No acknowledged entry is among these entries, except those that a person has given up in an earlier
+/// election. `guarded_until` is set only until the epoch opens, and only after a safe election.
 fn repair(state: &ClusterState, me: &NodeName, condition: Condition) -> Option<Repair> {
     let asked = matches!(&state.request, Some((_, OperatorRequest::Rebuild { node })) if node == me);
     if asked || condition.data == CopyState::Missing {

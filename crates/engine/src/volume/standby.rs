@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use trine_protocol::NodeName;
 use trine_volume::{Storage, Volume, VolumeError, replication};
@@ -95,47 +95,56 @@ impl EngineState {
     }
 
     pub(super) async fn rejoin(
-        &self,
+        self: &Arc<Self>,
         upstream: &Upstream,
         history: &EpochHistory,
     ) -> Result<(), EngineError> {
-        {
-            let lock = Arc::clone(&self.operation_lock).lock_owned().await;
-            let volume = self.standby_volume("rewind it")?;
-            self.check_identity(&upstream.node, history)?;
-            self.stop_replication().await;
-            let own = own_history(&volume);
-            let Some(common) = history.common_prefix(&own) else {
-                return Err(EngineError::NeedsRebuild(format!(
-                    "this copy and {} have no common history",
-                    upstream.node
-                )));
-            };
-            if common.end >= own.end {
-                return Err(EngineError::NeedsRebuild(format!(
-                    "its log differs from the log of {}",
-                    upstream.node
-                )));
-            }
-            let found = DivergedLog { own, fork: common, epoch: history.epoch };
-            self.open_state().diverged_log = Some(found.clone());
-            let saved = self.save_changes(&volume, &found).await;
-            // A copy whose log can't be read is damaged.
-            saved.map_err(|e| if e.is_no_space() { e } else { EngineError::NeedsRebuild(e.chain()) })?;
-            // The truncation goes on if this future is dropped. It keeps the lock, so that no seal reads the
-            // position and no log is received before it has ended.
-            let truncate = move || {
-                let _lock = lock;
-                volume.truncate(common.end)
-            };
-            blocking(truncate).await.map_err(|error| match error {
-                VolumeError::AlreadyApplied { .. } | VolumeError::Invalid(_) => {
-                    EngineError::NeedsRebuild(error.to_string())
-                }
-                other => EngineError::volume("truncate the log")(other),
-            })?;
-        }
+        let lock = Arc::clone(&self.operation_lock).lock_owned().await;
+        // The rewind runs to its end and keeps the lock, even if this future is dropped. Otherwise a seal
+        // could read the position, or the copy could receive log, while the truncation is still under way.
+        let (tell, told) = oneshot::channel();
+        let (this, node, theirs) = (Arc::clone(self), upstream.node.clone(), history.clone());
+        self.threads.spawn(async move {
+            let rewound = this.rewind(&node, &theirs).await;
+            drop(lock);
+            let _ = tell.send(rewound);
+        });
+        told.await.unwrap_or(Err(EngineError::NotRunning))?;
         self.follow(upstream, history).await.map(drop)
+    }
+
+    /// Saves and removes the end of the log that `primary` does not have, if there is such an end. The caller
+    /// holds the operation lock.
+    async fn rewind(&self, primary: &NodeName, history: &EpochHistory) -> Result<(), EngineError> {
+        let volume = self.standby_volume("rewind it")?;
+        self.check_identity(primary, history)?;
+        let is_refused = |r: &LogReceiver| {
+            (&r.upstream, r.epoch) == (primary, history.epoch) && *r.flow.borrow() == ReplicationState::Parted
+        };
+        let was_refused = self.log_receiver.lock().await.as_ref().is_some_and(is_refused);
+        self.stop_replication().await;
+        let own = own_history(&volume);
+        let Some(common) = history.common_prefix(&own) else {
+            return Err(EngineError::NeedsRebuild(format!("this copy and {primary} have no common history")));
+        };
+        if common.end >= own.end {
+            if was_refused {
+                return Err(EngineError::NeedsRebuild(format!("its log differs from the log of {primary}")));
+            }
+            // An earlier rewind has removed the end, and its caller no longer waited for the result.
+            return Ok(());
+        }
+        let found = DivergedLog { own, fork: common, epoch: history.epoch };
+        self.open_state().diverged_log = Some(found.clone());
+        let saved = self.save_changes(&volume, &found).await;
+        // A copy whose log can't be read is damaged.
+        saved.map_err(|e| if e.is_no_space() { e } else { EngineError::NeedsRebuild(e.chain()) })?;
+        blocking(move || volume.truncate(common.end)).await.map_err(|error| match error {
+            VolumeError::AlreadyApplied { .. } | VolumeError::Invalid(_) => {
+                EngineError::NeedsRebuild(error.to_string())
+            }
+            other => EngineError::volume("truncate the log")(other),
+        })
     }
 
     /// Removes the old copy if the disk has no room for two copies. Returns true if the old copy was removed.

@@ -118,7 +118,10 @@ impl Returned {
         engine.attach().await.unwrap();
         engine.start().await.unwrap();
         let this = Self { engine, upstream, history, progress: watch::channel(Progress::default()).0, node };
-        let found = this.engine.follow(&this.upstream, &this.history).await.unwrap();
+        let mut found = FollowOutcome::Connecting;
+        while matches!(found, FollowOutcome::Connecting) {
+            found = this.engine.follow(&this.upstream, &this.history).await.unwrap();
+        }
         assert!(matches!(found, FollowOutcome::Diverged(_)), "{found:?}");
         this
     }
@@ -168,6 +171,38 @@ async fn acknowledged_writes_that_were_given_up_are_kept() {
         let found = n1.engine.follow(&n1.upstream, &n1.history).await.unwrap();
         assert!(matches!(found, FollowOutcome::Streaming | FollowOutcome::Connecting), "{found:?}");
     }
+}
+
+/// The agent drops a rewind when its goal changes, and repeats the rewind later.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rewind_can_be_dropped_and_repeated() {
+    let node = shell("sleep 60", "");
+    let copy = node.dir.path().join("volume");
+    primary(&copy, Epoch(2), &SyncSetting::Wait, "orders", &vec![7; 8 * MIB])
+        .close_and_wait("the node is lost");
+    let n1 = Returned::start(node).await;
+    // Drops the rewind at ever later points.
+    for ms in 0..20 {
+        if let Ok(ended) = tokio::time::timeout(Duration::from_millis(ms), n1.rejoin()).await {
+            ended.unwrap();
+        }
+    }
+    for _ in 0..2 {
+        n1.rejoin().await.unwrap();
+    }
+    let kept = n1.kept();
+    assert_eq!(kept.len(), 1, "{kept:?}");
+    assert!(fs::read(kept[0].join("changed/orders")).unwrap() == vec![7; 8 * MIB]);
+}
+
+/// Both logs have the same epochs, but other entries. There is no place at which to truncate the log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_differs_within_an_epoch_needs_a_rebuild() {
+    let node = shell("sleep 60", "");
+    let copy = node.dir.path().join("volume");
+    primary(&copy, Epoch(3), &SyncSetting::Wait, "old", b"other").close_and_wait("the node is lost");
+    let found = Returned::start(node).await.rejoin().await;
+    assert!(matches!(found, Err(EngineError::NeedsRebuild(_))), "{found:?}");
 }
 
 fn run(command: &mut Command) {

@@ -306,6 +306,8 @@ impl Journal {
     /// # Errors
     /// The errors of the disk.
     pub(crate) fn truncate(&self, at: LogMark) -> Result<(), VolumeError> {
+        // The control file is about to say that the log is durable up to `at`.
+        self.flush()?;
         let _one = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         self.check_usable()?;
         let mut tail = self.tail();

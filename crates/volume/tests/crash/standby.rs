@@ -192,3 +192,20 @@ fn what_was_taken_back_never_comes_back_after_what_came_before_it() {
         check_every_power_loss("the same again", empty().disk(), &sim.calls(), first, &history);
     }
 }
+
+/// The copy counts as evidence during a rewind, so it must open after each power loss.
+#[test]
+fn log_that_is_not_flushed_yet_can_be_truncated() {
+    let (old, to, lost, _) = parted();
+    let tail = log_of(&old, to.lsn);
+    let (sim, steps, first) = reopened(&old);
+    let mut history = old.history.clone();
+    steps.volume.truncate(to.lsn).unwrap();
+    history.truncated(to, sim.count());
+    lost.iter().for_each(|(op, mark)| history.wrote(op, *mark));
+    steps.volume.receive(&tail).unwrap();
+    let (_, fork) = lost[2];
+    steps.volume.truncate(fork.lsn).unwrap();
+    history.truncated(fork, sim.count());
+    check_every_power_loss("not flushed", empty().disk(), &sim.calls(), first, &history);
+}
