@@ -3,8 +3,9 @@
 # and lines of more than 110 columns.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# awk counts characters only in a UTF-8 locale. (mawk always counts bytes.)
-export LC_ALL=C.UTF-8
+# mawk always counts bytes. So each awk counts bytes here, and leaves out the continuation bytes of UTF-8.
+export LC_ALL=C
+width='function width(line) { gsub(/[\200-\277]/, "", line); return length(line) }'
 
 sources=(crates/*/src sim/src tests/src bench/src)
 twice=$(grep -rhoE '^ *pub (struct|enum|trait|type|union) [A-Za-z0-9_]+' --include='*.rs' "${sources[@]}" |
@@ -19,14 +20,15 @@ fi
 
 # rustfmt does not break long strings and comments. Raw strings and those of JSON can't be broken.
 code=$(git ls-files '*.rs' '*.sh' Makefile .ci contrib ':!*.json' |
-    xargs awk 'length($0) > 110 && !/r#"/ { print FILENAME ":" FNR }')
+    xargs awk "$width"' width($0) > 110 && !/r#"/ { print FILENAME ":" FNR }')
 # In Markdown, only prose counts: no code, tables, headings, single words, generated pages or results.
-prose=$(git ls-files '*.md' ':!bench/results' ':!docs/'{commands,messages,metrics}.md | xargs awk '
+prose=$(git ls-files '*.md' ':!bench/results' ':!docs/'{commands,messages,metrics}.md |
+    xargs awk "$width"'
     FNR == 1 { fenced = paragraph = 0 }
     /^ *(```|~~~)/ { fenced = !fenced }
     fenced || /^ *($|[|<]|#+ |```|~~~)/ || (!paragraph && /^    /) { paragraph = 0; next }
     { paragraph = 1 }
-    length($0) > 110 && NF > 1 { print FILENAME ":" FNR }')
+    width($0) > 110 && NF > 1 { print FILENAME ":" FNR }')
 long=$(printf '%s\n' "$code" "$prose" | sed '/^$/d')
 if [ -n "$long" ]; then
     echo "error: these lines have more than 110 columns:" >&2
