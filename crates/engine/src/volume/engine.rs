@@ -49,6 +49,7 @@ impl VolumeEngine {
             database: None,
             copy: CopyState::Missing,
             diverged_log: None,
+            too_little_space: None,
             replication: None,
             hung_since: None,
             problem: None,

@@ -17,6 +17,9 @@ use crate::{
     CopyId, CopyState, EngineError, EpochHistory, FollowOutcome, Fork, PeerRequest, Progress, Upstream,
 };
 
+/// The free space varies by a segment of the log, in bytes, although nobody has freed any space.
+const SPACE_NOISE: u64 = 16 << 20;
+
 /// How long [`EngineState::follow`] waits for the first result of the replication before it returns.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -160,7 +163,9 @@ impl EngineState {
             .open_storage(&self.paths.copy)?
             .disk_space()
             .map_err(EngineError::io("check the free space in", &self.paths.copy))?;
-        if !room.is_full(true) {
+        let was_too_little = self.open_state().too_little_space;
+        let is_too_little = was_too_little.is_some_and(|free| room.free < free.saturating_add(SPACE_NOISE));
+        if !room.is_full(true) && !is_too_little {
             return Ok(false);
         }
         self.refuse_foreign_data()?;
@@ -195,7 +200,34 @@ impl EngineState {
     ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
         self.prepare_rebuild().await?;
-        let fresh = Arc::new(self.open_storage(&self.paths.fresh)?);
+        let fresh: Arc<dyn Storage> = Arc::new(self.open_storage(&self.paths.fresh)?);
+        let before =
+            fresh.disk_space().map_err(EngineError::io("check the free space in", &self.paths.fresh))?;
+        let taken = match self.receive_fresh(Arc::clone(&fresh), upstream, identity, progress).await {
+            Ok(taken) => taken,
+            Err(error) => {
+                if error.is_no_space() || fresh.disk_space().is_ok_and(|room| room.is_full(false)) {
+                    self.open_state().too_little_space = Some(before.free);
+                    // Otherwise the unfinished copy fills the disk until the next attempt.
+                    remove_tree(&self.paths.fresh)?;
+                }
+                return Err(error);
+            }
+        };
+        let _lock = self.operation_lock.lock().await;
+        self.install_fresh(CopyId(taken.identity)).await?;
+        tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
+        self.remove_old_copy().await
+    }
+
+    /// Receives a complete new copy into `fresh`, beside the old copy. The caller holds the copy lock.
+    async fn receive_fresh(
+        &self,
+        fresh: Arc<dyn Storage>,
+        upstream: &Upstream,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<replication::ReceivedCopy, EngineError> {
         let old = self.open_storage(&self.paths.copy)?;
         let open = async |ask| {
             self.neighbours()?.open(&upstream.node, ask).await.map_err(|source| EngineError::Peer {
@@ -204,7 +236,6 @@ impl EngineState {
                 source,
             })
         };
-        let failed = EngineError::volume;
         let copied = |c: replication::CopyProgress| {
             progress.send_replace(Progress { phase: "copying".into(), done: c.done, total: Some(c.total) });
         };
@@ -220,21 +251,18 @@ impl EngineState {
         progress.send_replace(Progress { phase: "receiving the log".into(), done: 0, total: None });
         let settings = self.config.settings;
         let opened = blocking(move || Volume::open(fresh, settings)).await;
-        let volume = CloseOnDrop(opened.map_err(failed("open the new copy"))?);
+        let volume = CloseOnDrop(opened.map_err(|e| self.copy_error(e, "open the new copy"))?);
         let reached = self.receive_log_until(&volume.0, upstream, &taken).await;
         let end = volume.0.clone();
         blocking(move || end.close_and_wait("the new copy replaces the old copy")).await;
         drop(stream);
-        reached?;
-        let _lock = self.operation_lock.lock().await;
-        self.install_fresh(CopyId(taken.identity)).await?;
-        tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
-        self.remove_old_copy().await
+        reached.map(|()| taken)
     }
 
     /// Removes what an earlier attempt has left, and saves what only the old copy has. The caller holds the
     /// copy lock.
     pub(super) async fn prepare_rebuild(&self) -> Result<(), EngineError> {
+        self.open_state().too_little_space = None;
         self.paths.finish()?;
         self.refuse_foreign_data()?;
         let _lock = self.operation_lock.lock().await;
@@ -253,7 +281,8 @@ impl EngineState {
         Ok(())
     }
 
-    /// Receives the log into the new copy until the copy is consistent.
+    /// Receives the log into the new copy until the copy is consistent. Unlike a standby, the new copy does
+    /// not wait for free space: the primary keeps its log meanwhile, and nobody removes the old copy.
     pub(super) async fn receive_log_until(
         &self,
         volume: &Volume,
@@ -270,18 +299,27 @@ impl EngineState {
         };
         let mut flow = receiver.flow.clone();
         let mut progress = volume.progress();
+        let is_lost = |f: &ReplicationState| {
+            matches!(f, ReplicationState::Parted | ReplicationState::TooFar(_)) || volume.is_disk_full()
+        };
         let ended = tokio::select! {
+            biased;
             there = progress.wait_for(|p| p.durable >= upto || p.closed) => {
                 there
                     .is_ok_and(|p| !p.closed)
                     .then_some(())
                     .ok_or_else(|| volume.close_reason().unwrap_or_default())
             }
-            lost = flow.wait_for(|f| matches!(f, ReplicationState::Parted | ReplicationState::TooFar(_))) => {
+            lost = flow.wait_for(is_lost) => {
                 Err(lost.map_or_else(|e| e.to_string(), |f| format!("{:?}", *f)))
             }
         };
+        let is_full = volume.is_disk_full();
         receiver.stop().await;
+        if ended.is_err() && is_full {
+            let what = "the new copy has no space for its log".to_owned();
+            return Err(EngineError::DiskFull { path: self.paths.dir.clone(), what });
+        }
         ended.map_err(|why| EngineError::Peer {
             action: "receive the log for the new copy from",
             node,

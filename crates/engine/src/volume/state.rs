@@ -52,6 +52,8 @@ pub(super) struct OpenState {
     pub(super) copy: CopyState,
     /// The part of the copy's log that the primary does not have, as the last comparison found it.
     pub(super) diverged_log: Option<DivergedLog>,
+    /// The free space at the start of the last rebuild, in bytes, if that rebuild has run out of space.
+    pub(super) too_little_space: Option<u64>,
     /// The node that this copy follows and the state of the replication, for [`EngineState::inspect`].
     pub(super) replication: Option<(NodeName, watch::Receiver<ReplicationState>)>,
     /// The start of the first failed health check, once the database counts as hung.

@@ -49,6 +49,12 @@ fn primary(folder: &Path, epoch: Epoch, setting: &SyncSetting, name: &str, conte
     volume
 }
 
+fn wait_until_applied(volume: &Volume) {
+    let mut progress = volume.progress();
+    let applied = async { progress.wait_for(|p| p.applied == p.end).await.map(drop) };
+    tokio::task::block_in_place(|| Handle::current().block_on(applied)).unwrap();
+}
+
 /// The new primary, as the engine reaches it.
 #[derive(Debug)]
 struct NewPrimary {
@@ -76,8 +82,15 @@ impl PeerConnector for NewPrimary {
 
 /// Gives the engine a peer that leads in epoch 3.
 pub(crate) fn connect_to_new_primary(engine: &VolumeEngine) -> (Upstream, EpochHistory) {
+    connect_to_primary_with(engine, b"of the new primary")
+}
+
+/// Gives the engine a peer that leads in epoch 3, and has one file with this content.
+fn connect_to_primary_with(engine: &VolumeEngine, content: &[u8]) -> (Upstream, EpochHistory) {
     let folder = tempfile::tempdir().unwrap();
-    let volume = primary(folder.path(), Epoch(3), &SyncSetting::Alone, "new", b"of the new primary");
+    let volume = primary(folder.path(), Epoch(3), &SyncSetting::Alone, "new", content);
+    // A new copy needs the log as far as the primary has applied it.
+    wait_until_applied(&volume);
     let history = EpochHistory {
         identity: CopyId(IDENTITY),
         forks: vec![Fork { epoch: Epoch(1), end: 0 }],
@@ -104,6 +117,11 @@ struct Returned {
 impl Returned {
     /// The copy must be in the folder `volume` of the node.
     async fn start(node: Node) -> Self {
+        Self::start_with(node, b"of the new primary").await
+    }
+
+    /// The new primary has one file with this content.
+    async fn start_with(node: Node, content: &[u8]) -> Self {
         let config = VolumeConfig {
             me: "n1".parse().unwrap(),
             dir: node.dir.path().to_owned(),
@@ -114,7 +132,7 @@ impl Returned {
             identity: IDENTITY,
         };
         let engine = VolumeEngine::open(config, Arc::new(BootClock)).unwrap();
-        let (upstream, history) = connect_to_new_primary(&engine);
+        let (upstream, history) = connect_to_primary_with(&engine, content);
         engine.attach().await.unwrap();
         engine.start().await.unwrap();
         let this = Self { engine, upstream, history, progress: watch::channel(Progress::default()).0, node };
@@ -272,6 +290,49 @@ async fn a_full_disk_is_not_filled_further_and_the_old_copy_stays() {
     assert_eq!(kept.len(), 1, "{kept:?}");
     assert!(fs::read(kept[0].join("changed/orders")).unwrap() == content, "the content differs");
     assert!(!kept[0].join("data").exists(), "a rewind keeps the copy itself");
+}
+
+/// A standby waits for free space. A new copy must not wait: nobody would remove the old copy meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_copy_without_space_for_its_log_fails() {
+    let node = shell("sleep 60", "");
+    let disk = SmallDisk::mount(node.dir.path(), 256);
+    let copy = node.dir.path().join("volume");
+    primary(&copy, Epoch(2), &SyncSetting::Wait, "orders", b"42 apples").close_and_wait("the node is lost");
+    let n1 = Returned::start(node).await;
+    disk.fill_except(40);
+
+    let found = tokio::time::timeout(Duration::from_secs(30), n1.rebuild()).await.expect("the copy hangs");
+    assert!(matches!(found, Err(EngineError::DiskFull { .. })), "{found:?}");
+    assert!(!n1.node.dir.path().join("volume.new").exists(), "the unfinished copy fills the disk");
+    assert_eq!(n1.engine.inspect().await.copy, CopyState::Complete);
+}
+
+/// The disk is not full, but has space for only one copy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_copy_is_removed_if_a_new_copy_does_not_fit_beside_it() {
+    for is_freed in [false, true] {
+        let node = shell("sleep 60", "");
+        let disk = SmallDisk::mount(node.dir.path(), 512);
+        let copy = node.dir.path().join("volume");
+        primary(&copy, Epoch(2), &SyncSetting::Wait, "orders", b"42 apples").close_and_wait("lost");
+        let n1 = Returned::start_with(node, &vec![7; 100 * MIB]).await;
+        // The ballast stands for the old copy's content.
+        let ballast = copy.join("objects/999999");
+        fs::rename(disk.fill_except(90), &ballast).unwrap();
+        assert!(!n1.engine.make_room().await.unwrap(), "the size of the new copy is not known yet");
+
+        let found =
+            tokio::time::timeout(Duration::from_secs(30), n1.rebuild()).await.expect("the copy hangs");
+        assert!(matches!(found, Err(EngineError::DiskFull { .. })), "{found:?}");
+        if is_freed {
+            fs::remove_file(ballast).unwrap();
+        }
+        assert_eq!(n1.engine.make_room().await.unwrap(), !is_freed);
+        n1.rebuild().await.unwrap();
+        assert!(!n1.engine.make_room().await.unwrap(), "the new copy is removed");
+        assert_eq!(fs::read(n1.kept()[0].join("changed/orders")).unwrap(), b"42 apples");
+    }
 }
 
 /// The most memory that this process has used, in bytes.
