@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use trine_protocol::NodeName;
 use trine_volume::{Storage, Volume, VolumeError, replication};
 
-use super::log_receiver::{LogReceiver, ReplicationState};
+use super::log_receiver::{DISK_FULL, LogReceiver, ReplicationState};
 use super::state::EngineState;
 use crate::common::files::{remove_tree, sync_dir};
 use crate::guard::blocking;
@@ -19,6 +19,10 @@ use crate::{
 
 /// The free space varies by a segment of the log, in bytes, although nobody has freed any space.
 const SPACE_NOISE: u64 = 16 << 20;
+
+/// A new copy fails after this many seconds with a full disk and without progress. The copy's own log may
+/// fill the disk for a moment, until this log is applied and released.
+const MAX_FULL_SECONDS: u32 = 10;
 
 /// How long [`EngineState::follow`] waits for the first result of the replication before it returns.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -282,7 +286,7 @@ impl EngineState {
     }
 
     /// Receives the log into the new copy until the copy is consistent. Unlike a standby, the new copy does
-    /// not wait for free space: the primary keeps its log meanwhile, and nobody removes the old copy.
+    /// not wait long for free space: the primary keeps its log meanwhile, and nobody removes the old copy.
     pub(super) async fn receive_log_until(
         &self,
         volume: &Volume,
@@ -299,9 +303,8 @@ impl EngineState {
         };
         let mut flow = receiver.flow.clone();
         let mut progress = volume.progress();
-        let is_lost = |f: &ReplicationState| {
-            matches!(f, ReplicationState::Parted | ReplicationState::TooFar(_)) || volume.is_disk_full()
-        };
+        let is_lost =
+            |f: &ReplicationState| matches!(f, ReplicationState::Parted | ReplicationState::TooFar(_));
         let ended = tokio::select! {
             biased;
             there = progress.wait_for(|p| p.durable >= upto || p.closed) => {
@@ -313,6 +316,7 @@ impl EngineState {
             lost = flow.wait_for(is_lost) => {
                 Err(lost.map_or_else(|e| e.to_string(), |f| format!("{:?}", *f)))
             }
+            () = stays_full(volume) => Err(DISK_FULL.to_owned()),
         };
         let is_full = volume.is_disk_full();
         receiver.stop().await;
@@ -328,12 +332,29 @@ impl EngineState {
     }
 
     pub(super) fn copy_error(&self, error: VolumeError, action: &'static str) -> EngineError {
+        use std::io::ErrorKind::{QuotaExceeded, StorageFull};
         match &error {
-            VolumeError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
+            VolumeError::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded) => {
                 EngineError::DiskFull { path: self.paths.dir.clone(), what: error.to_string() }
             }
             _ => EngineError::volume(action)(error),
         }
+    }
+}
+
+/// Returns when the disk has been full for [`MAX_FULL_SECONDS`], and the volume has neither received, applied
+/// nor released any log meanwhile.
+async fn stays_full(volume: &Volume) {
+    let marks = || {
+        let progress = *volume.progress().borrow();
+        (progress.end, progress.applied, volume.log_start())
+    };
+    let (mut last, mut seconds) = (marks(), 0);
+    while seconds < MAX_FULL_SECONDS {
+        sleep(Duration::from_secs(1)).await;
+        let now = marks();
+        seconds = if volume.is_disk_full() && now == last { seconds + 1 } else { 0 };
+        last = now;
     }
 }
 
