@@ -29,6 +29,11 @@ pub(crate) fn unknown_in_entry(json: &[u8]) -> Option<FeatureLevel> {
     (!level.is_known()).then_some(level)
 }
 
+/// Returns whether a state (JSON) is from a version before the feature levels.
+pub(crate) fn is_unversioned(json: &[u8]) -> bool {
+    serde_json::from_slice::<Value>(json).is_ok_and(|state| state.get("level").is_none())
+}
+
 /// Returns a text that tells people what to do.
 pub(crate) fn explain(level: FeatureLevel) -> String {
     format!(

@@ -144,7 +144,7 @@ impl RaftStore {
         }
         // redb verifies the checksum of every page here. A damaged file can still make redb panic.
         let opened = catch_panic(|| Self::open_database(backend, disk.blocking(), fresh, cluster, node));
-        let (store, owner, loaded) = opened
+        let (store, owner, mut loaded) = opened
             .map_err(|_| damaged("its structure is broken".to_owned()))?
             .map_err(|error| error.into_store_error(file(), node))?;
         if owner.cluster != cluster || owner.node != node.as_str() {
@@ -160,7 +160,21 @@ impl RaftStore {
             }
             Some(_) => {}
         }
+        store.migrate(&mut loaded).map_err(|e| RaftLogError::Io { file: file(), reason: e.to_string() })?;
         Ok((store, loaded))
+    }
+
+    /// Removes the entries that a snapshot of release 7c52d83 contains, so that a node that is behind gets
+    /// this snapshot instead. From the entries, that node would derive a `group` that the snapshot lacks, and
+    /// take the others for another group.
+    fn migrate(&self, loaded: &mut LoadedState) -> io::Result<()> {
+        let snapshot = loaded.snapshot.as_ref().filter(|s| levels::is_unversioned(&s.data));
+        if let Some(last) = snapshot.and_then(|s| s.meta.last_log_id).filter(|id| Some(*id) > loaded.purged) {
+            self.purge(&last)?;
+            loaded.log.retain(|index, _| *index > last.index);
+            loaded.purged = Some(last);
+        }
+        Ok(())
     }
 
     /// Runs a blocking call on a thread where it delays no other task. One slow fsync must not stop the
@@ -333,5 +347,7 @@ fn get<T: DeserializeOwned>(
     }
 }
 
+#[cfg(test)]
+mod release_tests;
 #[cfg(test)]
 mod tests;

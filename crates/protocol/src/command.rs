@@ -1,4 +1,6 @@
 //! The commands that nodes propose to consensus, and the events that record them.
+//!
+//! The aliases are the names that release 7c52d83 stored. Its logs and snapshots are read as they are.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -120,6 +122,7 @@ pub enum Change {
         rule: SyncRule,
         /// Whether the primary is a caretaker: its priority is 0, so it only hands its data on and does not
         /// open.
+        #[serde(alias = "interim")]
         caretaker: bool,
         /// The position of the primary's data at the election. The primary must not lead with less.
         #[serde(default)]
@@ -158,8 +161,10 @@ pub enum Change {
     /// [`ClusterState::new_request`](crate::ClusterState::new_request). Refused if the cluster has changed
     /// since the person looked at its state. So a proposal that is repeated because the answer was lost does
     /// not move the primary twice.
+    #[serde(alias = "Ask")]
     Request {
         /// The request.
+        #[serde(alias = "wish")]
         request: OperatorRequest,
         /// The epoch that the person saw.
         epoch: Epoch,
@@ -174,6 +179,7 @@ pub enum Change {
         target: NodeName,
     },
     /// Ends a request.
+    #[serde(alias = "EndWish")]
     EndRequest {
         /// The request's number.
         number: u64,
@@ -207,6 +213,7 @@ pub enum Change {
         alarm: String,
     },
     /// Records an event about something that the proposer did. Changes nothing else.
+    #[serde(alias = "Tell")]
     RecordEvent {
         /// The kind of the event.
         kind: EventKind,

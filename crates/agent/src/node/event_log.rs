@@ -73,6 +73,11 @@ impl EventLog {
         self.files().last
     }
 
+    /// Like [`Self::last`], but never waits for the disk. `None`: a write is under way.
+    pub(crate) fn last_if_idle(&self) -> Option<u64> {
+        self.files.try_lock().ok().map(|files| files.last)
+    }
+
     /// Appends events, which must be sorted by number. Events that are already in the log are ignored.
     pub(crate) async fn append(self: &Arc<Self>, events: Vec<Event>) -> Result<(), DiskError> {
         let log = self.clone();

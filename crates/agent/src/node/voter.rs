@@ -291,7 +291,7 @@ mod tests {
     /// `tests/compat/README.md` says where the files come from.
     #[tokio::test]
     async fn files_of_earlier_versions_are_read() {
-        for (version, epoch, last_event) in [("2026-12-21", Epoch(3), 18)] {
+        for (version, epoch, last_event) in [("level-1", Epoch(3), 18)] {
             let kept =
                 std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat").join(version);
             let dir = tempfile::tempdir().unwrap();

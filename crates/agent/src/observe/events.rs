@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_platform::{DiskError, RateLimitedLog};
-use trine_protocol::Event;
+use trine_protocol::{ClusterState, Event, FeatureLevel};
 
 use crate::node::Node;
 
@@ -20,6 +20,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The minimum time between two log messages about failed writes.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// So many of the latest events are well within what the state keeps at every feature level.
+const ALWAYS_IN_STATE: u64 = 50;
 
 /// A request for the events with a number greater than `after`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +59,14 @@ pub(crate) async fn run_event_writer(node: Arc<Node>) {
             return;
         }
     }
+}
+
+/// The feature level that this node is ready for. Before [`FeatureLevel::ACTORS`], the state has the only
+/// copy of up to 1,000 events. The new level drops most of them, so it waits until they are on disk.
+pub(super) fn ready_level(node: &Node, state: &ClusterState) -> FeatureLevel {
+    let must_wait = state.level < FeatureLevel::ACTORS
+        && node.events.last_if_idle().unwrap_or(0) + ALWAYS_IN_STATE < state.last_event;
+    if must_wait { state.level } else { FeatureLevel::NEWEST }
 }
 
 /// Gets the events before number `first` from the other nodes. Returns `true` when the other nodes have no

@@ -9,10 +9,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine::{Inspection, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
-use trine_protocol::{
-    CopyState, DatabaseState, Epoch, EventKind, Evidence, FeatureLevel, NodeReport, Position, Seal,
-};
+use trine_protocol::{CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeReport, Position, Seal};
 
+use super::events::ready_level;
 use super::problems::{all_problems, own_problems};
 use super::view_history::ViewHistory;
 use crate::lease::fence;
@@ -190,7 +189,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         standbys: standbys(&seen, state.epoch),
         reaches: node.reachable_nodes.borrow().clone(),
         short_of_room: node.low_disk_space.borrow().is_some(),
-        level: FeatureLevel::NEWEST,
+        level: ready_level(node, &state),
     };
     let status = status(node, &seen, &reconciler, &report);
     // The only alarms of a standby are about its replay.

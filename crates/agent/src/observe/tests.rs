@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_engine::ProcessState;
-use trine_protocol::{Change, Epoch, EventKind, Evidence};
+use trine_protocol::{Change, Epoch, EventKind, Evidence, FeatureLevel};
 
 use super::*;
 use crate::testing::{TestNode, wait_until};
@@ -27,6 +27,25 @@ async fn events_that_the_state_no_longer_has_come_from_disk() {
     assert_eq!(numbers(0, 1000).await, (1..=state.last_event).collect::<Vec<_>>());
     assert_eq!(numbers(0, 3).await, [1, 2, 3]);
     assert_eq!(numbers(first - 2, 3).await, [first - 1, first, first + 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_feature_level_waits_until_the_events_are_on_disk() {
+    let t = TestNode::new("n1").await;
+    t.consensus.edit(|state| state.level = FeatureLevel(0));
+    for _ in 0..300 {
+        let (kind, text) = (EventKind::Notification, "a test".to_owned());
+        t.consensus.apply(Change::RecordEvent { kind, text, evidence: Evidence::new() });
+    }
+    let ready = || events::ready_level(&t.node, &t.node.state());
+    // A crash has interrupted the first copy.
+    t.node.events.append(t.node.state().events.iter().take(100).cloned().collect()).await.unwrap();
+    assert_eq!(ready(), FeatureLevel(0));
+    tokio::spawn(run_event_writer(t.node.clone()));
+    wait_until(|| ready() == FeatureLevel::NEWEST).await;
+    t.consensus.apply(Change::RaiseLevel { level: FeatureLevel::NEWEST });
+    let all = events_after(&t.node, 0, 0, 1000).await.unwrap();
+    assert!(all.iter().map(|e| e.number).eq(1..=t.node.state().last_event));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,13 +1,11 @@
 use std::sync::Mutex;
 use std::{fs, panic, thread};
 
-use openraft::storage::RaftStateMachine;
 use openraft::{CommittedLeaderId, EntryPayload};
 use trine_platform::{DiskError, FileDisk, is_panic_contained};
-use trine_protocol::{Change, Command, Epoch};
+use trine_protocol::{Change, Command};
 
 use super::*;
-use crate::state_machine::StateMachine;
 
 fn node() -> NodeName {
     "n1".parse().unwrap()
@@ -55,32 +53,6 @@ fn everything_survives_reopening() {
         assert_eq!(again.log.keys().copied().collect::<Vec<_>>(), [3, 4, 5, 6, 7]);
         let snapshot = again.snapshot.unwrap();
         assert_eq!((snapshot.meta, snapshot.data), (meta.clone(), b"{}".to_vec()));
-    }
-}
-
-/// `tests/compat/README.md` says where the files come from.
-#[tokio::test]
-async fn files_of_earlier_versions_are_read() {
-    for (version, epoch, last_event) in [("2026-12-21", 3, 18)] {
-        let kept = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat").join(version);
-        let dir = tempfile::tempdir().unwrap();
-        for file in [LOG_FILE, ID_FILE] {
-            fs::copy(kept.join(file), dir.path().join(file)).unwrap();
-        }
-        let owner: Owner = serde_json::from_slice(&fs::read(kept.join(ID_FILE)).unwrap()).unwrap();
-        let name: NodeName = owner.node.parse().unwrap();
-        let disk = FileDisk::open(dir.path()).unwrap();
-        let (store, loaded) = RaftStore::open(&disk, &owner.cluster, &name).unwrap();
-        assert_eq!(loaded.id, owner.id);
-        assert!(loaded.was_voter && loaded.vote.is_some() && loaded.committed.is_some());
-        let (mut machine, view) = StateMachine::new(Arc::new(store), loaded.snapshot).unwrap();
-        machine.apply(loaded.log.into_values()).await.unwrap();
-        let (_, membership) = machine.applied_state().await.unwrap();
-        assert_eq!(membership.membership().voter_ids().count(), 3);
-        let state = view.state.borrow().clone();
-        assert_eq!(state.members.keys().map(NodeName::as_str).collect::<Vec<_>>(), ["n1", "n2", "n3"]);
-        assert_eq!((state.epoch, state.last_event), (Epoch(epoch), last_event));
-        assert_eq!(state.paused, None);
     }
 }
 

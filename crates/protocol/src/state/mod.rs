@@ -1,5 +1,7 @@
 //! The replicated state that consensus keeps. `apply.rs` defines how each command changes the state, and
 //! `events.rs` has the texts of events.
+//!
+//! The aliases are the names that release 7c52d83 stored. Its logs and snapshots are read as they are.
 
 mod apply;
 mod events;
@@ -54,6 +56,7 @@ pub struct ClusterState {
     /// The present epoch.
     pub epoch: Epoch,
     /// Whether the present epoch has a primary, and which.
+    #[serde(alias = "reign")]
     pub epoch_state: EpochState,
     /// Whether any epoch has had a primary.
     pub begun: bool,
@@ -69,10 +72,13 @@ pub struct ClusterState {
     /// The reason why automatic repair is paused. `None`: automatic repair is not paused.
     pub paused: Option<String>,
     /// The number and content of the request that has not ended yet.
+    #[serde(alias = "wish")]
     pub request: Option<(u64, OperatorRequest)>,
     /// The number of the latest request.
+    #[serde(alias = "wishes")]
     pub requests: u64,
     /// The latest requests and their outcomes, oldest first.
+    #[serde(alias = "asked")]
     pub request_log: VecDeque<RequestRecord>,
     /// The present alarms of the controller: names and texts. Some rules depend on them. People see the
     /// troubles.
@@ -96,6 +102,7 @@ pub struct RequestRecord {
     /// The request's number.
     pub number: u64,
     /// The content of the request.
+    #[serde(alias = "wish")]
     pub request: OperatorRequest,
     /// The outcome: `Ok`, or the reason why the request failed. `None`: the request has not ended yet.
     pub outcome: Option<Result<(), String>>,
@@ -105,6 +112,7 @@ pub struct RequestRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EpochState {
     /// The epoch has no primary yet. All nodes seal.
+    #[serde(alias = "Vacant")]
     Electing {
         /// The reason why the epoch began.
         because: String,
@@ -118,6 +126,7 @@ pub enum EpochState {
         without: Option<NodeName>,
     },
     /// A primary leads the epoch.
+    #[serde(alias = "Held")]
     Led(Leadership),
 }
 
@@ -148,8 +157,10 @@ pub struct Leadership {
     /// Whether the epoch is open: one of its commits has passed the whole sync rule.
     pub opened: bool,
     /// Whether the primary is a caretaker: it only hands its data on.
+    #[serde(alias = "interim")]
     pub caretaker: bool,
     /// The node to which the primary is handing over. `None`: no switchover has begun.
+    #[serde(alias = "leaving")]
     pub successor: Option<NodeName>,
     /// The position of the primary's data at its election. The primary may have lost some of this data since
     /// then without knowing it.
