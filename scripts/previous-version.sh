@@ -1,25 +1,70 @@
 #!/usr/bin/env bash
-# Prints the path of the previous version's program. The upgrade test starts its cluster with this program.
-# Usage: previous-version.sh [--build]
+# The programs of earlier releases, with which the upgrade tests create their clusters.
 #
-# Exit code 3: the program is not built here. With --build the script builds the program and keeps it in
-# /var/cache/trine-previous (or TRINE_PREVIOUS). The build takes about ten minutes.
+#   previous-version.sh RELEASE   prints the path of the release's program. Exit code 3: it is not built.
+#   previous-version.sh --build   builds the missing programs into /var/cache/trine-previous (TRINE_PREVIOUS).
+#
+# Build the tests first: the releases then reuse their compiled dependencies.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=$(grep -v '^#' tests/compat/previous)
-folder=${TRINE_PREVIOUS:-/var/cache/trine-previous}/$commit
-if [ ! -x "$folder/trine" ]; then
-    if [ "${1:-}" != --build ]; then
-        echo "the previous version ($commit) is not built here: run $0 --build" >&2
-        exit 3
+releases=(7c52d83 33c4ff34)
+cache=${TRINE_PREVIOUS:-/var/cache/trine-previous}
+
+# Cargo reuses a dependency only with the same version, profile and features. Gives the workspace in $1 ours.
+align_dependencies() {
+    cp Cargo.lock "$1"
+    sed -i '/^\[profile\./,$d' "$1/Cargo.toml"
+    awk '/^\[/ { keep = /^\[profile\.dev/ && !/trine/ } keep' Cargo.toml >>"$1/Cargo.toml"
+    # An empty program that is built with the release, and depends on all that our tests depend on.
+    mkdir -p "$1/crates/features/src"
+    echo 'fn main() {}' >"$1/crates/features/src/main.rs"
+    cargo tree --workspace --edges normal,dev --depth 1 --prefix none --no-dedupe --format '{p}|{f}' |
+        sort -u | awk -F '|' '
+            BEGIN { print "[package]\nname = \"features\"\nedition = \"2024\"" }
+            NF && !/^trine/ {
+                split($1, package, /[ +]/)
+                gsub(/[^,]+/, "\"&\"", $2)
+                printf "[dependencies.d%d]\npackage = \"%s\"\n", NR, package[1]
+                printf "version = \"%s\"\n", substr(package[2], 2)
+                printf "default-features = false\nfeatures = [%s]\n", $2
+            }' >"$1/crates/features/Cargo.toml"
+}
+
+# Copies the compiled dependencies to $1. In a shared folder, cargo would take a release's crates for ours.
+copy_dependencies() {
+    local ours=${CARGO_TARGET_DIR:-target}/debug
+    [ -d "$ours/deps" ] || return 0
+    mkdir -p "$1"
+    (cd "$ours" && find .fingerprint build deps -mindepth 1 -maxdepth 1 ! -name '*trine*' \
+        \( -type d -o -name 'lib*' \) -exec cp -a --reflink=auto --parents -t "$1" {} +)
+}
+
+build() (
+    if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
+        echo "this clone lacks the release $1: get the whole history with 'git fetch --unshallow'" >&2
+        exit 1
     fi
+    mkdir -p "$cache/$1"
     sources=$(mktemp -d)
     trap 'rm -rf "$sources"' EXIT
-    git archive "$commit" | tar -x -C "$sources"
-    # Messages go to stderr: the path is the only output.
-    (cd "$sources" && CARGO_TARGET_DIR="$sources/target" cargo build --workspace --bin trine >&2)
-    mkdir -p "$folder"
-    install -m 755 "$sources/target/debug/trine" "$folder/trine"
+    git archive "$1" | tar -x -C "$sources"
+    cp rust-toolchain.toml "$sources"
+    align_dependencies "$sources"
+    copy_dependencies "$sources/target/debug"
+    (cd "$sources" && CARGO_INCREMENTAL=0 cargo build --workspace --bin trine --bin features \
+        --target-dir target --config profile.dev.debug=false --config profile.dev.opt-level=0)
+    install -m 755 "$sources/target/debug/trine" "$cache/$1/trine.new"
+    mv "$cache/$1/trine.new" "$cache/$1/trine"
+)
+
+if [ "${1:?usage: previous-version.sh RELEASE | --build}" = --build ]; then
+    for release in "${releases[@]}"; do
+        if [ ! -x "$cache/$release/trine" ]; then build "$release"; fi
+    done
+elif [ -x "$cache/$1/trine" ]; then
+    echo "$cache/$1/trine"
+else
+    echo "the release $1 is not built here: run scripts/previous-version.sh --build" >&2
+    exit 3
 fi
-echo "$folder/trine"
