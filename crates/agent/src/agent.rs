@@ -1,6 +1,5 @@
 //! Starts a node's tasks, and waits until they have to end.
 
-mod database;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +14,14 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use trine_clone::CloneFolder;
+use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_consensus::{ConsensusConfig, Membership, RaftConsensus, StartMode};
-use trine_engine::{CopyState, Engine, Inspection, ProcessState};
+use trine_engine_core::{CopyState, Engine, EngineError, Inspection, ProcessState};
 use trine_metrics::{HostReader, Metrics, SeriesHistory};
 use trine_platform::{BootClock, BoxFuture, Clock, Disk, FileDisk, Network, RelayThreads, TcpNetwork};
 use trine_transport::{Identity, Peers};
 
 use crate::alarms::run_trouble_monitor;
-use crate::config::{Config, SECRETS_FILE, Secrets};
 use crate::controller::{complete_reform, pending_reform, prepare_restart, run_controller, run_peer_checks};
 use crate::dns::Dns;
 use crate::endpoints::run_router;
@@ -46,8 +45,6 @@ use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
-
-pub use database::{database_spec, engine, engine_in};
 
 use servers::{Listeners, serve};
 
@@ -87,21 +84,26 @@ pub struct Machine {
     pub claim: Option<Arc<dyn StoreClaim>>,
 }
 
+/// Creates the engine for a node's database. The agent calls this once it has the lock of the node's folder.
+pub type OpenEngine = fn(&Config, &Secrets, Arc<dyn Clock>) -> Result<Arc<dyn Engine>, EngineError>;
+
 /// Runs a node on this machine until `shutdown` is cancelled. `heartbeat` must have threads of its own: see
 /// [`Machine::heartbeat`]. Only a group of one has a `claim`.
 ///
 /// # Errors
 /// [`AgentError`] says why the agent could not start, or which of its tasks ended.
-pub fn run(
+pub fn run_with(
+    open_engine: OpenEngine,
     config: Config,
     heartbeat: Handle,
     claim: Option<Arc<dyn StoreClaim>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
-    Box::pin(run_on_this_machine(config, heartbeat, claim, shutdown))
+    Box::pin(run_on_this_machine(open_engine, config, heartbeat, claim, shutdown))
 }
 
 async fn run_on_this_machine(
+    open_engine: OpenEngine,
     mut config: Config,
     heartbeat: Handle,
     claim: Option<Arc<dyn StoreClaim>>,
@@ -112,7 +114,7 @@ async fn run_on_this_machine(
     config.incarnation = config.read_incarnation()?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let clock = Arc::new(BootClock);
-    let engine = engine(&config, &secrets, clock.clone())?;
+    let engine = open_engine(&config, &secrets, clock.clone())?;
     let machine = Machine {
         clock,
         network: Arc::new(TcpNetwork),
@@ -222,7 +224,7 @@ pub async fn start(
         member_list_differences: Mutex::default(),
         investigation: Investigation::default(),
         notifier,
-        progress: watch::channel(trine_engine::Progress::default()).0,
+        progress: watch::channel(trine_engine_core::Progress::default()).0,
         verification: watch::channel(None).0,
         verify_now: Notify::new(),
         clone_problem: watch::channel(None).0,

@@ -4,10 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use trine_engine::EngineError;
+use trine_config::ConfigError;
+use trine_engine_core::EngineError;
 use trine_platform::DiskError;
-
-use crate::config::ConfigError;
 
 /// An error that ends the agent or keeps it from starting.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +122,7 @@ pub enum AgentError {
         /// The incarnation of the restored cluster.
         incarnation: u64,
     },
-    /// The agent has to restart within the same process. [`crate::run`] does this.
+    /// The agent has to restart within the same process. [`crate::run_with`] does this.
     #[error("the agent has to restart")]
     Restart(crate::restart::RestartReason),
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use trine_config::Config;
 use trine_protocol::{
     ClusterState, Command, Condition, Controller, CopyState, Moment, NodeName, NodeReport, ReceivedReport,
     goal,
 };
 
-use crate::Config;
 use crate::controller::Greeting;
 use crate::incarnation::IncarnationSwitch;
 

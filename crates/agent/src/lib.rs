@@ -4,7 +4,8 @@
 //!
 //! | folder | duty |
 //! |---|---|
-//! | `agent/` | creates the engine, opens the ports, and starts the tasks |
+//! | `engines.rs` | an agent with all engines of trine (feature `engines`) |
+//! | `agent/` | opens the ports, and starts the tasks |
 //! | `shutdown.rs` | ends the tasks and the database; a primary steps down first |
 //! | `reconciler/` | brings the database to the node's goal |
 //! | `peers/` | answers the other nodes |
@@ -22,17 +23,17 @@
 //! | `node/` | what the tasks share: handles, channels, this node's vote |
 //! | `errors.rs`, `restart.rs` | why an agent ends, or starts anew |
 //! | `incarnation/` | changes the node's folder for a restore in place |
-//! | `config/` | `trine.toml` and `secrets.toml` |
 //!
 //! `testing/` contains what the unit tests of these folders share, and `fuzzing.rs` calls the parsers for the
 //! fuzzer.
 
 mod agent;
 mod alarms;
-mod config;
 mod controller;
 mod dns;
 mod endpoints;
+#[cfg(feature = "engines")]
+mod engines;
 mod errors;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -52,15 +53,17 @@ mod store;
 #[cfg(test)]
 mod testing;
 
-pub use agent::{Machine, database_spec, engine, engine_in, run, start};
-pub use config::{
-    AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
-    Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
-    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, ScalingHook, Secrets, StoreConfig,
-    SyncConfig, Timing, VolumeSection, load_store_keys,
-};
+pub use agent::{Machine, OpenEngine, run_with, start};
+#[cfg(feature = "engines")]
+pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
 pub use node::StoreClaim;
 pub use restart::RestartReason;
 pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder};
+pub use trine_config::{
+    AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
+    Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
+    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, ScalingHook, Secrets, StoreConfig,
+    SyncConfig, Timing, VolumeSection, load_store_keys,
+};

@@ -130,7 +130,7 @@ mod tests {
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
     use trine_endpoint::Permit;
-    use trine_engine::{EngineError, ProcessState, Role};
+    use trine_engine_core::{EngineError, ProcessState, Role};
     use trine_platform::RelayThreads;
     use trine_protocol::Epoch;
 

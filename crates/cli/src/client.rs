@@ -1,7 +1,7 @@
 //! What every client of the API needs: the name of its user, and the address of a node.
 
-use trine_agent::Config;
 use trine_api::api_url;
+use trine_config::Config;
 
 /// The user of the command. With `sudo`, the user who called it.
 pub(crate) fn user() -> Option<String> {

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use trine_agent::Secrets;
 use trine_api::Client;
+use trine_config::Secrets;
 use trine_solo::SoloFolder;
 
 use crate::args::ClusterArgs;

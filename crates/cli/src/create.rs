@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rand::Rng;
 use rand::distr::Alphanumeric;
 use toml::{Table, Value};
-use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE, Secrets};
+use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE, Secrets};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 use trine_store::Keyring;
@@ -16,8 +16,7 @@ use trine_transport::Authority;
 
 use crate::args::{CertArgs, InitArgs, NodeSpec};
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::print;
-use crate::settings;
+use crate::{print, settings};
 
 /// The checked configuration of a new cluster, before any file is written.
 pub(crate) struct ClusterPlan {

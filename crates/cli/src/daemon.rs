@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use trine_agent::{AgentError, Config, SECRETS_FILE, Secrets};
+use trine_agent::AgentError;
 use trine_clone::{CloneFolder, CloneStage};
+use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::EngineError;
 use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_priority, wait_until_hung};
 
-use crate::args;
 use crate::clone_files::{self, CloneFiles};
 use crate::create::{self, io_failure};
 use crate::failure::{CliResult, Exit, Failure, error_chain};
-use crate::{log, print};
+use crate::{args, log, print};
 
 /// After this time without running a new task, the threads of a runtime count as hung. It is much longer than
 /// the pauses of a busy machine.
@@ -51,7 +51,16 @@ pub(crate) fn agent(path: &Path) -> CliResult {
     let AgentRuntimes { heartbeat, control } = AgentRuntimes::start(&config)?;
     let ended = control.block_on(async {
         stop_on_signals(&shutdown)?;
-        CliResult::Ok(trine_agent::run(config, heartbeat.handle().clone(), None, shutdown.clone()).await)
+        CliResult::Ok(
+            trine_agent::run_with(
+                trine_engine::engine,
+                config,
+                heartbeat.handle().clone(),
+                None,
+                shutdown.clone(),
+            )
+            .await,
+        )
     });
     log::finish();
     clone.map_or(Ok(()), CloneFiles::stop)?;
@@ -155,7 +164,8 @@ fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
-pub(crate) fn failure(e: AgentError) -> Failure {
+pub(crate) fn failure(e: impl Into<AgentError>) -> Failure {
+    let e = e.into();
     let exit = match &e {
         AgentError::Config(_) | AgentError::Engine(EngineError::Config(_)) => Exit::WrongUse,
         _ => Exit::Failed,
@@ -239,7 +249,7 @@ pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
     check_new_seed(config)?;
     let data = std::path::absolute(data).map_err(|e| io_failure("use", data, &e))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
-    let engine = trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(failure)?;
+    let engine = trine_engine::engine(config, &secrets, Arc::new(BootClock)).map_err(failure)?;
     let adopted = engine.adopt(&data).await.map_err(|e| Failure::failed(error_chain(&e)))?;
     print::line(format!("adopted {} as the first copy, in {}", data.display(), config.data_dir().display()));
     for note in &adopted.notes {

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use trine_agent::{ConfigError, SwitchError};
+use trine_agent::SwitchError;
 use trine_api::{ClientError, ErrorCode};
 use trine_clone::CloneError;
+use trine_config::ConfigError;
 pub(crate) use trine_platform::error_chain;
 use trine_store::StoreError;
 

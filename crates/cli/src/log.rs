@@ -15,6 +15,16 @@ use tracing_subscriber::EnvFilter;
 /// The environment variable with the log filter, for example `info`. The format is that of `RUST_LOG`.
 pub(crate) const FILTER_VARIABLE: &str = "TRINE_LOG";
 
+/// A filter may name an engine by its path in `trine_engine`, but a line has the path in the engine's crate.
+const CRATES: [(&str, &str); 6] = [
+    ("trine_engine::postgres", "trine_engine_postgres"),
+    ("trine_engine::mysql", "trine_engine_mysql"),
+    ("trine_engine::volume", "trine_engine_volume"),
+    ("trine_engine::volume", "trine_description"),
+    ("trine_engine::", "trine_engine_core::"),
+    ("trine_engine=", "trine_description="),
+];
+
 /// The maximum number of lines that wait to be written.
 const MAX_QUEUED_LINES: usize = 4096;
 
@@ -98,8 +108,10 @@ pub(crate) fn start() -> io::Result<()> {
     // The agent itself logs what openraft would log. fuser logs an error when the process that sent a request
     // was killed, which is normal.
     // object_store logs each repeated request: three lines a second while the store is down.
-    let filter = EnvFilter::try_from_env(FILTER_VARIABLE)
-        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,fuser::reply=off,object_store=warn"));
+    let filter = std::env::var(FILTER_VARIABLE)
+        .ok()
+        .and_then(|filter| EnvFilter::try_new(with_crates(&filter)).ok())
+        .unwrap_or_else(|| EnvFilter::new("info,openraft=off,fuser::reply=off,object_store=warn"));
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(io::stderr().is_terminal())
@@ -110,6 +122,17 @@ pub(crate) fn start() -> io::Result<()> {
         .init();
     let _ = LOG.set(log);
     Ok(())
+}
+
+/// Repeats the directives of a filter for the [`CRATES`] that they mean.
+fn with_crates(filter: &str) -> String {
+    let added = CRATES.iter().rev().flat_map(|(path, name)| {
+        filter
+            .split(',')
+            .filter_map(move |directive| Some(format!("{name}{}", directive.strip_prefix(path)?)))
+    });
+    // Of two directives for one target, the later one counts.
+    added.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
 }
 
 /// Writes the last lines before the process ends, unless the log hangs.
@@ -144,6 +167,15 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn a_filter_finds_an_engine_by_its_public_path() {
+        let filter = EnvFilter::new(with_crates("info,trine_engine::mysql::session=trace"));
+        tracing::subscriber::with_default(tracing_subscriber::fmt().with_env_filter(filter).finish(), || {
+            assert!(tracing::enabled!(target: "trine_engine_mysql::session", tracing::Level::TRACE));
+            assert!(!tracing::enabled!(target: "trine_engine_mysql::state", tracing::Level::TRACE));
+        });
     }
 
     #[test]

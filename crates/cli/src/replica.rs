@@ -1,16 +1,15 @@
 //! `trine agent --replica`: makes the configuration of a read replica, and runs it.
 
-use std::fs;
-use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
-use trine_agent::{Config, EngineKind, Secrets};
+use trine_config::{Config, EngineKind, Secrets};
 use trine_engine::{EngineError, ReplicaOptions};
 use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority};
 use trine_replica::{
@@ -92,7 +91,7 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
     // In a folder such as /var/tmp, the database's user may have made a missing folder meanwhile.
     local::check_protected(&config, &dir)?;
     let identity = Arc::new(create_identity(&config, own.tls_dir.as_deref())?);
-    let engine = trine_agent::engine(&config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    let engine = trine_engine::engine(&config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let database = engine.replica(ReplicaOptions {
         refresh: Duration::from_millis(own.refresh_ms),
         view_drain: Duration::from_millis(own.view_drain_ms),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use toml::{Table, Value};
-use trine_agent::{Config, ConfigError};
+use trine_config::{Config, ConfigError};
 
 use crate::failure::{CliResult, Failure};
 

@@ -1,18 +1,17 @@
 //! `trine agent --solo`: makes the configuration of a group of one, and runs an instance.
 
-use std::fs;
-use std::io;
 use std::net::UdpSocket;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
-use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 use trine_api::Client;
+use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 use trine_platform::{BootClock, HostAddress, ThreadPriority};
 use trine_solo::{SoloEnding, SoloError, SoloFolder, SoloInstance, SoloRuntimes, SoloSecrets};
 use trine_transport::Authority;

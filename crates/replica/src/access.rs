@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_agent::{ClientTls, Config, StoreConfig, load_store_keys};
+use trine_config::{ClientTls, Config, StoreConfig, load_store_keys};
 use trine_platform::error_chain;
 use trine_store::{AccessRules, Store, StoreError};
 

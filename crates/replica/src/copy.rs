@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
 use rustix::process::geteuid;
-use trine_engine::ReplicaDatabase;
+use trine_engine_core::ReplicaDatabase;
 use trine_platform::error_chain;
 use trine_store::{Catalog, Manifest, RestoreTarget, Store};
 

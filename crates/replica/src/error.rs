@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use trine_agent::ConfigError;
-use trine_engine::EngineError;
+use trine_config::ConfigError;
+use trine_engine_core::EngineError;
 use trine_platform::DiskError;
 use trine_store::StoreError;
 

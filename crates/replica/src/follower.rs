@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_agent::StoreConfig;
-use trine_engine::{EngineError, OffsetUnit, ReplicaDatabase};
+use trine_config::StoreConfig;
+use trine_engine_core::{EngineError, OffsetUnit, ReplicaDatabase};
 use trine_platform::{Clock, error_chain};
 use trine_protocol::{Moment, Position};
 use trine_store::{BackupId, LogTail, Store, StoreError, TailRead};

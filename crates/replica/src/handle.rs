@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trine_endpoint::WireProtocol;
-use trine_engine::ReplicaDatabase;
+use trine_engine_core::ReplicaDatabase;
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Moment, Position};
 use trine_store::{LogHistory, LogTail};

@@ -2,7 +2,7 @@
 //!
 //! The replica restores the newest base backup, and then applies each new piece of the log. It needs no node
 //! of the cluster, and writes nothing to the store. The work on the database is behind
-//! [`trine_engine::ReplicaDatabase`].
+//! [`trine_engine_core::ReplicaDatabase`].
 //!
 //! | file | what |
 //! |---|---|

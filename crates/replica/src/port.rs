@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use trine_agent::{ClientTls, Config};
+use trine_config::{ClientTls, Config};
 use trine_endpoint::{Backend, Dialer, Endpoint, EndpointKind, Route, Target};
 use trine_platform::{Clock, Listener, Network, RelayThreads, TcpNetwork};
 use trine_protocol::Epoch;

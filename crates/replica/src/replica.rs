@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use trine_agent::{Config, StoreConfig};
-use trine_engine::{OffsetUnit, ReplicaDatabase};
+use trine_config::{Config, StoreConfig};
+use trine_engine_core::{OffsetUnit, ReplicaDatabase};
 use trine_platform::{Blocking, Clock};
 use trine_store::{AccessRules, Store};
 use trine_transport::Identity;

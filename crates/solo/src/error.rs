@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use trine_agent::{AgentError, ConfigError};
+use trine_agent::AgentError;
+use trine_config::ConfigError;
 use trine_engine::EngineError;
 use trine_platform::DiskError;
 use trine_store::StoreError;

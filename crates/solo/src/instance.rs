@@ -1,16 +1,16 @@
 //! The steps of an instance: open the store, get the claim, get the data, run the agent, release the claim.
 
-use std::fmt;
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use trine_agent::{AgentError, Config, StoreClaim, VolumeSection, load_store_keys};
+use trine_agent::{AgentError, StoreClaim};
+use trine_config::{Config, VolumeSection, load_store_keys};
 use trine_engine::OffsetUnit;
 use trine_platform::{Clock, error_chain};
 use trine_protocol::Position;
@@ -203,7 +203,8 @@ impl SoloInstance {
             // New passwords would not open the database, and would replace the last copy of the real ones.
             None => return Err(SoloError::NoSecrets),
         };
-        let engine = || trine_agent::engine(config, &secrets.secrets, self.clock.clone());
+        let engine =
+            || trine_engine::engine(config, &secrets.secrets, self.clock.clone()).map_err(AgentError::from);
         if let DataOrigin::Disk = origin {
             (self.write_files)(&secrets).map_err(SoloError::NodeFiles)?;
             keeper.set_origin(
@@ -245,7 +246,13 @@ impl SoloInstance {
     ) -> Result<(), SoloError> {
         self.folder.set_phase(None);
         let (stop, heartbeat) = (shutdown.child_token(), self.runtimes.heartbeat.clone());
-        let agent = trine_agent::run(self.config.clone(), heartbeat, Some(keeper.clone()), stop.clone());
+        let agent = trine_agent::run_with(
+            trine_engine::engine,
+            self.config.clone(),
+            heartbeat,
+            Some(keeper.clone()),
+            stop.clone(),
+        );
         let agent = async {
             let ended = self.runtimes.control.spawn(agent).await;
             stop.cancel();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_agent::Secrets;
+use trine_config::Secrets;
 use trine_protocol::{Epoch, Position};
 
 /// A claim, a renewal or a release.

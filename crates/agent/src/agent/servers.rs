@@ -6,11 +6,11 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use trine_config::{ClientTls, Config};
 use trine_endpoint::{Endpoint, EndpointKind};
 use trine_platform::{Listener, Network, RelaySlot, RelayThreads};
 use trine_transport::{Identity, PeerServer};
 
-use crate::config::{ClientTls, Config};
 use crate::endpoints::{NodeDialer, wire};
 use crate::errors::AgentError;
 use crate::node::Node;

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use trine_endpoint::Destination;
-use trine_engine::ProcessState;
+use trine_engine_core::ProcessState;
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{NodeName, TroubleCheck};
 

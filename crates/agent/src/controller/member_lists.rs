@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
-use trine_engine::{Finding, Severity};
+use trine_config::Config;
+use trine_engine_core::{Finding, Severity};
 use trine_protocol::{ClusterSettings, ClusterState, NodeName};
 
-use crate::config::Config;
 use crate::node::Node;
 
 /// The members' names and addresses, as one node's `trine.toml` lists them.

@@ -13,14 +13,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use trine_config::{Config, DnsConfig, EngineKind, read_secret_file};
 use trine_dns::{DnsServer, DnsSockets, DnsUpdater, DnsZone, DnsZoneSettings, UpdateKey};
 use trine_platform::{Clock, Network, RelayThreads, Resolver};
 
-use crate::config::{Config, DnsConfig, EngineKind, read_secret_file};
 use crate::errors::AgentError;
 use crate::node::Node;
 use crate::ports::Port;
-
 use updates::run_updates_on;
 use view::NodeNames;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use trine_config::MemberConfig;
 use trine_dns::{DnsNode, DnsSource, DnsView};
 use trine_endpoint::Destination;
 use trine_platform::Resolver;
 
-use crate::config::MemberConfig;
 use crate::endpoints::target;
 use crate::node::Node;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 use trine_endpoint::{Destination, Dialer, EndpointKind, Route, Target};
-use trine_engine::{ProcessState, Role};
+use trine_engine_core::{ProcessState, Role};
 use trine_protocol::Epoch;
 
 use super::dial::{SessionPreface, SourceEndpoint};

@@ -4,9 +4,9 @@ use std::fs::File;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use trine_config::Config;
 
 use super::SwitchError;
-use crate::config::Config;
 
 /// A lock on a node's folder. It is held until it is dropped, or its process ends.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub use lock::NodeLock;
 pub use switch::{IncarnationSwitch, RestoreOrigin, install_copy};
 
-use crate::config::ConfigError;
+use trine_config::ConfigError;
 
 /// Why a node's folder can't be changed for a restore.
 #[derive(Debug, thiserror::Error)]

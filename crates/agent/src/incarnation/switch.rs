@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
+use trine_config::Config;
 use trine_protocol::Position;
 
 use super::SwitchError;
-use crate::config::Config;
 
 /// The file of a switch that is decided and not complete, in the node's folder.
 const PENDING_FILE: &str = "incarnation.next";

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use trine_config::Config;
 use trine_protocol::Position;
 use trine_store::Descriptor;
 
 use super::*;
-use crate::config::Config;
 
 /// A node with old data, old state and a restored copy.
 fn node(dir: &Path) -> Config {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
-use trine_engine::{EngineError, ProcessState};
+use trine_engine_core::{EngineError, ProcessState};
 use trine_protocol::{Epoch, NodeName, lease_for_holder, must_fence};
 
 use crate::node::{FenceReason, Node};

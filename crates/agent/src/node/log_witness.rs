@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_engine::{Inspection, ProcessState};
+use trine_engine_core::{Inspection, ProcessState};
 use trine_platform::{Clock, Disk, error_chain};
 use trine_protocol::{Epoch, Moment};
 use trine_store::{LogHistory, Mark, Marks};

@@ -30,9 +30,10 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use trine_api::DrillStatus;
+use trine_config::{Config, Secrets};
 use trine_consensus::Consensus;
 use trine_endpoint::Endpoint;
-use trine_engine::{Engine, Inspection, Progress, Sealed, Upstream};
+use trine_engine_core::{Engine, Inspection, Progress, Sealed, Upstream};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::Clock;
 use trine_protocol::{
@@ -41,7 +42,6 @@ use trine_protocol::{
 };
 use trine_transport::{CallError, Peers};
 
-use crate::config::{Config, Secrets};
 use crate::restart::RestartReason;
 
 pub(crate) use availability::{Availability, ProbeFailures};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use trine_config::MemberConfig;
 use trine_notify::{
     Courier, Notification, NotificationKind, NotificationSeverity, NotificationTarget, Origin,
 };
@@ -10,7 +11,6 @@ use trine_platform::{Clock, Network};
 use trine_protocol::{Evidence, NodeName};
 
 use super::Node;
-use crate::config::MemberConfig;
 
 /// The targets of notifications, and what delivers to them.
 #[derive(Debug)]

@@ -10,11 +10,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use trine_api::{ReplicaReport, ReplicaState, ReplicaStatus};
 use trine_autoscaling::{Autoscaler, is_managed};
+use trine_config::Config;
 use trine_platform::{BoxStream, Network, strip_os_error_codes};
 use trine_protocol::{Moment, NodeName, NodeProblem};
 use trine_transport::ReplicaLink;
-
-use crate::config::Config;
 
 /// After this time without a report, a replica gets no new sessions. Replicas report once a second.
 const MAX_SILENCE: Duration = Duration::from_secs(3);

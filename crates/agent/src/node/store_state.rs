@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
-use trine_engine::{BackupSource, OffsetUnit};
+use trine_engine_core::{BackupSource, OffsetUnit};
 use trine_platform::RelayThreads;
 use trine_protocol::{Epoch, Moment, NodeName, Position};
 use trine_store::{LogHistory, Mark, Marks, Store};

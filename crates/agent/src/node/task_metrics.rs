@@ -2,13 +2,13 @@
 //! renews a lease must not wait for a scrape.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use trine_config::Config;
 use trine_metrics::{Counter, Histogram, Metrics};
 use trine_protocol::NodeName;
-
-use crate::config::Config;
 
 /// The reason why a node was fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

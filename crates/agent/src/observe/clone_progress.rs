@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_clone::CloneFolder;
-use trine_engine::{Finding, Severity};
+use trine_engine_core::{Finding, Severity};
 use trine_platform::{Blocking, error_chain, strip_os_error_codes};
 
 use crate::node::Node;

@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use trine_engine::{Finding, Inspection, Role, Severity};
+use trine_engine_core::{Finding, Inspection, Role, Severity};
 use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{NodeName, NodeProblem, ProblemKind};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
-use trine_engine::{Inspection, ProcessState, Role};
+use trine_engine_core::{Inspection, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeReport, Position, Seal};
 

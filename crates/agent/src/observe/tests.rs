@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_engine::ProcessState;
+use trine_engine_core::ProcessState;
 use trine_protocol::{Change, Epoch, EventKind, Evidence, FeatureLevel};
 
 use super::*;

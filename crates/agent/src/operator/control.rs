@@ -9,6 +9,7 @@ use trine_api::{
     EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview,
     ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery, Status, Uris,
 };
+use trine_config::{ClientTls, EngineKind, MemberConfig};
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
@@ -21,7 +22,6 @@ use super::{
     availability, data_loss, doctor, drill, drill_list, drill_runner, notifications, preview, request,
     troubles, verify,
 };
-use crate::config::{ClientTls, EngineKind, MemberConfig};
 use crate::node::Node;
 use crate::observe::events_after;
 

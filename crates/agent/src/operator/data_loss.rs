@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use trine_api::{Accepted, ApiError, LossEstimate};
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::{Actor, EpochState, Moment, NodeName, OperatorRequest, Position};
 
 use super::request::{propose, read_state};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use trine_api::{ApiError, ClusterFinding, FindingSeverity, Findings};
-use trine_engine::{Finding, Versions};
+use trine_engine_core::{Finding, Versions};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 use trine_transport::CallRefused;
@@ -201,8 +201,8 @@ fn merge_findings(
 fn add_finding(all: &mut Vec<ClusterFinding>, name: NodeName, seen: Finding) {
     let Finding { severity, what, places, more, why, remedy } = seen;
     let severity = match severity {
-        trine_engine::Severity::Warning => FindingSeverity::Warning,
-        trine_engine::Severity::Note => FindingSeverity::Note,
+        trine_engine_core::Severity::Warning => FindingSeverity::Warning,
+        trine_engine_core::Severity::Note => FindingSeverity::Note,
     };
     let mut new = ClusterFinding { severity, what, nodes: Vec::new(), places, more, why, remedy };
     for there in all.iter_mut() {
@@ -263,7 +263,7 @@ fn rewound_data(kept: Vec<KeptEntry>) -> Option<Finding> {
     }
     let place = |k: &KeptEntry| format!("{} ({} MiB)", k.path.display(), k.bytes >> 20);
     Some(Finding {
-        severity: trine_engine::Severity::Note,
+        severity: trine_engine_core::Severity::Note,
         what: "a rewind or a rebuild has removed changes from a copy".to_owned(),
         places: kept.iter().take(MAX_SHOWN).map(place).collect(),
         more: kept.len().saturating_sub(MAX_SHOWN) as u64,
@@ -276,7 +276,7 @@ fn rewound_data(kept: Vec<KeptEntry>) -> Option<Finding> {
 /// A finding about copies that differ.
 fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
     (!seen.problems.is_empty()).then(|| Finding {
-        severity: trine_engine::Severity::Warning,
+        severity: trine_engine_core::Severity::Warning,
         what: "the copies of the data differ".to_owned(),
         places: seen.problems.iter().map(|(node, problem)| format!("{node}: {problem}")).collect(),
         more: 0,
@@ -294,7 +294,7 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
 /// A finding about a node that was created by an older version and has only one certificate.
 fn shared_certificate(node: &Node) -> Option<Finding> {
     node.config.shares_certificate().then(|| Finding {
-        severity: trine_engine::Severity::Warning,
+        severity: trine_engine_core::Severity::Warning,
         what: "the database uses the agent's own certificate".to_owned(),
         places: vec![node.config.node_key().display().to_string()],
         more: 0,
@@ -310,7 +310,7 @@ fn missing_addresses(me: &NodeName, wanted: &[HostAddress], certified: &[HostAdd
         wanted.iter().filter(|address| !certified.contains(address)).map(ToString::to_string).collect();
     let options: String = wanted.iter().map(|address| format!(" --address {address}")).collect();
     (!missing.is_empty()).then(|| Finding {
-        severity: trine_engine::Severity::Warning,
+        severity: trine_engine_core::Severity::Warning,
         what: "the node's certificate does not contain all of its addresses and names".to_owned(),
         places: missing,
         more: 0,
@@ -327,7 +327,7 @@ fn foreign_address(host: &HostAddress, ip: IpAddr) -> Option<Finding> {
     // The system lets nobody use the address of another machine.
     let is_foreign = host.ip().is_none() && UdpSocket::bind((ip, 0)).is_err();
     is_foreign.then(|| Finding {
-        severity: trine_engine::Severity::Warning,
+        severity: trine_engine_core::Severity::Warning,
         what: "the node's host name does not stand for an address of this machine".to_owned(),
         places: vec![format!("{host} is {ip}")],
         more: 0,
@@ -378,7 +378,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
     let usable = room.f_blocks.saturating_sub(room.f_bfree) + room.f_bavail;
     if is_low(room.f_favail, room.f_files) {
         seen.push(Finding {
-            severity: trine_engine::Severity::Warning,
+            severity: trine_engine_core::Severity::Warning,
             what: "few free inodes on a disk".to_owned(),
             places: vec![folder.display().to_string()],
             more: 0,
@@ -393,7 +393,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
     if is_low(room.f_bavail, usable) {
         let percent = room.f_bavail * 100 / usable.max(1);
         seen.push(Finding {
-            severity: trine_engine::Severity::Warning,
+            severity: trine_engine_core::Severity::Warning,
             what: "little free space on a disk".to_owned(),
             places: vec![folder.display().to_string()],
             more: 0,
@@ -411,7 +411,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
 fn unsuitable_file_system(folder: &Path, kind: u32, is_trial: bool) -> Option<Finding> {
     let name_in = |list: &[(u32, &'static str)]| list.iter().find(|(number, _)| *number == kind).map(|f| f.1);
     let finding = |name: &str, what: &str, why: &str| Finding {
-        severity: trine_engine::Severity::Warning,
+        severity: trine_engine_core::Severity::Warning,
         what: what.to_owned(),
         places: vec![format!("{} ({name})", folder.display())],
         more: 0,
@@ -448,7 +448,7 @@ mod tests {
         format!("n{n}").parse().unwrap()
     }
 
-    fn seen(severity: trine_engine::Severity, place: &str) -> Finding {
+    fn seen(severity: trine_engine_core::Severity, place: &str) -> Finding {
         let text = || "x".to_owned();
         let places = vec![place.into()];
         Finding { severity, what: text(), places, more: 0, why: text(), remedy: text() }
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn equal_findings_are_one_and_warnings_come_first() {
-        use trine_engine::Severity::{Note, Warning};
+        use trine_engine_core::Severity::{Note, Warning};
         let results = vec![
             (name(1), own("1", vec![seen(Note, "a"), seen(Warning, "b")])),
             (name(2), own("1", vec![seen(Warning, "b")])),

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use trine_api::{Accepted, ApiError, DrillStepStatus, Status, Uris};
+use trine_config::ClientTls;
 use trine_drill::{
     Drill, DrillCluster, DrillDatabase, DrillError, DrillObserver, DrillOptions, DrillPlan, DrillProtocol,
     DrillReport, DrillStage, remove_table,
@@ -15,7 +16,6 @@ use trine_drill::{
 use trine_platform::{RelayThreads, error_chain};
 use trine_protocol::{Actor, Change, EventKind, Evidence, NodeName};
 
-use crate::config::ClientTls;
 use crate::node::{DrillJob, DrillStore, Node};
 
 /// How long the cluster may take to be healthy again after each step.

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use trine_api::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth};
 use trine_endpoint::{Destination, Route, Target};
-use trine_engine::{Inspection, ProcessState, Role};
+use trine_engine_core::{Inspection, ProcessState, Role};
 use trine_protocol::{NodeName, Position};
 
 use super::control::NodeControl;

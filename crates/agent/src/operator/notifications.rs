@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use trine_api::{ApiError, NotificationTest, TargetAnswer};
-use trine_engine::{Finding, Severity};
+use trine_engine_core::{Finding, Severity};
 use trine_notify::{DeliveryError, Notification, NotificationKind, NotificationTarget};
 
 use crate::node::Node;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use trine_api::{NodeState, NodeStatus};
-use trine_engine::{Inspection, ProcessState, Role, StandbyStatus};
+use trine_engine_core::{Inspection, ProcessState, Role, StandbyStatus};
 use trine_protocol::{ClusterState, Event, EventKind, NodeName};
 
 use super::status::{event_view, status};

@@ -6,10 +6,10 @@ use trine_api::{
     Endpoints, EventView, Health, NodeRole, NodeState, NodeStatus, RequestState, RequestStatus, Sessions,
     SettingsView, Status, SyncStatus,
 };
-use trine_engine::OffsetUnit;
+use trine_config::{Config, MemberConfig};
+use trine_engine_core::OffsetUnit;
 use trine_protocol::{ClusterState, Durability, Event, NodeName, ProblemKind, SyncSetting, sync_setting};
 
-use crate::config::{Config, MemberConfig};
 use crate::node::{ClusterView, Node};
 
 /// The status of the whole cluster, from the controller's latest view and this node's own state.

@@ -125,7 +125,7 @@ pub(crate) fn read_own_position(node: &Node, may_seal: bool) -> PositionAnswer {
 
 #[cfg(test)]
 mod tests {
-    use trine_engine::ProcessState;
+    use trine_engine_core::ProcessState;
 
     use super::*;
     use crate::reconciler::run_reconciler;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trine_api::{AvailabilityReport, AvailabilitySummary, Control, ErrorCode, Health, NodeState, Request};
 use trine_availability::{ProbeOutcome, ProbeRecord};
 use trine_endpoint::{Endpoint, EndpointKind, EndpointLimits, WireProtocol};
-use trine_engine::{ProcessState, Role};
+use trine_engine_core::{ProcessState, Role};
 use trine_metrics::{DEFINITIONS, HostReader};
 use trine_platform::RelayThreads;
 use trine_protocol::{

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_api::{Accepted, ApiError};
-use trine_engine::{Difference, Remedy, Verification};
+use trine_engine_core::{Difference, Remedy, Verification};
 use trine_protocol::{
     ClusterState, Epoch, EventKind, Evidence, Moment, NodeName, OperatorRequest, differing_copies,
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use trine_engine::{PeerConnector, PeerRequest};
+use trine_engine_core::{PeerConnector, PeerRequest};
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 use trine_transport::Peers;

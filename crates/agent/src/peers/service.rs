@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use trine_engine::EpochHistory;
+use trine_engine_core::EpochHistory;
 use trine_platform::{BoxFuture, BoxStream};
 use trine_protocol::{Epoch, NodeName};
 use trine_transport::{CallRefused, GREETING, Service, parse, response_body};

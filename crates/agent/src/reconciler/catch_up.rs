@@ -5,7 +5,7 @@
 //! would prefer it to the old copy, and it has each acknowledged commit of the old copy. The old copy stays
 //! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
 
-use trine_engine::{EngineError, FetchedBackup, ReplicationStopped};
+use trine_engine_core::{EngineError, FetchedBackup, ReplicationStopped};
 use trine_platform::error_chain;
 use trine_protocol::Position;
 use trine_store::{BackupId, RestorePlan};
@@ -36,7 +36,7 @@ pub(super) async fn catch_up(node: &Node, own: Position) -> Result<Position, Cat
         return Ok(own);
     }
     let identity = node.engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
-    node.progress.send_replace(trine_engine::Progress::default());
+    node.progress.send_replace(trine_engine_core::Progress::default());
     node.update_reconciler(|r| r.work = Some("copying the data from the store"));
     let (mut damaged, mut damage): (Vec<BackupId>, _) = (Vec::new(), None);
     let (folder, end, log) = loop {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use trine_platform::Disk;
 use trine_protocol::{ApplyOutcome, Change, Member};
 
-use crate::config;
 use crate::controller::wait_for_majority;
 use crate::node::Node;
 
@@ -43,7 +42,7 @@ pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
 
 fn create_cluster_change(node: &Node) -> Change {
     let config = &node.config;
-    let member = |m: &config::MemberConfig| Member {
+    let member = |m: &trine_config::MemberConfig| Member {
         zone: m.zone.clone(),
         address: m.address.to_string(),
         voter: m.voter,

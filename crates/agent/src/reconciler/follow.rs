@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine::{
+use trine_engine_core::{
     EngineError, EpochHistory, FollowOutcome, ProcessState, ReplicationStopped, Role, Upstream,
 };
 use trine_protocol::{
@@ -221,7 +221,7 @@ async fn rebuild(
 ) -> Result<Outcome, ReconcileError> {
     let is_first = node.inspection.borrow().copy == CopyState::Missing;
     // Remove the progress of the previous copy.
-    node.progress.send_replace(trine_engine::Progress::default());
+    node.progress.send_replace(trine_engine_core::Progress::default());
     node.update_reconciler(|r| {
         r.work = Some("copying the primary's data");
         r.needs = Some(Repair::Rebuild);
@@ -236,7 +236,7 @@ async fn rebuild(
     let text = if let Some(backup) = backup {
         format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
     } else {
-        node.progress.send_replace(trine_engine::Progress::default());
+        node.progress.send_replace(trine_engine_core::Progress::default());
         node.update_reconciler(|r| r.work = Some("copying the primary's data"));
         node.engine
             .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)

@@ -1,7 +1,7 @@
 //! The reconciler: brings the database to the node's goal.
 //!
 //! The reconciler is level-triggered. Every run begins with the whole state, and a run is dropped when the
-//! goal changes. All operations of a run can be started again (see [`trine_engine::Engine`]).
+//! goal changes. All operations of a run can be started again (see [`trine_engine_core::Engine`]).
 
 mod backoff;
 mod catch_up;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_engine::{EngineError, ProcessState};
+use trine_engine_core::{EngineError, ProcessState};
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, leader_step};
 use trine_transport::CallError;
@@ -222,7 +222,7 @@ fn leader_progress(node: &Node, epoch: Epoch) -> LeaderProgress {
 struct ChangeWatcher {
     state: watch::Receiver<Arc<trine_protocol::ClusterState>>,
     promises: watch::Receiver<trine_protocol::Epoch>,
-    inspections: watch::Receiver<trine_engine::Inspection>,
+    inspections: watch::Receiver<trine_engine_core::Inspection>,
     reconciler: watch::Receiver<crate::node::ReconcilerState>,
     process: watch::Receiver<ProcessState>,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trine_engine::{ProcessState, Role};
+use trine_engine_core::{ProcessState, Role};
 use trine_protocol::{CopyState, Epoch};
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine::{EngineError, EpochHistory, FetchedBackup, OffsetUnit, ReplicationStopped};
+use trine_engine_core::{EngineError, EpochHistory, FetchedBackup, OffsetUnit, ReplicationStopped};
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
 use trine_store::{BackupId, LogHistory, Manifest, RestorePlan, Store, StoreError};
@@ -207,7 +207,7 @@ async fn wait_for_better_clone(node: &Node, size: u64) -> StoreCopyError {
 
 #[cfg(test)]
 mod tests {
-    use trine_engine::{CopyId, Fork};
+    use trine_engine_core::{CopyId, Fork};
     use trine_protocol::Epoch;
 
     use super::*;

@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::time::sleep;
-use trine_engine::{EngineError, Role, Sealed};
+use trine_engine_core::{EngineError, Role, Sealed};
 use trine_platform::{error_chain, strip_os_error_codes};
 use trine_protocol::Goal;
 

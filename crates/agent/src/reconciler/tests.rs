@@ -1,5 +1,5 @@
 use tokio::time::sleep;
-use trine_engine::{CopyId, CopyState, StandbyStatus};
+use trine_engine_core::{CopyId, CopyState, StandbyStatus};
 use trine_protocol::{Change, Evidence, NodeProblem, Position, ProblemKind, TroubleSeverity};
 
 use super::*;

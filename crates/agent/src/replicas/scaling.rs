@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use trine_autoscaling::{MANAGED_PREFIX, RemovalReason, ScalingAction, ScalingRecord};
+use trine_config::{AutoscalingConfig, ScalingHook};
 use trine_platform::{ConfiguredProgram, ProgramError, shorten};
 use trine_protocol::{EventKind, Evidence, Moment, NodeName};
 
 use super::{INTERVAL, records};
-use crate::config::{AutoscalingConfig, ScalingHook};
 use crate::node::Node;
 use crate::store::series_name;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trine_config::ClientTls;
 use trine_platform::error_chain;
 use trine_protocol::Epoch;
 use trine_store::AccessRules;
 
 use super::Context;
-use crate::config::ClientTls;
 use crate::node::StoreTask;
 
 /// The time between two comparisons. A former primary may write its rules late.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_api::BackupRequest;
-use trine_engine::EngineError;
+use trine_engine_core::EngineError;
 use trine_platform::error_chain;
 use trine_protocol::{EventKind, Evidence, Position};
 use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};

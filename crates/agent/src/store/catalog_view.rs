@@ -3,7 +3,7 @@
 use trine_api::{
     BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestoreSummary, TestRestoreView,
 };
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_platform::error_chain;
 use trine_store::{
     Catalog, Hold, Manifest, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget, StoreError,

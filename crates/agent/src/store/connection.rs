@@ -4,12 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use trine_config::{ConfigError, VolumeSection, load_store_keys};
 use trine_platform::{Blocking, error_chain};
 use trine_protocol::Moment;
 use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError};
 
 use super::{Context, series_name};
-use crate::config::{ConfigError, VolumeSection, load_store_keys};
 use crate::node::{OpenStore, StoreTask};
 
 /// The file in the node's folder with the URL and the series that this node has opened last.

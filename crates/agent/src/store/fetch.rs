@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use trine_engine::Progress;
+use trine_engine_core::Progress;
 use trine_platform::{Blocking, LostWork, RelayThreads};
 use trine_store::{Catalog, Manifest, RestorePlan, RestoreTarget, Store, StoreError};
 

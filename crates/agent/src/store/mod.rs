@@ -31,11 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_engine::BackupSource;
+use trine_config::StoreConfig;
+use trine_engine_core::BackupSource;
 use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::ClusterState;
 
-use crate::config::StoreConfig;
 use crate::node::Node;
 
 pub(crate) use admission::{fence_when_lost, ship_rest};

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use trine_api::{ApiError, BackupCatalog, BackupList, RestorePreview, RestoreQuery};
+use trine_config::StoreConfig;
 use trine_platform::error_chain;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
 use super::CatalogView;
-use crate::config::StoreConfig;
 use crate::node::{Node, StoreContent, StoreTask};
 
 /// How long a plan may take. A plan for a time reads one or a few pieces of the log.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trine_api::{ApiError, BackupRequest, BackupStatus};
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_platform::error_chain;
 use trine_protocol::Moment;
 use trine_store::{Manifest, Store, StoreError};

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine::{LargeTransaction, LogRead};
+use trine_engine_core::{LargeTransaction, LogRead};
 use trine_platform::error_chain;
 use trine_protocol::NodeName;
 use trine_store::{MAX_PIECE_BYTES, Store, StoreError, TransactionWriter};

@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use trine_config::Config;
 use trine_volume::detach_stale_mounts;
-
-use crate::config::Config;
 
 /// The name of the folder. It is short, because the path of the database's socket in it is limited.
 const NAME: &str = "verify";

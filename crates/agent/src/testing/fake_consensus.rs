@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use trine_config::Config;
 use trine_consensus::{Consensus, ConsensusError, ConsensusStatus, Membership};
 use trine_protocol::{
     ApplyOutcome, Change, ClusterState, Command, Epoch, Evidence, FeatureLevel, Member, NodeName, Position,
@@ -16,7 +17,6 @@ use trine_protocol::{
 use trine_transport::CallRefused;
 
 use super::name;
-use crate::config::Config;
 
 /// Applies each command at once to a real [`ClusterState`]. At first, n3 is the leader.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use trine_engine::{
+use trine_engine_core::{
     AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome,
     Inspection, Measurements, ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream,
 };

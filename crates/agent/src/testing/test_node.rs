@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
-use trine_engine::{CopyState, Inspection, ProcessState};
+use trine_config::{Config, Secrets};
+use trine_engine_core::{CopyState, Inspection, ProcessState};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::{Clock, Disk, FileDisk, Network};
 use trine_protocol::{Epoch, Position};
@@ -15,7 +16,6 @@ use trine_transport::{Authority, Identity, Peers};
 
 use super::fake_primary::FakePrimary;
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
-use crate::config::{Config, Secrets};
 use crate::node::{
     Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
     ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,

@@ -15,7 +15,7 @@ pub(super) async fn check(args: &StoreArgs) -> CliResult {
     let StoreAddress { url, key_file, cluster, allow_unconditional } = StoreAddress::of(args)?;
     let bucket = url.bucket()?;
     let (series, features, mut problems) = if Descriptor::list(&*bucket).await?.is_empty() {
-        trine_agent::load_store_keys(&key_file)?;
+        trine_config::load_store_keys(&key_file)?;
         Descriptor::check_not_foreign(&*bucket, "").await?;
         (None, BucketFeatures::probe(&*bucket, "probes").await?, Vec::new())
     } else {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use trine_agent::load_store_keys;
+use trine_config::load_store_keys;
 use trine_store::Keyring;
 
 use crate::args::KeyFileArgs;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use trine_agent::{Config, StoreConfig, load_store_keys};
+use trine_config::{Config, StoreConfig, load_store_keys};
 use trine_store::{Descriptor, Store, StoreError, StoreUrl};
 
 use crate::args::StoreArgs;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use indicatif::ProgressBar;
 use serde_json::Value;
-use trine_agent::{CatalogView, Config, NodeLock, SECRETS_FILE, Secrets, install_copy};
+use trine_agent::{CatalogView, NodeLock, install_copy};
+use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::OffsetUnit;
 use trine_platform::BootClock;
 use trine_protocol::Position;
@@ -145,7 +146,7 @@ async fn restore_into(config: &Config, job: RestoreJob, folder: &Path, old: &[Pa
     let _lock = NodeLock::for_restore(config)?;
     // The node's own engine lets the database's user pass through the node's folder.
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
-    trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    trine_engine::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let folder = RestoreFolder::open(folder)?;
     job.make_room(&folder, 1)?;
     job.make_copy(config, &folder, old).await?;

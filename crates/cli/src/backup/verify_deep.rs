@@ -7,7 +7,8 @@ use std::time::Duration;
 use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
-use trine_agent::{Config, SECRETS_FILE, Secrets, VERIFIER_VERSION, VerifyFolder};
+use trine_agent::{VERIFIER_VERSION, VerifyFolder};
+use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::{EngineError, OffsetUnit};
 use trine_platform::{BootClock, Clock};
 use trine_store::{BackupVerification, Catalog, ReplayTime, RestorePlan, RestoreTarget, Store};
@@ -116,7 +117,7 @@ async fn restore_and_check(
     });
     // An engine of its own shares no file and no socket with the node's database.
     let engine =
-        trine_agent::engine_in(folder, &config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+        trine_engine::engine_in(folder, &config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let source = engine.enable_backups();
     let source =
         source.ok_or_else(|| Failure::wrong_use(format!("this version can't restore {}", engine.kind())))?;

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use trine_agent::{Config, EngineKind, SECRETS_FILE, Secrets};
+use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
 use trine_engine::volume::{PRESETS, PRESETS_WITH_STORED_PASSWORD};
 use trine_store::Descriptor;
 

@@ -9,8 +9,8 @@ use std::io::{self, BufRead, BufReader, IsTerminal as _};
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use trine_agent::{Config, EngineKind, SECRETS_FILE, Secrets};
 use trine_api::{Client, Status};
+use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
 
 use crate::args::ImportArgs;
 use crate::client::node_api_url;

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder};
-use trine_agent::EngineKind;
+use trine_config::EngineKind;
 
 use super::statements::{Statement, StatementReader};
 use crate::failure::{CliResult, Failure};

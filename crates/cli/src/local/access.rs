@@ -8,9 +8,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use trine_agent::{Config, EngineKind, Secrets};
+use trine_config::{Config, EngineKind, Secrets};
 
-use crate::failure::{CliResult, Failure, error_chain};
+use crate::failure::{CliResult, Failure};
 
 /// How many links are followed in one path, as in the kernel.
 const MAX_LINKS: u32 = 40;
@@ -86,10 +86,7 @@ fn check_database(config: &Config) -> CliResult {
     let any = || "looking".to_owned();
     let notify = std::collections::BTreeMap::new();
     let secrets = Secrets { api_token: any(), superuser_password: any(), app_password: any(), notify };
-    trine_agent::database_spec(config, &secrets).map_err(|e| match &e {
-        trine_agent::AgentError::Engine(e) => Failure::failed(e.chain()),
-        _ => Failure::failed(error_chain(&e)),
-    })?;
+    trine_engine::database_spec(config, &secrets).map_err(|e| Failure::failed(e.chain()))?;
     if !Path::new("/dev/fuse").exists() {
         return Err(Failure::failed("a volume needs /dev/fuse, which does not exist here")
             .hint("load the kernel module fuse (modprobe fuse), or give this device to the container"));

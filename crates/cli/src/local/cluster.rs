@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde::{Deserialize, Serialize};
-use trine_agent::{CONFIG_FILE, Config};
+use trine_config::{CONFIG_FILE, Config};
 use trine_protocol::NodeName;
 
+use super::processes::{self, Component, Process};
 use crate::create::io_failure;
 use crate::failure::{CliResult, Exit, Failure, error_chain};
-
-use super::processes::{self, Component, Process};
 
 /// The file that makes a folder the folder of a local cluster.
 const RECORD_FILE: &str = "cluster.json";
@@ -290,8 +289,8 @@ fn close_inherited_files() {
 
 /// The token of a node's API.
 pub(crate) fn load_api_token(node: &LocalNode) -> CliResult<String> {
-    let path = node.dir.join(trine_agent::SECRETS_FILE);
-    trine_agent::Secrets::load(&path).map(|s| s.api_token).map_err(|e| Failure::failed(error_chain(&e)))
+    let path = node.dir.join(trine_config::SECRETS_FILE);
+    trine_config::Secrets::load(&path).map(|s| s.api_token).map_err(|e| Failure::failed(error_chain(&e)))
 }
 
 #[cfg(test)]

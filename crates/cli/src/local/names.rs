@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use toml::{Table, Value};
-use trine_agent::Ports;
+use trine_config::Ports;
 
 /// The DNS zone of local clusters. Nobody on the Internet can have a name below `.test`.
 const ZONE: &str = "trine.test";

@@ -1,15 +1,13 @@
 //! Checks that the ports are free, and finds the processes that use them.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::{fs, io};
 
-use trine_agent::{Config, Ports};
-
-use crate::failure::{CliResult, Failure, error_chain};
+use trine_config::{Config, Ports};
 
 use super::processes::{self, Process};
+use crate::failure::{CliResult, Failure, error_chain};
 
 /// Settings that move all ports up by the smallest multiple of 1000 at which they are free. Empty if the
 /// default ports are free, or if no others are.

@@ -6,13 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fmt;
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use trine_agent::CONFIG_FILE;
+use trine_config::CONFIG_FILE;
 
 /// A process, as it was when it was read from /proc.
 #[derive(Clone, Debug)]

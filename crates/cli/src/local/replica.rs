@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use toml::Table;
-use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE};
+use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE};
 
 use super::cluster::{LocalCluster, LocalNode, StartedAgent, load_api_token};
 use super::{down, mounts};

@@ -3,7 +3,7 @@
 mod shell;
 mod volume;
 
-use trine_agent::{Config, ConfigError, EngineKind};
+use trine_config::{Config, ConfigError, EngineKind};
 
 use crate::args::SqlArgs;
 use crate::failure::{CliResult, Failure};

@@ -1,14 +1,13 @@
 //! A database's own shell: how it is started, and how it connects.
 
 use std::ffi::OsString;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::{fs, io};
 
-use trine_agent::{Config, EngineKind};
+use trine_config::{Config, EngineKind};
 
 use crate::failure::{CliResult, Failure, error_chain};
 

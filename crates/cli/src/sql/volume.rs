@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use trine_agent::{Config, SECRETS_FILE, Secrets};
+use trine_config::{Config, SECRETS_FILE, Secrets};
 
 use super::shell::Shell;
 use crate::failure::{CliResult, Failure};

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio_util::sync::CancellationToken;
 use trine_api::{ApiError, Client, ReplicaReport, ReplicaState};
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_transport::{ReplicaAcceptor, ReplicaAcceptorError};
 
 use crate::{ReplicaHandle, ReplicaSettings, cluster_id_of};

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use trine_api::{ApiError, Client, ClientError, ErrorCode, ReplicaReport, ReplicaState};
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_platform::{Clock, CpuMeter, error_chain, shorten};
 
 use crate::{ReplicaCondition, ReplicaHandle, ReplicaPhase};

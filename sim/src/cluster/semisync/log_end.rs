@@ -1,5 +1,5 @@
 //! The numbers of positions in a log, and the epochs of a log. Same rules as in
-//! `crates/engine/src/mysql/log_end.rs` and `seal.rs`.
+//! `crates/engine-mysql/src/log_end.rs` and `seal.rs`.
 
 use trine_engine::{CopyId, EpochHistory, Fork};
 use trine_protocol::{Epoch, Position};

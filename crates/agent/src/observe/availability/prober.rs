@@ -12,12 +12,12 @@ use futures::stream::FuturesUnordered;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 use trine_availability::{ProbeOutcome, ProbeRecord};
+use trine_config::{ClientTls, MemberConfig};
 use trine_endpoint::{Destination, Permit};
-use trine_engine::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
 use trine_protocol::{ClusterState, NodeName};
 
-use crate::config::{ClientTls, MemberConfig};
 use crate::node::{Node, ProbeFailures};
 
 /// When a probe begins, in milliseconds after the beginning of a second. A write that takes longer than the

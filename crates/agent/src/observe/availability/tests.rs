@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_availability::{MinuteRecord, ProbeOutcome, ProbeRecord};
-use trine_engine::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_metrics::{Instrument, Reading};
 use trine_platform::{BoxStream, Listener};
 use trine_protocol::{OperatorRequest, ProblemKind};

@@ -1,7 +1,7 @@
 //! The metrics of the cluster, of consensus and of replication.
 
 use trine_api::{Health, NodeState, ReplicaState, ReplicaStatus, Status};
-use trine_engine::{Measurements, OffsetUnit};
+use trine_engine_core::{Measurements, OffsetUnit};
 
 use crate::node::Node;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trine_engine::{Measurements, ProcessState};
+use trine_engine_core::{Measurements, ProcessState};
 use trine_metrics::{Family, Gauge, MeasuredCounter};
 
 use super::cluster::flag;

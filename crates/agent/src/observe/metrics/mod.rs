@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use trine_api::Status;
-use trine_engine::Measurements;
+use trine_engine_core::Measurements;
 use trine_metrics::HostReader;
 use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::Moment;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use rustix::process::{Resource, getrlimit};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use trine_agent::{Config, NodeLock, SECRETS_FILE, Secrets, install_copy, load_store_keys};
+use trine_agent::{NodeLock, install_copy};
 use trine_clone::{CloneFolder, CloneSource, CloneStage};
+use trine_config::{Config, SECRETS_FILE, Secrets, load_store_keys};
 use trine_engine::EngineError;
 use trine_platform::{BootClock, Clock};
 use trine_store::{HoldScope, NewHold, RestoreTarget, StoreError};
@@ -96,7 +97,7 @@ async fn make_copy(config: &Config, job: RestoreJob, source: &CloneSource, key_f
     check_space(&config.dir, base_bytes.saturating_add(log_bytes(&job.plan).unwrap_or(0)))?;
     // The node's own engine lets the database's user pass through the node's folder.
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
-    trine_agent::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+    trine_engine::engine(config, &secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let (folder, work) = (CloneFolder::of_node(&config.dir), config.restore_dir());
     folder.create(source, &load_store_keys(key_file)?)?;
     unless_interrupted(lay_out(&job, &folder, source.hold.clone())).await?;
@@ -153,7 +154,7 @@ async fn lay_out(job: &RestoreJob, folder: &CloneFolder, hold: Option<String>) -
 /// Does what a restore does with the files of a base backup, in the mounted folder `work`.
 async fn replay(config: &Config, secrets: &Secrets, job: RestoreJob, work: &Path) -> CliResult {
     let engine =
-        trine_agent::engine_in(work, config, secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
+        trine_engine::engine_in(work, config, secrets, Arc::new(BootClock)).map_err(daemon::failure)?;
     let source = engine.enable_backups();
     let source =
         source.ok_or_else(|| Failure::wrong_use(format!("this version can't clone {}", engine.kind())))?;

@@ -4,7 +4,8 @@
 //! Only then does it move the old data and state aside. ADR 14 has the reasons.
 
 use serde_json::json;
-use trine_agent::{Config, IncarnationSwitch, RestoreOrigin, StoreConfig};
+use trine_agent::{IncarnationSwitch, RestoreOrigin};
+use trine_config::{Config, StoreConfig};
 use trine_platform::{BootClock, Clock};
 use trine_protocol::Position;
 use trine_store::{Descriptor, RestoreTarget, Store};

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use trine_agent::{CatalogView, Config, SECRETS_FILE, Secrets};
+use trine_agent::CatalogView;
+use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::{Engine, OffsetUnit};
 use trine_platform::BootClock;
 use trine_store::{Catalog, RestorePlan, RestoreTarget, Store};
@@ -122,7 +123,7 @@ impl RestoreJob {
     ) -> CliResult {
         let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
         // An engine of its own shares no file with the node's database.
-        let engine = trine_agent::engine_in(&folder.path, config, &secrets, Arc::new(BootClock));
+        let engine = trine_engine::engine_in(&folder.path, config, &secrets, Arc::new(BootClock));
         let engine = engine.map_err(daemon::failure)?;
         // A relative time means another time in each run.
         let same = match self.target {

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use trine_agent::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
+use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 
 use super::job::RestoreJob;
 use super::restore_into;

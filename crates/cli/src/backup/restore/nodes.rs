@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use trine_agent::{Config, IncarnationSwitch, NodeLock};
+use trine_agent::{IncarnationSwitch, NodeLock};
 use trine_clone::CloneFolder;
+use trine_config::Config;
 use trine_solo::SoloFolder;
 
 use crate::args::RestoreArgs;

@@ -1,0 +1,165 @@
+//! Runs a program to its end, with a deadline. Makes the initial data of a database.
+
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use tokio::time::{Instant, timeout, timeout_at};
+use trine_engine_core::EngineError;
+use trine_engine_core::common::files::{remove_file, remove_tree, sync_all};
+use trine_engine_core::guard::{blocking, process_tree};
+
+use super::spec::{DatabaseSpec, Program};
+
+/// How much of each output of a program is kept, in bytes.
+const MAX_OUTPUT: usize = 64 << 10;
+/// How long to wait for the rest of the output after a program has ended: a child of the program may keep the
+/// pipe open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// How a program ended.
+#[derive(Debug)]
+pub(super) struct ProgramOutput {
+    pub(super) status: ExitStatus,
+    /// The program's stdout, then its stderr, at most 64 KiB of each.
+    pub(super) output: String,
+}
+
+/// Why a program did not run to its end.
+#[derive(Debug)]
+pub(super) enum RunError {
+    Start(io::Error),
+    Deadline(String),
+}
+
+/// Kills the process group of a program when this value is dropped.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(pid) = self.0 {
+            let _ = kill_process_group(pid, Signal::KILL);
+        }
+    }
+}
+
+impl DatabaseSpec {
+    /// Runs a program as the database's user, with the database's environment, in `{run}`. The process group
+    /// of the program is killed at the deadline, when the future is dropped, and after the program has ended.
+    pub(super) async fn run(&self, program: &Program, deadline: Instant) -> Result<ProgramOutput, RunError> {
+        let mut command = Command::new(&program.path);
+        command.args(&program.args).env_clear().envs(self.env.iter().cloned());
+        command.current_dir(&self.placeholders.run).process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        self.account.configure_command(&mut command);
+        let mut child = command.spawn().map_err(RunError::Start)?;
+        let group = ProcessGroup(child.id().and_then(process_tree::pid));
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut pipes = (child.stdout.take(), child.stderr.take());
+        let mut status = None;
+        let finished = async {
+            let mut read = std::pin::pin!(async {
+                tokio::join!(read(pipes.0.as_mut(), &mut out), read(pipes.1.as_mut(), &mut err))
+            });
+            tokio::select! {
+                _ = &mut read => {
+                    status = Some(child.wait().await);
+                }
+                ended = child.wait() => {
+                    status = Some(ended);
+                    let _ = timeout(OUTPUT_TIMEOUT, read).await;
+                }
+            }
+        };
+        let late = timeout_at(deadline, finished).await.is_err();
+        drop(group);
+        let output = [out, err].concat();
+        let output = String::from_utf8_lossy(&output).into_owned();
+        match status {
+            Some(Ok(status)) => Ok(ProgramOutput { status, output }),
+            Some(Err(e)) if !late => Err(RunError::Start(e)),
+            _ => Err(RunError::Deadline(output)),
+        }
+    }
+
+    /// Makes the initial data in `{data}`: runs the `init` commands, and makes the result durable. The folder
+    /// must be missing or empty.
+    ///
+    /// # Errors
+    /// [`EngineError::Tool`] contains the command that failed and its output. [`EngineError::DiskFull`].
+    /// [`EngineError::IncompleteCopy`]: `{data}` is not empty, and stays as it is. After any other error
+    /// `{data}` is empty.
+    pub async fn initialise(&self) -> Result<(), EngineError> {
+        let data = &self.placeholders.data;
+        if fs::read_dir(data).is_ok_and(|mut d| d.next().is_some()) {
+            return Err(EngineError::IncompleteCopy { path: data.clone(), why: "it is not empty".into() });
+        }
+        self.prepare()?;
+        self.account.make_dir(data)?;
+        let deadline = Instant::now() + self.init_deadline;
+        for program in &self.init {
+            if let Err(e) = self.run_init(program, deadline).await {
+                let data = data.clone();
+                blocking(move || clear_folder(&data)).await?;
+                return Err(e);
+            }
+        }
+        sync_all(data).await
+    }
+
+    async fn run_init(&self, program: &Program, deadline: Instant) -> Result<(), EngineError> {
+        let name = program.path.display();
+        let failed = |output: String| Err(EngineError::Tool { tool: "database.init", output });
+        match self.run(program, deadline).await {
+            Ok(ended) if ended.status.success() => Ok(()),
+            Ok(ended) if ended.output.contains("No space left on device") => Err(EngineError::DiskFull {
+                path: self.placeholders.data.clone(),
+                what: format!("{name} could not write"),
+            }),
+            Ok(ended) => failed(format!("{name} ended with {}: {}", ended.status, last_lines(&ended.output))),
+            Err(RunError::Start(e)) => failed(format!("can't run {name}: {e}")),
+            Err(RunError::Deadline(output)) => {
+                failed(format!("{name} did not end within {:?}: {}", self.init_deadline, last_lines(&output)))
+            }
+        }
+    }
+}
+
+async fn read(from: Option<&mut (impl AsyncRead + Unpin)>, into: &mut Vec<u8>) {
+    let Some(from) = from else { return };
+    let mut piece = [0; 4096];
+    // Output beyond the limit is read and discarded, so that the program does not block on a full pipe.
+    while let Ok(n @ 1..) = from.read(&mut piece).await {
+        let room = MAX_OUTPUT.saturating_sub(into.len()).min(n);
+        into.extend_from_slice(piece.get(..room).unwrap_or_default());
+    }
+}
+
+/// The last lines of an output, joined to one line for an error.
+pub(super) fn last_lines(output: &str) -> String {
+    // The answer of a binary protocol also contains readable text.
+    let output: String = output
+        .chars()
+        .filter(|c| *c == '\n' || !c.is_control() && *c != char::REPLACEMENT_CHARACTER)
+        .collect();
+    let lines: Vec<&str> = output.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
+    let last = lines.get(lines.len().saturating_sub(4)..).unwrap_or_default().join("; ");
+    let cut = last.char_indices().rev().nth(499).map_or(0, |(i, _)| i);
+    let text = trine_platform::strip_os_error_codes(last.get(cut..).unwrap_or_default());
+    if text.is_empty() { "no output".to_owned() } else { text }
+}
+
+/// Removes everything in a folder.
+pub fn clear_folder(folder: &Path) -> Result<(), EngineError> {
+    let entries = fs::read_dir(folder).map_err(EngineError::io("read", folder))?;
+    for entry in entries {
+        let entry = entry.map_err(EngineError::io("read", folder))?;
+        let is_folder = entry.file_type().is_ok_and(|t| t.is_dir());
+        if is_folder { remove_tree(&entry.path())? } else { remove_file(&entry.path())? }
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The folders and files that every engine with a database process of its own has on a node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::account::Account;
+use super::identity_file::IdentityFile;
+use crate::EngineError;
+
+/// The maximum length of a unix socket's path in bytes. `sun_path` has one more byte for the terminating
+/// zero.
+const SOCKET_LIMIT: usize = 107;
+
+/// The folders and files below a node's folder. Each engine adds its own.
+#[derive(Clone, Debug)]
+pub struct DatabasePaths {
+    /// The node's folder, with all links resolved.
+    pub dir: PathBuf,
+    /// The data directory in use.
+    pub data: PathBuf,
+    /// The identity that the data in use must have.
+    pub identity: IdentityFile,
+    /// A new copy that is being made. A copy that is found here when the agent starts is removed.
+    pub fresh: PathBuf,
+    /// The previous copy, while it is being replaced.
+    pub old: PathBuf,
+    /// A data directory that is being adopted. It may be the only copy, so it is never removed.
+    pub adopting: PathBuf,
+    /// The settings files.
+    pub conf: PathBuf,
+    /// The agent's own sockets and locks.
+    pub run: PathBuf,
+    /// The files that the database's user needs at run time: sockets, credentials, certificates.
+    pub sockets: PathBuf,
+    /// What administrators on this machine need to log in as a superuser. Only the database's user and root
+    /// can enter this folder. It has none of the agent's credentials.
+    pub admin: PathBuf,
+    /// The working directory of the database's tools.
+    pub tools: PathBuf,
+    /// The database's log.
+    pub log: PathBuf,
+    /// The guard's log.
+    pub guard_log: PathBuf,
+}
+
+impl DatabasePaths {
+    /// Creates the folders that every operation needs. `longest_socket` is the longest path of a socket below
+    /// [`sockets`](Self::sockets).
+    pub fn prepare(dir: &Path, account: &Account, longest_socket: &Path) -> Result<Self, EngineError> {
+        fs::create_dir_all(dir).map_err(EngineError::io("make the folder", dir))?;
+        let dir = fs::canonicalize(dir).map_err(EngineError::io("find the folder", dir))?;
+        let below = |name: &str| dir.join(name);
+        let paths = Self {
+            data: below("data"),
+            identity: IdentityFile::new(&dir),
+            fresh: below("data.new"),
+            old: below("data.old"),
+            adopting: below("data.adopt"),
+            conf: below("conf"),
+            run: below("run"),
+            sockets: below("run/db"),
+            admin: below("run/sql"),
+            tools: below("run/tools"),
+            log: below("log/database.log"),
+            guard_log: below("log/guard.log"),
+            dir: dir.clone(),
+        };
+        let socket = paths.sockets.join(longest_socket);
+        if socket.as_os_str().len() > SOCKET_LIMIT {
+            return Err(EngineError::Config(format!(
+                "the path of the unix socket, {}, is longer than {SOCKET_LIMIT} bytes: use a folder with a \
+                 shorter path",
+                socket.display()
+            )));
+        }
+        for folder in [&paths.conf, &paths.run, &below("log")] {
+            fs::create_dir_all(folder).map_err(EngineError::io("make the folder", folder))?;
+        }
+        for folder in [&paths.sockets, &paths.admin, &paths.tools] {
+            account.make_dir(folder)?;
+        }
+        // The database's user must be able to reach its own folders, but must not see what else is in the
+        // node's folder.
+        if account.is_other() {
+            for folder in [&paths.dir, &paths.run, &paths.conf] {
+                account.allow_traversal(folder)?;
+            }
+            account.check_traversal(&paths.dir)?;
+        }
+        Ok(paths)
+    }
+
+    /// The folders in which only the processes and tools of the database work.
+    pub fn process_folders(&self) -> Vec<PathBuf> {
+        vec![
+            self.data.clone(),
+            self.fresh.clone(),
+            self.old.clone(),
+            self.adopting.clone(),
+            self.tools.clone(),
+        ]
+    }
+}

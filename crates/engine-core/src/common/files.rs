@@ -1,0 +1,58 @@
+//! Durable changes of files and folders, and their removal.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use crate::{EngineError, common::safe_fs};
+
+/// Makes the changes of a folder's entries durable: files that were created, renamed or removed.
+pub fn sync_dir(folder: &Path) -> Result<(), EngineError> {
+    let done = safe_fs::open_folder(folder).and_then(|folder| Ok(rustix::fs::fsync(folder)?));
+    done.map_err(EngineError::io("sync", folder))
+}
+
+/// Makes everything in a folder durable. Flushes the whole file system once, because a flush for each of
+/// thousands of small files takes seconds.
+pub async fn sync_all(folder: &Path) -> Result<(), EngineError> {
+    let folder = folder.to_owned();
+    crate::guard::blocking(move || sync_file_system(&folder)).await
+}
+
+/// Like [`sync_all`], for a thread that may block.
+pub fn sync_file_system(folder: &Path) -> Result<(), EngineError> {
+    let done = safe_fs::open_folder(folder).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
+    done.map_err(EngineError::io("sync", folder))
+}
+
+/// Removes a folder with its whole content. Does nothing when the folder does not exist.
+pub fn remove_tree(folder: &Path) -> Result<(), EngineError> {
+    match fs::remove_dir_all(folder) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(EngineError::io("remove", folder)(e)),
+        _ => Ok(()),
+    }
+}
+
+/// Removes a file. Does nothing when the file does not exist.
+pub fn remove_file(file: &Path) -> Result<(), EngineError> {
+    match safe_fs::remove(file) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(EngineError::io("remove", file)(e)),
+        _ => Ok(()),
+    }
+}
+
+/// Writes a whole file that every user can read. The write is atomic: the file has either the old or the new
+/// content. The write need not survive a power loss.
+pub fn write_readable(path: &Path, text: &str) -> Result<(), EngineError> {
+    safe_fs::write(path, text.as_bytes(), 0o644, None, false).map_err(EngineError::io("write", path))
+}
+
+/// Changes the owner of a tree. The top comes last, so the new owner can't change the tree meanwhile.
+pub fn give_tree(path: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        for child in fs::read_dir(path)? {
+            give_tree(&child?.path(), (uid, gid))?;
+        }
+    }
+    std::os::unix::fs::lchown(path, Some(uid), Some(gid))
+}

@@ -1,0 +1,148 @@
+//! Replaces an old copy of the data with a complete new copy.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+use super::files::{remove_file, remove_tree, sync_dir};
+use super::safe_fs;
+use crate::EngineError;
+
+/// While a copy is replaced that must be kept, this file has its inode and its next name. The name of its
+/// present folder does not tell it from the new copy.
+const KEEP_NOTE: &str = "keep-old-copy";
+
+/// Replaces the old copy with the complete new copy, and removes the old copy or moves it to `keep_old_as`.
+/// After a crash at any point, either one of the copies is in place, or [`finish_replacement`] puts one in
+/// place. All paths are folders in `dir`.
+pub fn replace_copy(
+    dir: &Path,
+    data: &Path,
+    fresh: &Path,
+    old: &Path,
+    keep_old_as: Option<&Path>,
+) -> Result<(), EngineError> {
+    plan_keeping(dir, data, keep_old_as)?;
+    install_copy(dir, data, fresh, old)?;
+    keep_old_copy(dir, fresh, old)?;
+    remove_tree(fresh)?;
+    remove_tree(old)
+}
+
+/// The first half of [`replace_copy`]: puts the new copy in place, durably. The old copy still exists.
+pub fn install_copy(dir: &Path, data: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
+    let failed = EngineError::io("move the new copy to", data);
+    remove_tree(old)?;
+    let done = match exchange(fresh, data) {
+        // The old copy is now at `fresh`.
+        Ok(()) => Ok(()),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => fs::rename(fresh, data),
+        Err(_) => fs::rename(data, old).and_then(|()| fs::rename(fresh, data)),
+    };
+    done.map_err(failed)?;
+    sync_dir(dir)
+}
+
+/// Before the copy `data` is replaced: notes durably that it is to be kept as `keep_as`, a folder in `dir`.
+pub fn plan_keeping(dir: &Path, data: &Path, keep_as: Option<&Path>) -> Result<(), EngineError> {
+    let Some(name) = keep_as.and_then(Path::file_name) else { return Ok(()) };
+    let Some(inode) = inode_of(data)? else { return Ok(()) };
+    let note = dir.join(KEEP_NOTE);
+    remove_file(&note)?;
+    let write = || {
+        let mut file = fs::File::create_new(&note)?;
+        writeln!(file, "{inode} {}", name.to_string_lossy())?;
+        file.sync_all()
+    };
+    write().map_err(EngineError::io("write", &note))?;
+    sync_dir(dir)
+}
+
+/// Carries out what [`plan_keeping`] has noted, if the old copy was replaced. Must be called before `fresh`
+/// or `old` is removed.
+pub fn keep_old_copy(dir: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
+    let note = dir.join(KEEP_NOTE);
+    let content = match safe_fs::read(&note) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read.map_err(EngineError::io("read", &note))?,
+    };
+    // No replacement has begun after a note that is incomplete.
+    if let Some((inode, name)) = String::from_utf8_lossy(&content).trim_end().split_once(' ') {
+        for from in [fresh, old] {
+            if inode_of(from)?.is_some_and(|found| inode.parse() == Ok(found)) {
+                let to = dir.join(name);
+                fs::rename(from, &to).map_err(EngineError::io("move the old copy to", &to))?;
+                sync_dir(dir)?;
+            }
+        }
+    }
+    remove_file(&note)?;
+    sync_dir(dir)
+}
+
+/// `None`: there is no such folder.
+fn inode_of(folder: &Path) -> Result<Option<u64>, EngineError> {
+    match fs::symlink_metadata(folder) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => Ok(Some(found.map_err(EngineError::io("read", folder))?.ino())),
+    }
+}
+
+/// Completes a [`replace_copy`] that a crash has interrupted. Called when the agent starts. The crash has
+/// left the old copy, the new copy, or both.
+pub fn finish_replacement(dir: &Path, data: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
+    finish_installation(dir, data, fresh, old)?;
+    remove_tree(fresh)?;
+    if data.exists() { remove_tree(old) } else { Ok(()) }
+}
+
+/// The first half of [`finish_replacement`]: puts one copy in place, if there is a complete one, and keeps
+/// the old copy if this was planned. Whatever is left of the others can be removed.
+pub fn finish_installation(dir: &Path, data: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
+    if !data.exists() && old.exists() {
+        // The old copy is moved away only when the new copy is complete.
+        let from = if fresh.exists() { fresh } else { old };
+        fs::rename(from, data).map_err(EngineError::io("move the copy to", data))?;
+        sync_dir(dir)?;
+    }
+    keep_old_copy(dir, fresh, old)
+}
+
+/// Exchanges two folders atomically. Not every file system supports this.
+fn exchange(a: &Path, b: &Path) -> io::Result<()> {
+    Ok(renameat_with(CWD, a, CWD, b, RenameFlags::EXCHANGE)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_crash_loses_an_old_copy_that_is_to_be_kept() {
+        type Steps = fn(&Path, &Path, &Path) -> io::Result<()>;
+        let crashes: [(Steps, _); 4] = [
+            (|_, _, _| Ok(()), ("data", None)),
+            (|data, fresh, _| exchange(fresh, data), ("fresh", Some("data"))),
+            (|data, _, old| fs::rename(data, old), ("fresh", Some("data"))),
+            (|data, fresh, old| fs::rename(data, old).and(fs::rename(fresh, data)), ("fresh", Some("data"))),
+        ];
+        for (steps, expected) in crashes {
+            let folder = tempfile::tempdir().unwrap();
+            let dir = folder.path();
+            let [data, fresh, old, kept] = ["data", "fresh", "old", "kept"].map(|name| dir.join(name));
+            for (copy, name) in [(&data, "data"), (&fresh, "fresh")] {
+                fs::create_dir(copy).unwrap();
+                fs::write(copy.join("of"), name).unwrap();
+            }
+            plan_keeping(dir, &data, Some(&kept)).unwrap();
+            steps(&data, &fresh, &old).unwrap();
+            finish_replacement(dir, &data, &fresh, &old).unwrap();
+            let of = |copy: &Path| fs::read_to_string(copy.join("of")).ok();
+            assert_eq!((of(&data).unwrap().as_str(), of(&kept).as_deref()), expected);
+            assert!(!fresh.exists() && !old.exists() && !dir.join(KEEP_NOTE).exists());
+        }
+    }
+}

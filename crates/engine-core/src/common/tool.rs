@@ -1,0 +1,165 @@
+//! Runs the tools of a database.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+
+use super::account::Account;
+use crate::EngineError;
+
+/// The environment of every process that is started. Only `PATH` comes from the agent's environment. Messages
+/// are in English.
+pub fn environment() -> Vec<(String, String)> {
+    let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/local/bin:/usr/bin:/bin".into());
+    [("PATH", path.as_str()), ("LC_ALL", "C"), ("LANG", "C"), ("HOME", "/")]
+        .map(|(k, v)| (k.to_owned(), v.to_owned()))
+        .to_vec()
+}
+
+/// Sets up a tool or a private run: it runs as the database's user, without the agent's priority, and the
+/// kernel kills it when the agent ends.
+pub fn configure_command(command: &mut Command, account: &Account) {
+    command.env_clear().envs(environment());
+    account.configure_command(command);
+}
+
+/// One of the database's tools, run as the database's user.
+pub struct Tool<'a> {
+    /// The path of the program.
+    pub program: PathBuf,
+    /// The user that runs it.
+    pub account: &'a Account,
+    /// The working directory. Processes that are found there later are killed.
+    pub workdir: &'a Path,
+}
+
+/// The output of a tool.
+pub struct ToolOutput {
+    /// Whether the tool has succeeded.
+    pub ok: bool,
+    /// The end of stdout and stderr together, in order of arrival.
+    pub text: String,
+    /// The end of stderr alone.
+    pub stderr: String,
+}
+
+impl ToolOutput {
+    /// The last lines of the output, for an error.
+    pub fn last_lines(&self) -> String {
+        let lines: Vec<&str> = self.text.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
+        lines.get(lines.len().saturating_sub(6)..).unwrap_or_default().join("\n")
+    }
+
+    /// Whether the output says that the disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        // The last text is the hint of the database after an incomplete write.
+        ["No space left on device", "Disk quota exceeded", "Check free disk space"]
+            .iter()
+            .any(|t| self.text.contains(t))
+    }
+}
+
+/// Kills a tool and all its children when dropped.
+struct ProcessGroup(Option<rustix::process::Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(pid) = self.0 {
+            let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
+        }
+    }
+}
+
+impl Tool<'_> {
+    /// Runs the tool to its end, and calls `line` for each line of its output. Dropping the future kills the
+    /// tool.
+    pub async fn run(
+        &self,
+        args: &[String],
+        mut line: impl FnMut(&str) + Send,
+    ) -> Result<ToolOutput, EngineError> {
+        let failed = EngineError::io("run", &self.program);
+        let mut child = match self.spawn(args) {
+            Ok(child) => child,
+            Err(e) => return Err(failed(e)),
+        };
+        let mut group = ProcessGroup(child.id().and_then(crate::guard::process_tree::pid));
+        let (Some(mut out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
+            return Err(failed(std::io::Error::other("no output")));
+        };
+        let (mut text, mut errors) = (String::new(), String::new());
+        let (mut of_out, mut of_err) = (LineSplitter::default(), LineSplitter::default());
+        let (mut from_out, mut from_err) = ([0; 4096], [0; 4096]);
+        let (mut out_open, mut err_open) = (true, true);
+        while out_open || err_open {
+            tokio::select! {
+                n = out.read(&mut from_out), if out_open => {
+                    let piece = decode(from_out.get(..n.unwrap_or(0)));
+                    out_open = !piece.is_empty();
+                    of_out.push(&piece, &mut line);
+                    append_output(&mut text, &piece);
+                }
+                n = err.read(&mut from_err), if err_open => {
+                    let piece = decode(from_err.get(..n.unwrap_or(0)));
+                    err_open = !piece.is_empty();
+                    of_err.push(&piece, &mut line);
+                    append_output(&mut text, &piece);
+                    append_output(&mut errors, &piece);
+                }
+            }
+        }
+        let status = child.wait().await.map_err(failed)?;
+        group.0 = None;
+        Ok(ToolOutput { ok: status.success(), text, stderr: errors })
+    }
+
+    fn spawn(&self, args: &[String]) -> std::io::Result<tokio::process::Child> {
+        let mut command = Command::new(&self.program);
+        command.args(args).current_dir(self.workdir).process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        configure_command(&mut command, self.account);
+        command.spawn()
+    }
+}
+
+/// How much of a tool's output is kept, in bytes.
+const MAX_OUTPUT: usize = 64 << 10;
+
+/// Reads a tool's output to its end. Returns the last part.
+pub async fn read_output(mut output: impl AsyncRead + Unpin) -> String {
+    let (mut text, mut bytes) = (String::new(), [0; 4096]);
+    while let Ok(length @ 1..) = output.read(&mut bytes).await {
+        append_output(&mut text, &decode(bytes.get(..length)));
+    }
+    text
+}
+
+fn decode(bytes: Option<&[u8]>) -> String {
+    String::from_utf8_lossy(bytes.unwrap_or_default()).replace('\r', "\n")
+}
+
+/// Appends `piece` to the kept output. Removes the beginning when the output is too long.
+fn append_output(text: &mut String, piece: &str) {
+    if text.len() > MAX_OUTPUT {
+        let cut = text.char_indices().map(|(i, _)| i).find(|&i| i >= MAX_OUTPUT / 2).unwrap_or(0);
+        text.drain(..cut);
+    }
+    text.push_str(piece);
+}
+
+/// Splits the output of one stream into lines. Holds the last line while it is incomplete.
+#[derive(Default)]
+struct LineSplitter(String);
+
+impl LineSplitter {
+    fn push(&mut self, piece: &str, line: &mut impl FnMut(&str)) {
+        self.0.push_str(piece);
+        while let Some(end) = self.0.find('\n') {
+            let rest = self.0.split_off(end + 1);
+            let whole = std::mem::replace(&mut self.0, rest);
+            line(whole.trim_end());
+        }
+    }
+}

@@ -1,0 +1,497 @@
+//! The core of the engines: what a database must be able to do for the rules of the cluster to hold.
+//!
+//! The trait [`Engine`] lists these operations. Each kind of database has a crate that implements the trait
+//! with the help of [`common`]. The [`guard`] is a small process that is the parent of the database. It kills
+//! the database when the lease ends.
+//!
+//! The agent calls an engine in a loop: it looks at the state and does the next step. The agent may drop any
+//! future of an engine at any time. Every operation can be started again after that, and after a SIGKILL of
+//! any process at any point.
+
+mod backup_source;
+mod commit_times;
+pub mod common;
+pub mod compare;
+mod container_error;
+mod error;
+pub mod fetched_backup;
+pub mod finding;
+pub mod guard;
+pub mod history;
+mod inspection;
+pub mod measurements;
+mod offset_unit;
+mod peers;
+mod replica;
+mod replication_stopped;
+mod sealed;
+pub mod transaction_number;
+mod verification;
+mod versions;
+mod writer_probe;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use trine_platform::BoxStream;
+pub use trine_protocol::{CopyState, SyncSetting};
+use trine_protocol::{Epoch, Moment, NodeName};
+
+pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
+pub use commit_times::CommitTimes;
+pub use container_error::ContainerError;
+pub use error::{EngineError, copy_state_after};
+pub use fetched_backup::FetchedBackup;
+pub use finding::{Finding, Severity};
+pub use history::{EpochHistory, Fork};
+pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
+pub use measurements::{ConnectionCounts, Measurements};
+pub use offset_unit::OffsetUnit;
+pub use peers::{PeerConnector, PeerRequest};
+pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
+pub use replication_stopped::ReplicationStopped;
+pub use sealed::Sealed;
+pub use verification::{Difference, Remedy, Verification};
+pub use versions::Versions;
+pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+
+/// A database under the agent's control.
+///
+/// Methods that return a `Result` can be called again after an error, a dropped future or a crash. Each
+/// method says what it expects. An engine makes no decisions: the agent decides on the epoch, on the upstream
+/// and on the time to stop.
+#[async_trait]
+pub trait Engine: Send + Sync + fmt::Debug + 'static {
+    /// The kind of database: `postgres`, `mysql`, `mariadb` or `volume`.
+    fn kind(&self) -> &'static str;
+
+    /// What the offsets of this database's positions count.
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    /// Whether [`Engine::rejoin`] only truncates the log, so that the copy is complete at every moment, also
+    /// after a crash. Such a rewind need not wait for an epoch to open: see [`trine_protocol::goal()`].
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
+    /// Connects this engine to the engines of the other nodes. Called once, before every other method. An
+    /// engine whose database connects to the other nodes by itself does not need this connection.
+    fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
+        drop(peers);
+    }
+
+    /// Enables backups, and returns the source for them. Called at most once, before
+    /// [`attach`](Self::attach). Without this call, the database keeps no log for a store. `None`: this
+    /// engine has no backups.
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        None
+    }
+
+    /// Uses the engine's folder for a read replica. Called at most once, and instead of all operations of a
+    /// node. The result outlives the engine. `None`: this engine has no read replicas.
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        None
+    }
+
+    /// Serves a stream that the engine of the node `from` has opened. Returns once the stream may be closed.
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        tracing::warn!(
+            %from,
+            ?request,
+            kind = self.kind(),
+            "this engine accepts no streams from other nodes"
+        );
+        drop(stream);
+    }
+
+    /// Checks that the database accepts the user's settings. Called before a new cluster has any data.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`] names the setting that the database does not accept.
+    async fn validate_settings(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Takes over or cleans up what an earlier agent has left. Called once when the agent starts, before any
+    /// other operation. Finds a guard that is still running, with its database. Kills database processes that
+    /// have no guard. Finishes or removes a clone that a crash has interrupted.
+    ///
+    /// # Errors
+    /// The node's folder can't be read or cleaned up.
+    async fn attach(&self) -> Result<ProcessState, EngineError>;
+
+    /// The current state of the database. Never takes longer than 300 ms, even when the database or a disk
+    /// hangs.
+    async fn inspect(&self) -> Inspection;
+
+    /// The identity of this node's copy, whether the database runs or not. `None`: there is no copy, or the
+    /// copy is too damaged to tell.
+    ///
+    /// # Errors
+    /// The copy can't be read.
+    async fn identity(&self) -> Result<Option<CopyId>, EngineError>;
+
+    /// Creates the first copy of the cluster's data. The copy appears in its place only once it is complete.
+    /// An existing copy is left as it is.
+    ///
+    /// # Errors
+    /// The copy can't be created. At most a temporary folder is left, which the next attempt removes.
+    async fn bootstrap(&self) -> Result<CopyId, EngineError>;
+
+    /// Adopts an existing data directory as the first copy of the cluster's data. The database in the
+    /// directory must have been shut down cleanly. The directory is moved into place when it is on the same
+    /// file system, and copied otherwise.
+    ///
+    /// # Errors
+    /// [`EngineError::AdoptRefused`] gives the reason. The directory is unchanged.
+    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError>;
+
+    /// Starts the database, always as a standby without an upstream, whatever it was before. Returns once the
+    /// database answers. When the database already runs, this method only waits until it answers.
+    ///
+    /// # Errors
+    /// - [`EngineError::StartFailed`]: the data may be damaged. The error contains the end of the database's
+    ///   log.
+    /// - [`EngineError::StartRefused`] or [`EngineError::Config`]: a new copy would not help.
+    /// - [`EngineError::NeedsRebuild`]: only a new copy helps.
+    /// - [`EngineError::NoCopy`] or [`EngineError::IncompleteCopy`]: there is no copy to start.
+    /// - [`EngineError::OtherCluster`]: the data of another cluster is in the place of this node's copy. The
+    ///   data is unchanged.
+    async fn start(&self) -> Result<(), EngineError>;
+
+    /// Seals this copy: cuts replication, makes sure that replication stays cut until the next
+    /// [`follow`](Self::follow), and only then reads the position of the data. Returns the proof, which
+    /// contains this position. Takes a few milliseconds when no upstream is connected.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`]; [`EngineError::WrongRole`] on a primary (stop or kill the database, start
+    /// it, then seal).
+    async fn seal(&self) -> Result<Sealed, EngineError>;
+
+    /// Promotes a sealed standby to the primary of `epoch`. Does nothing if the database already is this
+    /// primary. The promotion alone accepts nothing from clients: commits wait until
+    /// [`set_sync`](Self::set_sync) sets a rule.
+    ///
+    /// `sealed` proves that this copy was sealed. It must come from the latest [`seal`](Self::seal) of this
+    /// copy, and the copy must not have followed since.
+    ///
+    /// `epoch` must be higher than the copy's [`Inspection::timeline`]: the first epoch of a bootstrapped
+    /// cluster is 2.
+    ///
+    /// # Errors
+    /// The database is not the primary of exactly `epoch`: the agent must fence (kill) it.
+    async fn promote(
+        &self,
+        epoch: Epoch,
+        members: &BTreeSet<NodeName>,
+        sealed: Sealed,
+    ) -> Result<(), EngineError>;
+
+    /// On a primary: sets the members of the cluster. The primary keeps the log that these members still
+    /// need, and keeps no log for other nodes.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
+    async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
+
+    /// On a primary: the epochs that its log consists of. The agent sends this history to the nodes that
+    /// follow the primary.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
+    async fn history(&self) -> Result<EpochHistory, EngineError>;
+
+    /// On a running standby: starts to replicate the log of `upstream`. `history` is the history of that log.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], [`EngineError::OtherCluster`].
+    async fn follow(&self, upstream: &Upstream, history: &EpochHistory)
+    -> Result<FollowOutcome, EngineError>;
+
+    /// Rewinds this copy and follows `upstream`: removes the changes that `upstream` does not have, and saves
+    /// them in `kept/`. Stops the database and starts it again. Returns once the database answers and
+    /// streams, or tries to stream.
+    ///
+    /// # Errors
+    /// [`EngineError::NeedsRebuild`]: only a rebuild helps now. After any other error, try again.
+    async fn rejoin(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError>;
+
+    /// Removes the existing copy if the disk has no room for a new copy beside it. Returns true if the copy
+    /// was removed. Only for a standby whose copy is not needed: no sync rule in force names the node.
+    ///
+    /// # Errors
+    /// The copy can't be removed, or there is no space to save what only this copy has.
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    /// Copies the data of `upstream` anew beside the existing copy, and replaces the existing copy once the
+    /// new copy is complete. Stops the database only for the replacement. The old copy stays until then,
+    /// whatever fails. `stopped` proves that the old copy was cut off before any data is read from
+    /// `upstream`.
+    ///
+    /// # Errors
+    /// [`EngineError::ForeignData`]: the files in the place of the copy are not trine's, and stay there.
+    /// [`EngineError::DiskFull`], [`EngineError::OtherCluster`], or another reason why the copy can't be
+    /// made.
+    async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        stopped: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError>;
+
+    /// Like [`rebuild_from`](Self::rebuild_from), but the new copy is a base backup with the log from the
+    /// store. The log is replayed before the replacement. The copy keeps its epochs and begins none, so it
+    /// can follow a primary whose log contains its own.
+    ///
+    /// The caller makes sure that the log has all that the old copy has acknowledged.
+    ///
+    /// # Errors
+    /// Those of [`rebuild_from`](Self::rebuild_from), [`EngineError::RestoreFailed`], [`EngineError::Store`],
+    /// or [`EngineError::Unsupported`].
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        stopped: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let _ = (backup, stopped, progress);
+        Err(EngineError::Unsupported { operation: "restore a node of", kind: self.kind() })
+    }
+
+    /// On any running database: makes `setting` the sync rule that commits wait for. When this method
+    /// returns, every process of the running database uses the new rule.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or the change could not be confirmed: either the old or the new rule may
+    /// be in force.
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError>;
+
+    /// On the primary of `epoch`: makes one commit that waits for the sync rule, and writes `epoch` into the
+    /// data. Waits as long as the commit takes. A second call joins the commit that is under way.
+    ///
+    /// # Errors
+    /// [`EngineError::BarrierCancelled`] when somebody cancelled the wait: nothing is proven then.
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError>;
+
+    /// On a primary: asks the standbys to report their progress now, because clients wait for it. A later
+    /// inspection has the answers. Does nothing where the standbys report each change by themselves.
+    fn request_progress(&self) {}
+
+    /// On a primary: describes work of clients that a switchover would cut off. This is work that has run for
+    /// seconds, is not expected to end within a few more seconds, and does not exist on any other node. The
+    /// text is for the operator, who is asked to end the work. The switchover is cancelled because of it.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        // A switchover cuts off what still runs when its time limit is over.
+        Ok(None)
+    }
+
+    /// Does work in advance that would make a clean stop slow, while clients are still served. This step is
+    /// optional: nothing depends on it.
+    ///
+    /// # Errors
+    /// The error of the database.
+    async fn prepare_stop(&self) -> Result<(), EngineError>;
+
+    /// Stops the database cleanly. A primary first sends its whole log to its standbys. Succeeds when the
+    /// database is not running.
+    ///
+    /// # Errors
+    /// The database still runs: kill it.
+    async fn stop(&self) -> Result<(), EngineError>;
+
+    /// Stops a primary that another node is about to replace, as soon as a standby has everything that the
+    /// primary has written. Clients wait meanwhile. By default the same as [`stop`](Self::stop), which is
+    /// right for a database that stops quickly.
+    ///
+    /// # Errors
+    /// The database may still run: kill it.
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.stop().await
+    }
+
+    /// Kills the database at once. Never blocks. [`process`](Self::process) shows when no process of the
+    /// database is left.
+    fn kill(&self);
+
+    /// Arms the guard, or moves its deadline. The guard kills the database at `deadline` unless the deadline
+    /// is moved again before. Never blocks. A deadline only ever moves to a later time. A deadline that has
+    /// passed can't be taken back.
+    fn extend_deadline(&self, deadline: Moment);
+
+    /// The state of the database's processes, as the guard sees it. The end of the database shows within
+    /// milliseconds. [`ProcessState::Stopped`] means that no process of the database is left.
+    /// [`ProcessState::Hung`] never appears here, because only an inspection can detect it.
+    fn process(&self) -> watch::Receiver<ProcessState>;
+
+    /// Why the last database process ended or did not start, as far as known.
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    /// On a primary: whether it is time to compare the contents of the copies.
+    async fn is_verification_due(&self) -> bool {
+        false
+    }
+
+    /// On a primary: compares the contents of all copies, and reads at most `max_bytes_per_s` bytes a second.
+    /// A volume engine keeps the copies equal itself. It repairs a difference where most copies agree. For a
+    /// database that replicates by itself, nothing is changed. `progress` receives the progress. The
+    /// comparison does not reduce availability.
+    ///
+    /// # Errors
+    /// [`EngineError::Unsupported`]; [`EngineError::NotRunning`], [`EngineError::WrongRole`]; the comparison
+    /// was stopped before its end.
+    async fn verify(
+        &self,
+        max_bytes_per_s: Option<u64>,
+        progress: &watch::Sender<Verification>,
+    ) -> Result<(), EngineError> {
+        let _ = (max_bytes_per_s, progress);
+        Err(EngineError::Unsupported { operation: "compare the copies of", kind: self.kind() })
+    }
+
+    /// Finds what users have created or set in this node's running database and would want to change: things
+    /// that would be lost, would differ between nodes, or would delay a failover. On a primary everything is
+    /// checked, on a standby only the settings of that node. Takes at most 10 s, and changes nothing.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or an error of the database. In both cases nothing is known.
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        // Of a volume only the files are known: there is nothing to query.
+        Ok(Vec::new())
+    }
+
+    /// The versions that must be the same on all nodes, so that every node reads a copy in the same way.
+    async fn versions(&self) -> Versions {
+        Versions::default()
+    }
+
+    /// The figures of the running database, for the metrics. Called every 15 s. Takes at most 2 s, even when
+    /// the database or a disk hangs. `None`: the database does not run, does not answer, or has no figures.
+    async fn measure(&self) -> Option<Measurements> {
+        None
+    }
+
+    /// How long commits take on this primary. Called every 5 s while clients can write. Takes at most 2 s,
+    /// even when the database hangs or a standby is slow. `None`: the database is not a primary or does not
+    /// answer, or only the clients' commits are measured and there were none since the last call.
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        None
+    }
+
+    /// Why the running database refuses clients that use the password configured on this node. `None`: no
+    /// refusal is known.
+    async fn client_login_error(&self) -> Option<String> {
+        None
+    }
+
+    /// The client that checks whether a writer endpoint serves this kind of database. `None`: there is no
+    /// such client.
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        None
+    }
+
+    /// Opens a client connection to the database on this node, for the endpoints.
+    ///
+    /// # Errors
+    /// The database accepts no connection now.
+    async fn connect(&self) -> std::io::Result<BoxStream>;
+
+    /// Checks that a connection to the database of another node can be opened. Does not log in. Takes as long
+    /// as the network takes: the caller sets the deadline.
+    ///
+    /// # Errors
+    /// The error of the operating system.
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()>;
+}
+
+/// The identity of a cluster's data. All copies that were made from each other have the same identity
+/// (PostgreSQL: the system identifier).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct CopyId(pub u64);
+
+impl From<CopyId> for String {
+    fn from(id: CopyId) -> Self {
+        id.0.to_string()
+    }
+}
+
+impl TryFrom<String> for CopyId {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(s: String) -> Result<Self, Self::Error> {
+        s.parse().map(Self)
+    }
+}
+
+impl fmt::Display for CopyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The result of an adoption.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AdoptionResult {
+    /// The identity of the data.
+    pub identity: CopyId,
+    /// The timeline of the data. The first epoch of the cluster must be higher.
+    pub timeline: u64,
+    /// Notes for the operator: settings that were not taken over, and why.
+    pub notes: Vec<String>,
+}
+
+/// The node that a standby replicates the log from.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Upstream {
+    /// The name of the node. The node's certificate must have the same name.
+    pub node: NodeName,
+    /// The address at which the node's database listens.
+    pub address: SocketAddr,
+}
+
+/// The result of an attempt to follow.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum FollowOutcome {
+    /// The standby streams.
+    Streaming,
+    /// The standby is set up, and streams as soon as the upstream accepts it. [`Inspection::receiver_error`]
+    /// says what is in the way. Check again later.
+    Connecting,
+    /// This copy has changes that the upstream does not have: a rewind is needed ([`Engine::rejoin`]).
+    Diverged(String),
+    /// The upstream no longer has the log that this copy needs next: a rebuild is needed
+    /// ([`Engine::rebuild_from`]).
+    TooFarBehind(String),
+}
+
+/// The progress of a long operation.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The current phase, for people: `copying`, `rewinding`, …
+    pub phase: String,
+    /// The bytes done in this phase.
+    pub done: u64,
+    /// The total bytes of this phase, if known.
+    pub total: Option<u64>,
+}

@@ -1,0 +1,237 @@
+//! Backups to the store, and restores.
+//!
+//! | file | what |
+//! |---|---|
+//! | `log_file.rs`, `log_reader.rs` | the transactions in one file of the binary log, and in all its files |
+//! | `expiry.rs` | keeps the files that the store lacks |
+//! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
+//! | `recover.rs`, `relay_writer.rs` | the replay, by the database's own applier |
+//! | `replica.rs` | a read replica, which replays the log as it arrives |
+//! | `rebuild.rs` | a new copy of a node from the store |
+//! | `check.rs` | checks the tables of a restored copy |
+//! | `testing.rs` | log files for unit tests |
+//!
+//! An offset is the number of a transaction (`log_end.rs`). Each node has its own files and its own bytes for
+//! a transaction, but the same number. So any node can go on where another one has stopped.
+
+mod check;
+mod expiry;
+mod folder;
+mod log_file;
+mod log_reader;
+mod rebuild;
+mod recover;
+mod relay_writer;
+mod replica;
+mod snapshot;
+#[cfg(test)]
+mod testing;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::time::timeout;
+use trine_engine_core::common::files::{remove_file, remove_tree};
+use trine_engine_core::guard::blocking;
+use trine_engine_core::{BackupSource, EngineError, LogRead, Snapshot};
+use trine_protocol::{Epoch, Position};
+use trine_store::{LogHistory, LogReader};
+
+use super::dialect::{Dialect, GtidSet};
+use super::log_end;
+use super::paths::own;
+use super::session::MysqlSession;
+use super::state::Mysql;
+use log_file::LogFormat;
+use log_reader::{BinlogReader, LogRequest};
+
+pub(super) use replica::MysqlReplica;
+
+/// How long the commit that a new log in the store begins with may wait for the standbys.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The backups of MariaDB or MySQL on this node.
+#[derive(Debug)]
+pub(super) struct MysqlBackups {
+    mysql: Arc<Mysql>,
+    /// The connections for short statements, each with the id of its database's process.
+    idle: Mutex<Vec<(u32, MysqlSession)>>,
+    reader: Arc<Mutex<BinlogReader>>,
+    /// Held while the folder of a snapshot is in use.
+    scratch_lock: Arc<AsyncMutex<()>>,
+    /// When this node last read events that belong to no transaction of the cluster, in milliseconds since
+    /// the Unix epoch. 0: never.
+    foreign_events_ms: AtomicU64,
+}
+
+impl MysqlBackups {
+    pub(super) fn new(mysql: Arc<Mysql>) -> Self {
+        Self {
+            mysql,
+            idle: Mutex::default(),
+            reader: Arc::default(),
+            scratch_lock: Arc::default(),
+            foreign_events_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns a connection with the id of its database's process. The engine's own connections belong to
+    /// another runtime.
+    async fn session(&self) -> Result<(u32, MysqlSession), EngineError> {
+        let process = self.mysql.database_pid()?;
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        match idle.filter(|(of, _)| *of == process) {
+            Some(idle) => Ok(idle),
+            None => Ok((process, self.mysql.new_session().await?)),
+        }
+    }
+
+    fn return_session(&self, process: u32, session: MysqlSession) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((process, session));
+    }
+
+    /// The number of the last transaction that this node has applied or written.
+    async fn own_end(&self) -> Result<u64, EngineError> {
+        let (process, mut session) = self.session().await?;
+        let end = self.mysql.log_end(&mut session).await?.number;
+        self.return_session(process, session);
+        Ok(end)
+    }
+
+    async fn log_format(&self, session: &mut MysqlSession) -> Result<LogFormat, EngineError> {
+        const ACTION: &str = "report which transactions its log lacks";
+        match self.mysql.config.dialect {
+            Dialect::MariaDb => Ok(LogFormat::MariaDb),
+            Dialect::MySql => {
+                let text: String = session.value(ACTION, "select @@global.gtid_purged").await?;
+                let purged = GtidSet::parse(&text).map_err(|_| EngineError::Unreadable { action: ACTION })?;
+                Ok(LogFormat::MySql { purged })
+            }
+        }
+    }
+
+    /// Fails if this copy's numbers may stand for other transactions than the primary's numbers. The check
+    /// holds for all that was read before it.
+    async fn check_not_diverged(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        let mysql = &self.mysql;
+        let reset = || Some("somebody has reset its binary log".to_owned());
+        let why = match mysql.leading() {
+            Some(_) if mysql.is_own_log_reset(session).await? => reset(),
+            Some(_) => None,
+            None if mysql.is_log_reset(session).await? => reset(),
+            None => mysql.errant_transactions(session).await?,
+        };
+        why.map_or(Ok(()), |why| Err(EngineError::BackupFailed(format!("this copy can't be used: {why}"))))
+    }
+
+    /// Removes the folder of a snapshot that has ended, also that of an earlier agent.
+    async fn remove_scratch(&self) {
+        let Ok(unused) = self.scratch_lock.clone().try_lock_owned() else { return };
+        let scratch = self.scratch();
+        let remove = move || {
+            let _unused = unused;
+            remove_tree(&scratch)
+        };
+        if let Err(error) = blocking(remove).await {
+            tracing::debug!(error = error.chain(), "can't remove the copy that a base backup was made from");
+        }
+    }
+}
+
+#[async_trait]
+impl BackupSource for MysqlBackups {
+    async fn log_end(&self) -> Result<Position, EngineError> {
+        self.mysql.must_be_primary("read the end of the log")?;
+        Ok(log_end::position(self.own_end().await?))
+    }
+
+    /// The log in the store begins with the last transaction. So it is not empty in an idle cluster.
+    async fn checkpoint(&self) -> Result<u64, EngineError> {
+        const ACTION: &str = "begin the log in the store";
+        let epoch = self.mysql.must_be_primary(ACTION)?;
+        let (history, end) = (LogHistory { earlier: Vec::new(), epoch }, self.own_end().await?);
+        if log_end::epoch_of(end) != epoch {
+            return Err(EngineError::BackupFailed(format!("its log does not end in its epoch {epoch}")));
+        }
+        if self.read_log(&history, end - 1, end).await? != LogRead::Gone {
+            return Ok(end - 1);
+        }
+        let (_, mut session) = self.session().await?;
+        let commit = timeout(COMMIT_TIMEOUT, session.run(ACTION, &self.mysql.mark_statement(epoch))).await;
+        commit.map_err(|_| EngineError::Timeout(ACTION))??;
+        Ok(self.own_end().await?.saturating_sub(1))
+    }
+
+    async fn read_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<LogRead, EngineError> {
+        let (process, mut session) = self.session().await?;
+        let end = self.mysql.log_end(&mut session).await?.number;
+        if end <= from {
+            self.return_session(process, session);
+            return Ok(LogRead::NotYet);
+        }
+        let (data, format) = (self.mysql.paths.data.clone(), self.log_format(&mut session).await?);
+        let request = LogRequest { data, process, format, history: history.clone(), from, to, end };
+        let reader = self.reader.clone();
+        let read =
+            blocking(move || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&request)).await;
+        let found = read.map_err(EngineError::io("read the binary log in", &self.mysql.paths.data))?;
+        self.check_not_diverged(&mut session).await?;
+        self.return_session(process, session);
+        if found.has_foreign_events {
+            tracing::warn!(
+                "the binary log has events that belong to no transaction of the cluster, such as those of \
+                 another gtid_domain_id: later times need a new base backup"
+            );
+            self.foreign_events_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
+        }
+        Ok(found.log)
+    }
+
+    async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError> {
+        let kept = self.set_expiry(from).await;
+        self.remove_scratch().await;
+        kept
+    }
+
+    async fn restore_blocker(&self) -> Option<String> {
+        self.table_without_backup().await
+    }
+
+    async fn last_replay_barrier(&self) -> Option<u64> {
+        Some(self.foreign_events_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
+    }
+
+    async fn snapshot(&self, after: Position, rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {
+        Ok(Box::new(self.make_snapshot(after, rate).await?))
+    }
+
+    async fn recover(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        self.mysql.recover(folder, log, progress).await?;
+        // A new cluster begins a new log.
+        remove_file(&folder.join(own::COPIED_TO))
+    }
+
+    async fn take_over(
+        &self,
+        folder: &Path,
+        log: LogReader,
+        _epoch: Epoch,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        self.mysql.recover(folder, log, progress).await?;
+        self.mysql.install_recovered(folder).await
+    }
+
+    async fn check_restored(&self, folder: &Path) -> Result<Vec<&'static str>, EngineError> {
+        self.mysql.check_restored(folder).await
+    }
+}

@@ -1,0 +1,250 @@
+//! Replays the log from the store onto a base backup.
+//!
+//! The database's own applier replays the log, as on a standby. So a restore handles all that a standby
+//! handles: DDL, XA, accounts, and transactions of any size. The applier gets the log up to the target and
+//! nothing after it. The database runs without a binary log and without clients, so nothing else takes a
+//! GTID.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::time::sleep;
+use trine_engine_core::EngineError;
+use trine_engine_core::common::adoption::Adoption;
+use trine_engine_core::common::files::{give_tree, remove_file, sync_all};
+use trine_engine_core::common::{safe_fs, startup};
+use trine_store::LogReader;
+
+use super::relay_writer::{RelayWriter, describe, file_name};
+use crate::dialect::Dialect;
+use crate::dialect::mariadb::last_in_list;
+use crate::paths::own;
+use crate::session::{MysqlSession, USER, column};
+use crate::state::Mysql;
+
+const ACTION: &str = "replay the log";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long an applier may have nothing to do before the target counts as missed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// No node has this `server_id`, so the applier skips no event as its own.
+pub(super) const SERVER_ID: &str = "--server-id=4294967294";
+
+/// The arguments for the replay. The clean stop at the end makes all commits durable.
+const ARGUMENTS: [&str; 5] = [
+    SERVER_ID,
+    "--relay-log=received",
+    "--event-scheduler=OFF",
+    "--read-only=OFF",
+    "--innodb-flush-log-at-trx-commit=0",
+];
+
+/// How many threads of the applier have work.
+const BUSY_APPLIERS: &str = "select count(*) from information_schema.processlist where user = 'system user' \
+    and coalesce(state, '') not like '%has read all relay log%' \
+    and coalesce(state, '') <> 'Waiting for an event from Coordinator'";
+
+/// How a database replays a relay log of the channel `restore`.
+pub(super) struct Applier {
+    pub(super) arguments: &'static [&'static str],
+    /// Forgets the primary of the node that the base backup is from.
+    pub(super) reset: &'static str,
+    /// Names the first file: the text before the name, and the text after it.
+    pub(super) change: (&'static str, &'static str),
+    pub(super) start: &'static str,
+    pub(super) status: &'static str,
+    pub(super) finish: [&'static str; 2],
+}
+
+const MARIADB: Applier = Applier {
+    // Without links, `data directory` is ignored. The old cluster may still use that folder.
+    arguments: &["--slave-parallel-threads=0", "--skip-symbolic-links"],
+    reset: "do 0",
+    change: (
+        "change master 'restore' to master_host = 'none', master_use_gtid = no, relay_log_file = '",
+        "', relay_log_pos = 4",
+    ),
+    start: "start slave 'restore' sql_thread",
+    status: "show slave 'restore' status",
+    finish: ["stop slave 'restore'", "reset slave 'restore' all"],
+};
+
+const MYSQL: Applier = Applier {
+    arguments: &["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--replica-parallel-workers=1"],
+    reset: "reset replica all",
+    change: (
+        "change replication source to source_host = 'none', relay_log_file = '",
+        "', relay_log_pos = 4 for channel 'restore'",
+    ),
+    start: "start replica sql_thread for channel 'restore'",
+    status: "show replica status for channel 'restore'",
+    finish: ["stop replica", "reset replica all"],
+};
+
+impl Mysql {
+    pub(super) async fn recover(
+        &self,
+        data: &Path,
+        log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        if let Some(owner) = self.account.owner() {
+            give_tree(data, owner).map_err(EngineError::io("change the owner of", data))?;
+        }
+        // The base backup has the old cluster's password. The file sets this cluster's, without a GTID.
+        self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;
+        let mut server = self.start_private_run(data, &self.replay_arguments())?;
+        let (socket, private_log) = (self.paths.private_socket(), self.private_log());
+        let open = || MysqlSession::open(&socket, self.info(), USER, &self.config.superuser_password);
+        let mut session = startup::private_session(&mut server, &private_log, POLL_INTERVAL, open).await?;
+        if let Err(error) = self.replay(&mut session, data, log, progress).await {
+            // The caller removes the folder, so nothing may write to it any more.
+            let _ = server.kill().await;
+            return Err(error);
+        }
+        drop(session);
+        startup::stop_private_run(&mut server, Signal::TERM, &private_log).await?;
+        remove_file(&socket)?;
+        remove_relay_logs(data)?;
+        // Only the copy of a cluster is adopted with its database `trine`.
+        self.account.write(&data.join(own::IDENTITY), format!("{}\n", self.config.identity).as_bytes())
+    }
+
+    /// Makes the result of [`recover`](Self::recover) this node's copy. Like a copy from another node, it has
+    /// its position and its epochs, and no binary log.
+    pub(super) async fn install_recovered(&self, data: &Path) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        sync_all(data).await?;
+        Adoption::resume(data, &self.paths.adopting, (self.copy_state(), &self.paths.data))?;
+        let adoption = Adoption::begin(&self.account, data, &self.paths.adopting, &self.paths.fresh)?;
+        self.forget_epochs()?;
+        self.paths.identity.replace(self.config.identity, || adoption.complete(&self.paths.data))
+    }
+
+    pub(super) fn applier(&self) -> &'static Applier {
+        match self.config.dialect {
+            Dialect::MariaDb => &MARIADB,
+            Dialect::MySql => &MYSQL,
+        }
+    }
+
+    /// The user's settings come first: some data can't be read without them. They are `loose`,
+    /// because a private run lacks the plugins that some of them belong to.
+    pub(super) fn replay_arguments(&self) -> Vec<String> {
+        let mut all: Vec<String> =
+            self.config.parameters.iter().map(|(k, v)| format!("--loose-{k}={v}")).collect();
+        all.extend(ARGUMENTS.iter().chain(self.applier().arguments).map(|&argument| argument.to_owned()));
+        if self.config.dialect == Dialect::MySql {
+            all.push("--super-read-only=OFF".to_owned());
+        }
+        all.push(format!("--tmpdir={}", self.paths.tools.display()));
+        all.push(format!("--init-file={}", self.paths.init_file().display()));
+        all
+    }
+
+    async fn replay(
+        &self,
+        session: &mut MysqlSession,
+        data: &Path,
+        mut log: LogReader,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), EngineError> {
+        let (applier, base) = (self.applier(), self.base_end(session, data).await?);
+        if !(log.from..=log.to).contains(&base) {
+            return Err(EngineError::RestoreFailed(format!(
+                "the base backup ends with the transaction {}, which is not in its log from {} to {}: use \
+                 another base backup",
+                describe(base),
+                describe(log.from),
+                describe(log.to)
+            )));
+        }
+        session.run(ACTION, applier.reset).await?;
+        let mut writer =
+            RelayWriter::new(data, self.account.owner(), self.config.dialect, log.history.clone(), base);
+        let mut counted = log.from;
+        while let Some(batch) = log.next_transactions().await? {
+            writer.add(&batch)?;
+            progress(batch.transactions.iter().filter(|t| t.number > counted).count() as u64);
+            counted = batch.transactions.last().map_or(counted, |last| last.number);
+        }
+        if writer.finish(log.to)? {
+            session.run(ACTION, &[applier.change.0, &file_name(1), applier.change.1].concat()).await?;
+            session.run(ACTION, applier.start).await?;
+            self.wait_for_target(session, base, log.to).await?;
+            for statement in applier.finish {
+                session.run(ACTION, statement).await?;
+            }
+            let reached = self.log_end(session).await?.number;
+            if reached != log.to {
+                return Err(missed(reached, log.to, "the base backup and the log do not fit together"));
+            }
+        }
+        // The first primary of the new cluster may have the `server_id` that has created an event. It would
+        // then leave the event disabled.
+        self.enable_events(session).await
+    }
+
+    /// The last transaction in the base backup.
+    pub(super) async fn base_end(&self, session: &mut MysqlSession, data: &Path) -> Result<u64, EngineError> {
+        if self.config.dialect == Dialect::MySql {
+            return Ok(self.log_end(session).await?.number);
+        }
+        let path = data.join(own::COPIED_TO);
+        let text = safe_fs::read_to_string(&path).map_err(EngineError::io("read", path))?;
+        last_in_list(&text).map(|end| end.number).map_err(EngineError::RestoreFailed)
+    }
+
+    /// Waits until the applier has applied at least `target`.
+    async fn wait_for_target(
+        &self,
+        session: &mut MysqlSession,
+        base: u64,
+        target: u64,
+    ) -> Result<(), EngineError> {
+        let [_, is_running, ..] = self.info().replication_status_columns;
+        let mut busy_at = self.clock.now();
+        loop {
+            let status = session.row(ACTION, self.applier().status).await?;
+            let text = |name: &str| status.as_ref().and_then(|row| column::<String>(row, name));
+            let reached = self.log_end(session).await?.number.max(base);
+            if reached >= target {
+                return Ok(());
+            }
+            if text(is_running).as_deref() != Some("Yes") {
+                // MySQL has the reason only in its log.
+                let log = safe_fs::read_to_string(&self.private_log()).unwrap_or_default();
+                let logged = log.lines().rfind(|line| line.contains("[ERROR]") && line.contains("Worker "));
+                let why = logged.map(str::to_owned).or(text("Last_SQL_Error")).unwrap_or_default();
+                return Err(missed(reached, target, &why));
+            }
+            if session.value::<u64>(ACTION, BUSY_APPLIERS).await? > 0 {
+                busy_at = self.clock.now();
+            } else if self.clock.now().since(busy_at) > IDLE_TIMEOUT {
+                return Err(missed(reached, target, "the database has skipped transactions"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn missed(reached: u64, target: u64, why: &str) -> EngineError {
+    EngineError::RestoreFailed(format!(
+        "the replay has ended at {}, not at the target {}: {why}. Check [engine.parameters], or restore to \
+         an earlier position, or to a time after a later base backup",
+        describe(reached),
+        describe(target)
+    ))
+}
+
+/// Removes the empty relay log that MySQL creates for its default channel.
+fn remove_relay_logs(data: &Path) -> Result<(), EngineError> {
+    for entry in fs::read_dir(data).map_err(EngineError::io("read", data))?.flatten() {
+        if entry.file_name().to_string_lossy().starts_with("received.") {
+            remove_file(&entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,233 @@
+//! Makes a consistent copy of the data on this node's disk, from which a base backup is read.
+//!
+//! Only the databases' own tools can copy InnoDB while it runs: `mariadb-backup`, and MySQL's `clone`. They
+//! give the files in no fixed order, but an incremental backup compares them in the order of their names.
+
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_engine_core::EngineError;
+use trine_engine_core::common::files::remove_tree;
+use trine_engine_core::common::kept_log::free_space;
+use trine_engine_core::common::safe_fs;
+use trine_engine_core::common::tool::Tool;
+use trine_engine_core::guard::blocking;
+use trine_protocol::Position;
+
+use super::MysqlBackups;
+use super::folder::FolderSnapshot;
+use crate::copy::{POSITION_FILES, folder_size, parse_position, remove_isl_files};
+use crate::dialect::Dialect;
+use crate::dialect::mariadb::last_in_list;
+use crate::log_end::{LogEnd, epoch_of};
+use crate::paths::own;
+use crate::session::{MysqlSession, NO_SUCH_THREAD, USER, literal};
+
+/// How often a standby is asked how far it has applied the log.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a standby may take to apply the log that the primary had when the backup began.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
+/// The copy leaves this many bytes of the disk free. A full disk would end the database.
+const RESERVE_BYTES: u64 = 512 << 20;
+/// How often the free space is looked at during the copy.
+const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+/// The extensions of the files with rows that a clone leaves out: MyISAM, CSV and ARCHIVE.
+const NOT_CLONED: [&str; 3] = ["MYD", "CSV", "ARZ"];
+
+impl MysqlBackups {
+    /// The folder of the copy.
+    pub(super) fn scratch(&self) -> PathBuf {
+        self.mysql.paths.tools.join("backup")
+    }
+
+    pub(super) async fn make_snapshot(
+        &self,
+        after: Position,
+        rate: u64,
+    ) -> Result<FolderSnapshot, EngineError> {
+        if let Some(why) = self.table_without_backup().await {
+            return Err(EngineError::BackupFailed(why));
+        }
+        let before = self.catch_up(after).await?;
+        let lock = self.scratch_lock.clone().lock_owned().await;
+        let (scratch, data) = (self.scratch(), self.mysql.paths.data.clone());
+        let old = scratch.clone();
+        let size = blocking(move || remove_tree(&old).map(|()| folder_size(&data))).await?;
+        self.check_space(size)?;
+        // The same process answers after the copy. So the database was not replaced meanwhile.
+        let (process, mut session) = self.session().await?;
+        let applied = tokio::select! {
+            applied = self.copy(&scratch, before, rate, &mut session) => applied?,
+            error = self.wait_for_full_disk() => {
+                self.end_clone().await?;
+                return Err(error);
+            }
+        };
+        // Such a table may have been created since the first look.
+        if let Some(why) = self.table_without_backup().await {
+            return Err(EngineError::BackupFailed(why));
+        }
+        self.check_not_diverged(&mut session).await?;
+        self.return_session(process, session);
+        // The backup needs no transaction that it has applied. But with the last one, its log is never empty.
+        FolderSnapshot::open(scratch, applied.start.saturating_sub(1)..applied.end, lock).await
+    }
+
+    /// Waits until this node has applied the log up to `after`. Returns the end of its log.
+    async fn catch_up(&self, after: Position) -> Result<u64, EngineError> {
+        let clock = &self.mysql.clock;
+        let began = clock.now();
+        loop {
+            let end = self.own_end().await?;
+            if epoch_of(end) == after.epoch && end >= after.offset {
+                return Ok(end);
+            }
+            if epoch_of(end) > after.epoch || clock.now().since(began) > CATCH_UP_TIMEOUT {
+                return Err(EngineError::BackupFailed("this node does not catch up with the primary".into()));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Checks that the disk has room for `size` more bytes.
+    fn check_space(&self, size: u64) -> Result<(), EngineError> {
+        let folder = &self.mysql.paths.tools;
+        let (needed, free) = (size.saturating_add(RESERVE_BYTES), free_space(folder)?);
+        if needed <= free {
+            return Ok(());
+        }
+        Err(EngineError::BackupFailed(format!(
+            "a base backup needs room for a copy of the data, but {} has only {} of {} MiB free: free some \
+             space, or enlarge the disk",
+            folder.display(),
+            free >> 20,
+            needed >> 20
+        )))
+    }
+
+    async fn wait_for_full_disk(&self) -> EngineError {
+        loop {
+            sleep(SPACE_INTERVAL).await;
+            if let Err(error) = self.check_space(0) {
+                return error;
+            }
+        }
+    }
+
+    /// MySQL goes on with a clone although its client has left.
+    async fn end_clone(&self) -> Result<(), EngineError> {
+        const ACTION: &str = "end the copy for a base backup";
+        let (_, mut session) = self.session().await?;
+        let list = self.mysql.info().process_list;
+        let asked = format!("select id from {list} where user = '{USER}' and info like 'clone local %'");
+        for id in session.rows(ACTION, &asked).await?.iter().filter_map(|row| row.get_opt::<u64, _>(0)?.ok())
+        {
+            session.run_ignoring(ACTION, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the copy. Returns the lowest and the highest number that its last transaction may have. `before`
+    /// is the end of the log before the copy.
+    async fn copy(
+        &self,
+        to: &Path,
+        before: u64,
+        rate: u64,
+        session: &mut MysqlSession,
+    ) -> Result<Range<u64>, EngineError> {
+        let mysql = &self.mysql;
+        match mysql.config.dialect {
+            Dialect::MariaDb => {
+                self.run_mariadb_backup(to, rate).await?;
+                let last = copied_to(to, session).await?;
+                mysql.account.write(&to.join(own::COPIED_TO), format!("{}\n", last.text).as_bytes())?;
+                Ok(last.number..last.number)
+            }
+            Dialect::MySql => {
+                // The session is not one of the agent's own, so a seal may end it.
+                let (socket, password) = (mysql.paths.socket(), &mysql.config.superuser_password);
+                let mut cloning = MysqlSession::open(&socket, mysql.info(), USER, password).await?;
+                // A rebuild sets its own limit.
+                let limit = format!("set global clone_max_data_bandwidth = {}", rate >> 20);
+                cloning.run("limit the copy for a base backup", &limit).await?;
+                let clone = format!("clone local data directory = {}", literal(&to.display().to_string()));
+                cloning.run("copy its data for a base backup", &clone).await?;
+                Ok(before..mysql.log_end(session).await?.number)
+            }
+        }
+    }
+
+    /// Copies and prepares the data. A copy that is prepared needs no particular version of the tool later.
+    async fn run_mariadb_backup(&self, to: &Path, rate: u64) -> Result<(), EngineError> {
+        let mysql = &self.mysql;
+        mysql.copy_at_rate(to, rate).await?;
+        remove_isl_files(to)?;
+        let program = mysql.binaries.tool("mariadb-backup");
+        let tool = Tool { program, account: &mysql.account, workdir: &mysql.paths.tools };
+        let target = format!("--target-dir={}", to.display());
+        let said = tool.run(&["--no-defaults".to_owned(), "--prepare".to_owned(), target], |_| {}).await?;
+        mysql.check_tool("mariadb-backup --prepare", &said)
+    }
+
+    /// On MySQL: names a table whose rows a base backup would lack.
+    pub(super) async fn table_without_backup(&self) -> Option<String> {
+        if self.mysql.config.dialect != Dialect::MySql {
+            return None;
+        }
+        let data = self.mysql.paths.data.clone();
+        let file = blocking(move || find_not_cloned(&data)).await?;
+        Some(format!(
+            "a base backup of MySQL has only the rows of InnoDB tables, but {} belongs to another table: run \
+             `alter table … engine = InnoDB`",
+            file.display()
+        ))
+    }
+}
+
+/// Returns the last transaction in a copy by `mariadb-backup`.
+///
+/// The tool names a GTID, and a place in the binary log. On a standby, the GTID may lag: the applier notes it
+/// after the commit. The log of a new copy may still be empty. So the further of the two counts.
+async fn copied_to(copy: &Path, session: &mut MysqlSession) -> Result<LogEnd, EngineError> {
+    const ACTION: &str = "report how far a base backup reaches";
+    let unreadable = || EngineError::Unreadable { action: ACTION };
+    let text = POSITION_FILES.iter().find_map(|name| safe_fs::read_to_string(&copy.join(name)).ok());
+    let text = text.ok_or_else(unreadable)?;
+    let mut fields = text.split('\t');
+    let (file, at) = fields.next().zip(fields.next()).ok_or_else(unreadable)?;
+    let at: u64 = at.trim().parse().map_err(|_| unreadable())?;
+    let logged: String =
+        session.value(ACTION, &format!("select binlog_gtid_pos({}, {at})", literal(file))).await?;
+    Ok(parse_position(&text).furthest(last_in_list(&logged).map_err(|_| unreadable())?))
+}
+
+fn find_not_cloned(data: &Path) -> Option<PathBuf> {
+    let folders = fs::read_dir(data).ok()?.flatten();
+    let databases = folders.filter(|f| f.file_name() != "mysql" && f.file_type().is_ok_and(|t| t.is_dir()));
+    let files = databases.filter_map(|folder| fs::read_dir(folder.path()).ok()).flatten().flatten();
+    files
+        .map(|file| file.path())
+        .find(|path| path.extension().is_some_and(|e| NOT_CLONED.iter().any(|n| e == *n)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_table_that_a_clone_would_empty_is_found() {
+        let data = tempfile::tempdir().unwrap();
+        let create = |name: &str| {
+            let path = data.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, "")).unwrap();
+        };
+        ["mysql/general_log.CSV", "app/t.ibd"].into_iter().for_each(create);
+        assert_eq!(find_not_cloned(data.path()), None);
+        create("app/old.MYD");
+        assert_eq!(find_not_cloned(data.path()), Some(data.path().join("app/old.MYD")));
+    }
+}

@@ -1,0 +1,221 @@
+//! A copy by MySQL's clone plugin.
+//!
+//! A database on this node fetches the primary's data and writes them into a new folder. This is the database
+//! of the old copy, if it runs and can do that. Otherwise it is an empty database that is started only for
+//! this. It reaches the primary through the agents, as a receiver does.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use trine_engine_core::common::files::remove_tree;
+use trine_engine_core::{EngineError, PeerConnector, PeerRequest, Progress};
+use trine_platform::BoxStream;
+use trine_protocol::NodeName;
+
+use super::{CopyOffer, receive_offer};
+use crate::session::{MysqlSession, USER, column, literal};
+use crate::settings::value_of;
+use crate::state::Mysql;
+
+/// The error code of a primary that is making a copy for another node: it makes one at a time
+/// (`ER_CLONE_TOO_MANY_CONCURRENT_CLONES`).
+const BUSY: &str = "3634";
+/// The pause before a busy primary is asked again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How many bytes of a copy are passed on at once, at most.
+const MAX_PIECE: usize = 256 << 10;
+/// How often the progress of a copy is read.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Mysql {
+    /// The primary's side: forwards the connection of the other node's database to this node's database.
+    pub(crate) async fn serve_clone(&self, to: &NodeName, stream: BoxStream) -> io::Result<()> {
+        self.cache_password(USER, &self.config.superuser_password).await.map_err(io::Error::other)?;
+        let mut database = UnixStream::connect(self.paths.socket()).await?;
+        let (mut from_database, mut to_database) = database.split();
+        let (mut from_other, mut to_other) = tokio::io::split(stream);
+        let sends = async {
+            let mut piece = vec![0; MAX_PIECE];
+            loop {
+                let length = self.next_piece(to, from_database.read(&mut piece)).await?;
+                if length == 0 {
+                    return Ok(());
+                }
+                to_other.write_all(piece.get(..length).unwrap_or_default()).await?;
+                to_other.flush().await?;
+            }
+        };
+        tokio::select! {
+            sent = sends => sent,
+            asked = copy(&mut from_other, &mut to_database) => asked.map(drop),
+        }
+    }
+
+    /// Copies the data of `node`, the primary.
+    pub(crate) async fn receive_clone(
+        &self,
+        offer: &CopyOffer,
+        node: &NodeName,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        // A folder that the database's user can write to.
+        let data = self.paths.tools.join("clone.data");
+        remove_tree(&data)?;
+        // The database of the old copy can fetch the new one, if it runs. It need not be a usable standby.
+        let by_the_old = match (self.new_session().await, self.new_session().await) {
+            (Ok(session), Ok(watch)) => {
+                let done = self.clone_to(&data, (session, watch), offer, node, progress).await;
+                done.inspect_err(
+                    |e| tracing::info!(error = %e.chain(), "the old copy's database can't fetch the new one"),
+                )
+                .is_ok()
+            }
+            _ => false,
+        };
+        if !by_the_old {
+            remove_tree(&data)?;
+            if let Err(e) = self.clone_with_temporary_database(&data, offer, node, progress).await {
+                remove_tree(&data)?;
+                return Err(e);
+            }
+        }
+        let fresh = &self.paths.fresh;
+        fs::rename(&data, fresh).map_err(EngineError::io("move the new copy to", fresh))
+    }
+
+    /// Makes the copy with an empty database that is started only for this.
+    async fn clone_with_temporary_database(
+        &self,
+        data: &Path,
+        offer: &CopyOffer,
+        node: &NodeName,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let scratch = self.paths.tools.join("clone");
+        remove_tree(&scratch)?;
+        self.account.make_dir(&scratch)?;
+        self.mysql_install(&scratch).await?;
+        let mut server = self.start_private_run(&scratch, &["--plugin-load-add=mysql_clone.so"])?;
+        let done = async {
+            let sessions =
+                (self.private_session(&mut server).await?, self.private_session(&mut server).await?);
+            self.clone_to(data, sessions, offer, node, progress).await
+        };
+        let done = done.await;
+        // This database has no data that must be kept.
+        let _ = server.kill().await;
+        remove_tree(&scratch)?;
+        done
+    }
+
+    /// Makes the copy in the first session, and reads the progress in the second.
+    async fn clone_to(
+        &self,
+        data: &Path,
+        (mut session, mut watch): (MysqlSession, MysqlSession),
+        offer: &CopyOffer,
+        node: &NodeName,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let copied = self.clone_through(node, &mut session, data);
+        tokio::pin!(copied);
+        loop {
+            tokio::select! {
+                done = &mut copied => return done,
+                () = sleep(POLL_INTERVAL) => report_progress(&mut watch, offer, progress).await,
+            }
+        }
+    }
+
+    async fn clone_through(
+        &self,
+        node: &NodeName,
+        session: &mut MysqlSession,
+        data: &Path,
+    ) -> Result<(), EngineError> {
+        let broke = |source| EngineError::Peer { action: "copy the data of", node: node.clone(), source };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(broke)?;
+        let port = listener.local_addr().map_err(broke)?.port();
+        let forwarder = forward_connections(listener, self.peers()?, node.clone());
+        let copied = async {
+            const ACTION: &str = "copy the primary's data";
+            session.run(ACTION, &format!("set global clone_valid_donor_list = '127.0.0.1:{port}'")).await?;
+            // A base backup leaves its own limit behind.
+            let own = value_of(&self.config.parameters, "clone_max_data_bandwidth");
+            let limit: u64 = own.and_then(|limit| limit.parse().ok()).unwrap_or(0);
+            session.run(ACTION, &format!("set global clone_max_data_bandwidth = {limit}")).await?;
+            let clone = format!(
+                "clone instance from {USER}@'127.0.0.1':{port} identified by {} data directory = {} require \
+                 no ssl",
+                literal(&self.config.superuser_password),
+                literal(&data.display().to_string())
+            );
+            loop {
+                match session.run(ACTION, &clone).await {
+                    Err(EngineError::MySql { source: mysql_async::Error::Server(e), .. })
+                        if e.message.contains(BUSY) =>
+                    {
+                        sleep(RETRY_DELAY).await;
+                    }
+                    other => return other,
+                }
+            }
+        };
+        tokio::select! {
+            done = copied => done,
+            never = forwarder => match never {},
+        }
+    }
+}
+
+/// Forwards each connection that comes in at `listener` to the primary's database.
+async fn forward_connections(
+    listener: TcpListener,
+    peers: Arc<dyn PeerConnector>,
+    node: NodeName,
+) -> std::convert::Infallible {
+    let mut open = JoinSet::new();
+    loop {
+        match listener.accept().await {
+            Ok((database, _)) => {
+                let (peers, node) = (Arc::clone(&peers), node.clone());
+                open.spawn(async move {
+                    if let Err(error) = forward_connection(database, peers, &node).await {
+                        tracing::debug!(%node, %error, "the copy's connection has ended");
+                    }
+                });
+            }
+            Err(error) => {
+                tracing::debug!(%error, "can't accept the copy's connection");
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        while open.try_join_next().is_some() {}
+    }
+}
+
+async fn forward_connection(
+    mut database: TcpStream,
+    peers: Arc<dyn PeerConnector>,
+    node: &NodeName,
+) -> io::Result<()> {
+    database.set_nodelay(true)?;
+    let mut stream = peers.open(node, PeerRequest::Copy).await?;
+    receive_offer(&mut stream).await?;
+    copy_bidirectional(&mut database, &mut stream).await.map(drop)
+}
+
+async fn report_progress(session: &mut MysqlSession, offer: &CopyOffer, progress: &watch::Sender<Progress>) {
+    let asked = "select cast(sum(data) as unsigned) from performance_schema.clone_progress";
+    let row = session.row("report the progress of the copy", asked).await;
+    let done = row.ok().flatten().and_then(|r| column::<u64>(&r, 0)).unwrap_or(0);
+    progress.send_replace(Progress { phase: "copying".into(), done, total: Some(offer.bytes.max(done)) });
+}

@@ -1,0 +1,215 @@
+//! A new copy of another node's data, made beside the old one.
+//!
+//! | file | what |
+//! |---|---|
+//! | `backup.rs`, `backup_filter.rs` | copies by `mariadb-backup`; folders that it must leave out |
+//! | `paced_backup.rs` | a copy of this node's own data by `mariadb-backup`, at a limited rate |
+//! | `clone.rs` | copies by MySQL's clone plugin |
+
+mod backup;
+mod backup_filter;
+mod clone;
+mod paced_backup;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use trine_platform::BoxStream;
+use trine_protocol::NodeName;
+
+pub(super) use self::backup::{POSITION_FILES, parse_position, remove_isl_files};
+use trine_engine_core::common::files::{remove_tree, sync_all};
+use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
+use trine_engine_core::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
+
+use super::dialect::Dialect;
+use super::paths::own;
+use super::state::{Mysql, RunningState};
+use super::tunnel_messages::{receive_json, send_json};
+
+/// After this time without a piece of a copy, the agent checks whether commits are stuck.
+const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The primary's message before it sends its data.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct CopyOffer {
+    identity: CopyId,
+    /// The approximate size of the primary's data directory, in bytes.
+    pub(super) bytes: u64,
+}
+
+/// Reads the other node's answer to the request for a copy.
+pub(super) async fn receive_offer(stream: &mut BoxStream) -> io::Result<CopyOffer> {
+    let said: Result<CopyOffer, String> = receive_json(stream).await?;
+    said.map_err(io::Error::other)
+}
+
+impl Mysql {
+    /// Serves another node's request for a copy, on the primary.
+    pub(super) async fn serve_copy(
+        this: &Arc<Self>,
+        from: &NodeName,
+        mut stream: BoxStream,
+    ) -> io::Result<()> {
+        let identity = this.identity().ok().flatten();
+        let Some(identity) = identity.filter(|_| this.leading().is_some()) else {
+            return send_json(&mut stream, &Err::<CopyOffer, _>("it is not the primary now")).await;
+        };
+        if this.are_commits_stuck().await {
+            this.restart_for_copy(from);
+            return send_json(
+                &mut stream,
+                &Err::<CopyOffer, _>(
+                    "commits wait for a standby: this database restarts, so that it can be copied",
+                ),
+            )
+            .await;
+        }
+        let data = this.paths.data.clone();
+        let bytes = trine_engine_core::guard::blocking(move || folder_size(&data)).await;
+        send_json(&mut stream, &Ok::<_, String>(CopyOffer { identity, bytes })).await?;
+        match this.config.dialect {
+            Dialect::MariaDb => this.send_backup(from, stream).await,
+            Dialect::MySql => this.serve_clone(from, stream).await,
+        }
+    }
+
+    /// Ends the database, so that it can be copied. The data can't be copied while commits wait, and these
+    /// commits wait for the standby that needs the copy. Nothing is lost: this node becomes the primary
+    /// again, with everything that the commits have written. It then takes no writes until a standby can
+    /// acknowledge them.
+    fn restart_for_copy(&self, from: &NodeName) {
+        tracing::warn!(
+            %from,
+            "commits wait and no standby can acknowledge them: the database is ended, so that it can be \
+             copied"
+        );
+        self.standby_registry.close();
+        self.guard.kill();
+    }
+
+    /// Waits for the next piece of a copy for `to`. If commits have begun to wait since the copy began, the
+    /// piece may never come. Then this returns an error.
+    pub(super) async fn next_piece<T>(
+        &self,
+        to: &NodeName,
+        piece: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let stuck = async {
+            // As long as pieces come, the database is not asked.
+            sleep(STUCK_CHECK_INTERVAL).await;
+            while !self.are_commits_stuck().await {
+                sleep(STUCK_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            came = piece => came,
+            () = stuck => {
+                self.restart_for_copy(to);
+                Err(io::Error::other("commits wait for a standby, and the copy waits for these commits"))
+            }
+        }
+    }
+
+    pub(super) async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        self.rebuild(self.copy_into_fresh(upstream, identity, progress), None, progress).await
+    }
+
+    /// Replaces the old copy with the one that `make_copy` makes in the folder `fresh`. `make_copy` returns
+    /// the identity of this copy.
+    pub(super) async fn rebuild(
+        &self,
+        make_copy: impl Future<Output = Result<CopyId, EngineError>>,
+        keep_old_as: Option<&Path>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let _one = self.copy_lock.lock().await;
+        self.refuse_foreign_data()?;
+        let fresh = &self.paths.fresh;
+        self.kill_processes_in(&self.paths.tools).await?;
+        self.kill_processes_in(fresh).await?;
+        keep_old_copy(&self.paths.dir, fresh, &self.paths.old)?;
+        remove_tree(fresh)?;
+        self.save_diverged_log().await?;
+        let identity = match make_copy.await {
+            Ok(identity) => identity,
+            Err(e) => {
+                // The incomplete copy is useless, and may be what fills the disk.
+                if let Err(left) = remove_tree(fresh) {
+                    tracing::warn!(error = %left.chain(), "can't remove the incomplete new copy");
+                }
+                return Err(e);
+            }
+        };
+        progress.send_replace(Progress { phase: "putting in place".into(), done: 0, total: None });
+        let _lock = self.operation_lock.lock().await;
+        self.end_old_database().await;
+        self.save_reset_log()?;
+        self.forget_epochs()?;
+        let install = || replace_copy(&self.paths.dir, &self.paths.data, fresh, &self.paths.old, keep_old_as);
+        self.paths.identity.replace(identity, install)?;
+        self.set_diverged_log(None);
+        Ok(())
+    }
+
+    /// Kills the database of a copy that is about to be replaced. A clean stop of MySQL takes a minute if the
+    /// relay log ends within a transaction. The caller holds the operation lock.
+    pub(super) async fn end_old_database(&self) {
+        self.close_receiver_proxy().await;
+        self.guard.kill();
+        let _ = self.guard.state().wait_for(|s| *s == ProcessState::Stopped).await;
+        *self.running() = RunningState::default();
+    }
+
+    /// Makes the new copy, and returns its identity.
+    async fn copy_into_fresh(
+        &self,
+        upstream: &Upstream,
+        expected: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<CopyId, EngineError> {
+        let fresh = &self.paths.fresh;
+        let node = &upstream.node;
+        progress.send_replace(Progress { phase: "connecting".into(), done: 0, total: None });
+        let broke = |source| EngineError::Peer { action: "copy the data of", node: node.clone(), source };
+        let mut stream = self.peers()?.open(node, PeerRequest::Copy).await.map_err(broke)?;
+        let offer = receive_offer(&mut stream).await.map_err(broke)?;
+        if let Some(expected) = expected.filter(|e| *e != offer.identity) {
+            let what = format!("the database on {node}");
+            return Err(EngineError::OtherCluster { what, found: offer.identity, expected });
+        }
+        match self.config.dialect {
+            Dialect::MariaDb => self.receive_backup(stream, &offer, node, progress).await?,
+            Dialect::MySql => {
+                drop(stream);
+                self.receive_clone(&offer, node, progress).await?;
+            }
+        }
+        self.account.write(&fresh.join(own::IDENTITY), format!("{}\n", offer.identity).as_bytes())?;
+        progress.send_replace(Progress { phase: "writing to disk".into(), done: 0, total: None });
+        sync_all(fresh).await?;
+        Ok(offer.identity)
+    }
+}
+
+/// Returns the approximate size of a folder's files in bytes, without binary logs.
+pub(super) fn folder_size(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let sizes = entries.map(|e| match e.metadata() {
+        Ok(meta) if meta.is_dir() => folder_size(&e.path()),
+        Ok(meta) if !e.file_name().to_string_lossy().starts_with("binlog.") => meta.len(),
+        _ => 0,
+    });
+    sizes.sum()
+}

@@ -1,0 +1,121 @@
+//! MariaDB's settings.
+
+use crate::dialect_info::SettingRules;
+use crate::paths::own;
+
+pub(crate) const SETTING_RULES: SettingRules = SettingRules {
+    fixed: &[
+        ("log_bin", "binlog", "the standbys replicate this log"),
+        ("log_slave_updates", "ON", "a standby must be able to lead at once"),
+        ("binlog_format", "ROW", "the copies must be equal whatever a statement does"),
+        ("binlog_checksum", "CRC32", "a damaged log must be noticed"),
+        (
+            "encrypt_binlog",
+            "OFF",
+            "the agent reads the logs that the database would delete, and does not have the keys: encrypt \
+             the disks instead",
+        ),
+        ("gtid_domain_id", "0", "GTIDs show the position of a copy"),
+        ("gtid_strict_mode", "ON", "GTIDs show the position of a copy"),
+        ("sync_binlog", "1", "a commit that was acknowledged must survive a power loss"),
+        ("innodb_flush_log_at_trx_commit", "1", "a commit that was acknowledged must survive a power loss"),
+        ("innodb_doublewrite", "ON", "a page half written in a power loss must be repairable"),
+        ("sync_relay_log", "1", "a standby must have on disk what it acknowledges"),
+        ("rpl_semi_sync_master_wait_point", "AFTER_SYNC", "nobody may read data that no standby has"),
+        ("rpl_semi_sync_master_timeout", "18446744073709551615", "a commit must wait for the standbys"),
+        ("rpl_semi_sync_master_wait_no_slave", "ON", "a commit must wait for the standbys"),
+        ("rpl_semi_sync_master_enabled", "OFF", "the cluster decides who is the primary"),
+        ("rpl_semi_sync_slave_enabled", "OFF", "[sync] in trine.toml decides"),
+        ("read_only", "ON", "the cluster decides who is the primary"),
+        ("skip_slave_start", "ON", "the cluster decides who follows whom"),
+        ("slave_net_timeout", "4", "a lost primary must be noticed"),
+        ("relay_log", "received", "the agent manages the received log"),
+        ("relay_log_purge", "ON", "the agent manages the received log"),
+        ("skip_name_resolve", "ON", "clients connect through the endpoint on this machine"),
+        ("skip_networking", "ON", "clients and standbys connect through the agent"),
+        ("local_infile", "ON", "the client decides"),
+        (
+            "unix_socket",
+            "OFF",
+            "the database would take every client of an endpoint for the user that the agent runs as",
+        ),
+    ],
+
+    owned: &[
+        ("server_id", "the cluster numbers its nodes"),
+        ("datadir", "it is a path in the node's folder"),
+        ("socket", "the agent and the endpoints use their own sockets"),
+        ("port", "[ports] in trine.toml decides"),
+        ("bind_address", "clients and standbys connect through the agent"),
+        ("pid_file", "the guard knows the process without it"),
+        ("log_error", "the guard keeps the log, in log/database.log"),
+        ("user", "set engine.user instead"),
+        ("init_file", "nothing may be written before the cluster knows the primary"),
+        ("init_rpl_role", "the agent decides it"),
+        ("init_slave", "a standby executes the log and nothing else"),
+        ("slave_skip_errors", "the copies would differ"),
+        ("slave_exec_mode", "the copies would differ"),
+        ("slave_compressed_protocol", "the agents read the log on its way to a standby"),
+        ("replicate_do_db", "the copies would differ"),
+        ("replicate_ignore_db", "the copies would differ"),
+        ("replicate_do_table", "the copies would differ"),
+        ("replicate_ignore_table", "the copies would differ"),
+        ("replicate_wild_do_table", "the copies would differ"),
+        ("replicate_wild_ignore_table", "the copies would differ"),
+        ("replicate_rewrite_db", "the copies would differ"),
+        ("binlog_do_db", "the copies would differ"),
+        ("binlog_ignore_db", "the copies would differ"),
+        ("sql_log_bin", "the copies would differ"),
+        ("innodb_read_only", "a standby must be able to lead at once"),
+        ("innodb_force_recovery", "use it only by hand, while the cluster is stopped"),
+        ("skip_grant_tables", "anybody could write"),
+        ("ssl", "the endpoints have the node's certificate"),
+        ("ssl_ca", "the endpoints have the node's certificate"),
+        ("ssl_cert", "the endpoints have the node's certificate"),
+        ("ssl_key", "the endpoints have the node's certificate"),
+        (
+            "require_secure_transport",
+            "clients reach the database over a unix socket, even if they use TLS to the endpoint",
+        ),
+        ("tmpdir", "it is a path in the node's folder"),
+        ("innodb_data_home_dir", "a copy must be in one folder"),
+        ("innodb_log_group_home_dir", "a copy must be in one folder"),
+        ("innodb_undo_directory", "a copy must be in one folder"),
+        ("aria_log_dir_path", "a copy must be in one folder"),
+        ("rocksdb_datadir", "a copy must be in one folder"),
+        ("rocksdb_wal_dir", "a copy must be in one folder"),
+        ("log_bin_index", "the agent manages the log's files"),
+        ("relay_log_index", "the agent manages the log's files"),
+        ("relay_log_info_file", "the agent manages the log's files"),
+        ("master_info_file", "the agent manages the log's files"),
+        ("ignore_db_dirs", "the agent has its own folder in the data directory"),
+        ("plugin_load", "use plugin_load_add instead"),
+    ],
+
+    defaults: &[
+        // Several threads apply a primary's commits, because a standby that lags delays a failover.
+        ("slave_parallel_mode", "optimistic"),
+        ("slave_parallel_threads", "4"),
+        ("slave_domain_parallel_threads", "4"),
+        // Three days: a node that was away for this long can still follow. By default the database keeps its
+        // logs forever.
+        ("binlog_expire_logs_seconds", "259200"),
+        ("max_binlog_size", "268435456"),
+        ("character_set_server", "utf8mb4"),
+        ("max_connections", "500"),
+        // Any user may create triggers and functions. Their changes are logged row by row, so the copies stay
+        // equal.
+        ("log_bin_trust_function_creators", "ON"),
+        // Connections that close without a login, such as those of health checks, are not logged as errors.
+        ("log_warnings", "1"),
+    ],
+    // Folders in the data directory that are not databases, but belong to the agent or to the file system.
+    extra: &[
+        ("ignore_db_dirs", "lost+found"),
+        ("ignore_db_dirs", ".snapshot"),
+        ("ignore_db_dirs", own::SAVED_RELAY_LOG),
+        ("ignore_db_dirs", own::SAVED_RELAY_LOG_NEW),
+        ("ignore_db_dirs", own::SAVED_LOG_TAIL),
+        ("ignore_db_dirs", own::SAVED_LOG_TAIL_NEW),
+    ],
+};

@@ -1,0 +1,295 @@
+//! The engine for MariaDB and MySQL, as the agent uses it.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use trine_engine_core::common::account::Account;
+use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::guard::GuardClient;
+use trine_engine_core::guard::process_tree::ProcessFilter;
+use trine_engine_core::{
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
+    Finding, FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState,
+    Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream,
+    Verification, Versions, WriterProbe,
+};
+use trine_platform::{BoxStream, Clock};
+use trine_protocol::{Epoch, Moment, NodeName};
+
+use super::backup::{MysqlBackups, MysqlReplica};
+use super::binaries::MysqlBinaries;
+use super::config::MysqlConfig;
+use super::paths::MysqlPaths;
+use super::settings;
+use super::state::Mysql;
+use super::writer_probe::MysqlProbe;
+
+/// The database on this node.
+#[derive(Clone, Debug)]
+pub struct MysqlEngine {
+    inner: Arc<Mysql>,
+}
+
+impl MysqlEngine {
+    /// Checks the configuration and makes the node's folders. Starts nothing.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`] and [`EngineError::NoBinaries`] say which setting is wrong and why.
+    pub fn open(config: MysqlConfig, clock: Arc<dyn Clock>) -> Result<Self, EngineError> {
+        settings::check(config.dialect, &config.parameters)?;
+        let account = Account::find(config.user.as_deref(), Some("mysql"), "engine.user")?;
+        let binaries = MysqlBinaries::find(config.dialect.programs(), config.bin_dir.as_deref())?;
+        let paths = MysqlPaths::prepare(&config.dir, &account)?;
+        let guard = GuardClient::new(
+            config.guard.clone(),
+            &paths.run,
+            paths.guard_log.clone(),
+            vec![paths.data.clone()],
+            ProcessFilter::MariaDb,
+        );
+        let mysql = Mysql::new(config, account, paths, binaries, clock, guard)?;
+        mysql.check_table_names()?;
+        Ok(Self { inner: Arc::new(mysql) })
+    }
+
+    /// Runs an operation on the engine's own threads.
+    async fn run<T, F>(&self, work: impl FnOnce(Arc<Mysql>) -> F) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        self.inner.threads.run(work(Arc::clone(&self.inner))).await
+    }
+}
+
+#[async_trait]
+impl Engine for MysqlEngine {
+    fn kind(&self) -> &'static str {
+        self.inner.info().kind
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Transactions
+    }
+
+    fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
+        let _ = self.inner.peers.set(peers);
+    }
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        self.inner.has_store.store(true, Ordering::Relaxed);
+        Some(Arc::new(MysqlBackups::new(Arc::clone(&self.inner))))
+    }
+
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        Some(Arc::new(MysqlReplica::new(Arc::clone(&self.inner))))
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        let from = from.clone();
+        self.run(|this| async move { Mysql::serve(&this, &from, request, stream).await }).await;
+    }
+
+    async fn validate_settings(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.validate_settings().await }).await
+    }
+
+    async fn attach(&self) -> Result<ProcessState, EngineError> {
+        self.run(|this| async move { Mysql::attach(&this).await }).await
+    }
+
+    async fn inspect(&self) -> Inspection {
+        // The deadline is kept here, whatever the engine's threads wait for.
+        let inspection = Mysql::start_inspection(&self.inner);
+        match InspectionRunner::<super::state::InspectSession>::wait(inspection).await {
+            Some(seen) => seen,
+            None => self.inner.last_known(),
+        }
+    }
+
+    async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
+        self.run(|this| async move { this.identity() }).await
+    }
+
+    async fn bootstrap(&self) -> Result<CopyId, EngineError> {
+        self.run(|this| async move { this.create_first_copy().await }).await
+    }
+
+    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from).await }).await
+    }
+
+    async fn start(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.start().await }).await
+    }
+
+    async fn seal(&self) -> Result<Sealed, EngineError> {
+        self.run(|this| async move { this.seal().await }).await
+    }
+
+    async fn promote(
+        &self,
+        epoch: Epoch,
+        _members: &BTreeSet<NodeName>,
+        _: Sealed,
+    ) -> Result<(), EngineError> {
+        self.run(|this| async move { Mysql::promote(&this, epoch).await }).await
+    }
+
+    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        // The log is kept by age, not for certain members: see `binlog_expire_logs_seconds`.
+        self.inner.must_be_primary("keep the log for its members").map(drop)
+    }
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        self.run(|this| async move { this.history().await }).await
+    }
+
+    async fn follow(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<FollowOutcome, EngineError> {
+        let (upstream, history) = (upstream.clone(), history.clone());
+        self.run(|this| async move { Mysql::follow(&this, &upstream, &history).await }).await
+    }
+
+    async fn rejoin(
+        &self,
+        _upstream: &Upstream,
+        _history: &EpochHistory,
+        _progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        Err(EngineError::NeedsRebuild(format!(
+            "{} can't undo committed transactions",
+            self.inner.info().product
+        )))
+    }
+
+    async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        _: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (upstream, progress) = (upstream.clone(), progress.clone());
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let progress = progress.clone();
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
+    }
+
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        let setting = setting.clone();
+        self.run(|this| async move { this.set_sync(&setting).await }).await
+    }
+
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { Mysql::barrier(&this, epoch).await }).await
+    }
+
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.switchover_blocker().await }).await
+    }
+
+    fn request_progress(&self) {
+        self.inner.standby_registry.request_progress();
+    }
+
+    async fn prepare_stop(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.prepare_stop().await }).await
+    }
+
+    async fn stop(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.stop().await }).await
+    }
+
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.hand_over().await }).await
+    }
+
+    fn kill(&self) {
+        self.inner.standby_registry.close();
+        self.inner.guard.kill();
+    }
+
+    fn extend_deadline(&self, deadline: Moment) {
+        self.inner.guard.extend_deadline(deadline);
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.guard.state()
+    }
+
+    async fn is_verification_due(&self) -> bool {
+        let other = self.run(|this| async move { this.has_object_differences().await }).await;
+        other
+            .inspect_err(|e| tracing::debug!(error = e.chain(), "the copies can't be compared"))
+            .unwrap_or(false)
+    }
+
+    async fn verify(
+        &self,
+        max_bytes_per_s: Option<u64>,
+        progress: &watch::Sender<Verification>,
+    ) -> Result<(), EngineError> {
+        let progress = progress.clone();
+        self.run(move |this| async move { this.verify(max_bytes_per_s, &progress).await }).await
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        self.run(|this| async move { this.diagnose().await }).await
+    }
+
+    async fn versions(&self) -> Versions {
+        let database = self.run(|this| async move {
+            let mut session = this.session().await.ok()?;
+            let version = session.value("report its version", "select @@version").await.ok()?;
+            this.return_session(session);
+            Some(version)
+        });
+        // The collations are part of the database, so its version is enough.
+        Versions { database: database.await, collations: None }
+    }
+
+    async fn measure(&self) -> Option<Measurements> {
+        Mysql::measure(&self.inner).await
+    }
+
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        Mysql::commit_times(&self.inner).await
+    }
+
+    async fn client_login_error(&self) -> Option<String> {
+        self.run(|this| async move { this.client_login_error().await }).await
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(MysqlProbe::new(self.inner.info(), &self.inner.config.app_password)))
+    }
+
+    async fn connect(&self) -> std::io::Result<BoxStream> {
+        Ok(Box::new(UnixStream::connect(self.inner.paths.socket()).await?))
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        let Ok(peers) = self.inner.peers() else {
+            return Err(std::io::ErrorKind::NotConnected.into());
+        };
+        peers.open(&other.node, PeerRequest::Nothing).await.map(drop)
+    }
+}

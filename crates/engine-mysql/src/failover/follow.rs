@@ -1,0 +1,236 @@
+//! Following a primary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use trine_engine_core::history::DivergedLog;
+use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, Upstream};
+
+use crate::dialect::Dialect;
+use crate::receiver_proxy::ReceiverProxy;
+use crate::replication::ReplicationStatus;
+use crate::session::MysqlSession;
+use crate::state::Mysql;
+
+/// How long `follow` waits for replication to run before it returns `Connecting`.
+const FOLLOW_TIMEOUT: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
+/// Up to this many missing transactions, it is faster to flush each one than to connect once more.
+const MAX_FLUSHED_TRANSACTIONS: u64 = 100;
+
+impl Mysql {
+    pub(crate) async fn follow(
+        this: &Arc<Self>,
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<FollowOutcome, EngineError> {
+        let _lock = this.operation_lock.lock().await;
+        this.must_be_standby("follow")?;
+        let mut session = this.session().await?;
+        let wanted = Some((upstream.node.clone(), history.epoch));
+        if this.running().following != wanted {
+            let end = match this.compare_logs(&mut session, upstream, history).await? {
+                Ok(end) => end,
+                Err(why) => return Ok(FollowOutcome::Diverged(why)),
+            };
+            Self::connect_to(this, &mut session, upstream, history, end).await?;
+            this.running().following = wanted;
+        } else if let Some(why) = this.check_following(&mut session).await? {
+            this.cut_replication(&mut session).await?;
+            return Ok(FollowOutcome::Diverged(why));
+        }
+        let settled = async {
+            loop {
+                let status = this.replication_status(&mut session).await?.unwrap_or_default();
+                match classify_status(&status) {
+                    FollowOutcome::Connecting => sleep(POLL_INTERVAL).await,
+                    settled => return Ok::<_, EngineError>(settled),
+                }
+            }
+        };
+        let found = timeout(FOLLOW_TIMEOUT, settled).await.unwrap_or(Ok(FollowOutcome::Connecting))?;
+        if matches!(found, FollowOutcome::Diverged(_) | FollowOutcome::TooFarBehind(_)) {
+            // What it would still receive could never be applied: it must acknowledge nothing more.
+            this.cut_replication(&mut session).await?;
+        }
+        this.return_session(session);
+        Ok(found)
+    }
+
+    /// Checks a standby that follows already, and restarts what somebody has stopped. If the standby's log is
+    /// no longer a prefix of the primary's log, returns why.
+    async fn check_following(&self, session: &mut MysqlSession) -> Result<Option<String>, EngineError> {
+        let Some(status) = self.replication_status(session).await? else { return Ok(None) };
+        if status.receiver == "Yes" && status.applies {
+            return Ok(None);
+        }
+        if let Some(why) = self.divergence(session).await? {
+            return Ok(Some(why));
+        }
+        // Somebody has stopped the receiver, the applier, or both.
+        if status.receiver == "No"
+            && !status.applies
+            && status.receiver_error.is_none()
+            && status.applier_error.is_none()
+        {
+            let applied = self.log_end(session).await?.number;
+            if applied < status.received.number && self.config.dialect == Dialect::MariaDb {
+                // If only the receiver and the applier were started again, they would delete the relay log.
+                // When the database is started again, the agent keeps and applies it.
+                tracing::warn!("somebody has stopped the receiver and the applier: the database restarts");
+                self.guard.kill();
+            }
+            self.running().following = None;
+            return Ok(None);
+        }
+        if status.receiver == "No" && status.receiver_error.is_none() && status.applies {
+            session.run("start its receiver again", self.info().start_receiver).await?;
+        }
+        if status.receiver != "No" && status.applier_error.is_none() && !status.applies {
+            session.run("start its applier again", self.info().start_applier).await?;
+        }
+        Ok(None)
+    }
+
+    /// Compares this copy's log with the primary's. Returns where this log ends, or why it is not a prefix of
+    /// the primary's.
+    async fn compare_logs(
+        &self,
+        session: &mut MysqlSession,
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<Result<u64, String>, EngineError> {
+        match self.complete_log_for(history).await {
+            Err(EngineError::StartFailed { why, .. }) => return Ok(Err(why)),
+            other => other?,
+        }
+        // Nothing may be received during the comparison.
+        self.cut_replication(session).await?;
+        let last = match self.apply_all(session).await {
+            Err(EngineError::NeedsRebuild(why)) => return Ok(Err(why)),
+            other => other?.number,
+        };
+        if let Some(why) = self.divergence(session).await? {
+            return Ok(Err(why));
+        }
+        let own = self.epoch_history(session, last, None).await?;
+        if own.identity != history.identity {
+            let (found, expected) = (history.identity, own.identity);
+            return Err(EngineError::OtherCluster { what: upstream.node.to_string(), found, expected });
+        }
+        self.paths.identity.remember(own.identity);
+        self.set_diverged_log(DivergedLog::find(&own, history));
+        let fork = own.common_prefix(history);
+        Ok(match fork {
+            Some(fork) if own.end <= fork.end => Ok(own.end),
+            Some(fork) => Err(format!(
+                "its log ends at {} of epoch {}, but it has diverged from the log of {} at {} of epoch {}",
+                own.end, own.epoch, upstream.node, fork.end, fork.epoch
+            )),
+            None => Err(format!(
+                "its log (epoch {}) has nothing in common with the log of {}",
+                own.epoch, upstream.node
+            )),
+        })
+    }
+
+    async fn connect_to(
+        this: &Arc<Self>,
+        session: &mut MysqlSession,
+        upstream: &Upstream,
+        history: &EpochHistory,
+        end: u64,
+    ) -> Result<(), EngineError> {
+        let mut receiver_proxy = ReceiverProxy::open(this, upstream.node.clone(), history.epoch, end).await?;
+        let reply = receiver_proxy.first_reply().await;
+        // A standby that lags catches up faster if it does not acknowledge. But on MariaDB it never
+        // acknowledges later what it has received in this way. So there it does this only if no commit waits
+        // for it: the epoch has no transactions yet, or another standby acknowledges. MySQL sends those
+        // transactions again (`forward_mysql_receiver`).
+        let begins = history.forks.last().is_some_and(|fork| fork.end == history.end);
+        let others = this.config.dialect == Dialect::MySql || reply.is_some_and(|w| w.others);
+        let far = history.end.saturating_sub(end) > MAX_FLUSHED_TRANSACTIONS;
+        let behind = Some(history.end).filter(|there| (begins && end < *there) || (others && far));
+        let acknowledges = reply.is_some_and(|w| w.counts) && behind.is_none();
+        // Everything that was received before is applied.
+        this.set_receiver_mode(session, acknowledges).await?;
+        this.disable_session_logging(session).await?;
+        receiver_proxy.set_acknowledges(acknowledges);
+        this.start_following(session, receiver_proxy.address).await?;
+        receiver_proxy.start_reconciling(this, behind.unwrap_or(0));
+        *this.receiver_proxy.lock().await = Some(receiver_proxy);
+        Ok(())
+    }
+}
+
+/// Decides what the errors of the receiver and the applier mean.
+fn classify_status(status: &ReplicationStatus) -> FollowOutcome {
+    if let Some(error) = &status.applier_error
+        && !status.applies
+    {
+        return FollowOutcome::Diverged(format!("it can't apply the received log: {error}"));
+    }
+    if status.receiver == "Yes" && status.applies {
+        return FollowOutcome::Streaming;
+    }
+    let Some(error) = &status.receiver_error else { return FollowOutcome::Connecting };
+    let any = |texts: &[&str]| texts.iter().any(|t| error.contains(t));
+    if any(&[
+        "which is not in the master's binlog",
+        "has diverged",
+        "alternate history",
+        "more GTIDs than the source",
+    ]) {
+        FollowOutcome::Diverged(error.clone())
+    } else if any(&[
+        "slave state is too old",
+        "Could not find GTID state",
+        "Could not find first log file name",
+        "purged required binary logs",
+    ]) {
+        FollowOutcome::TooFarBehind(error.clone())
+    } else {
+        FollowOutcome::Connecting
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(receiver: &str, error: &str) -> ReplicationStatus {
+        ReplicationStatus {
+            receiver: receiver.into(),
+            applies: true,
+            receiver_error: Some(error.into()),
+            ..ReplicationStatus::default()
+        }
+    }
+
+    #[test]
+    fn complaints() {
+        assert_eq!(classify_status(&status("Yes", "")), FollowOutcome::Streaming);
+        assert_eq!(
+            classify_status(&status("Connecting", "error connecting to master: Lost connection")),
+            FollowOutcome::Connecting
+        );
+        let diverged = "Got fatal error 1236 from master when reading data from binary log: 'Error: \
+            connecting slave requested to start from GTID 0-1-5, which is not in the master's binlog. Since \
+            the master's binlog contains GTIDs with higher sequence numbers, it probably means that the \
+            slave has diverged due to executing extra erroneous transactions'";
+        assert!(matches!(classify_status(&status("No", diverged)), FollowOutcome::Diverged(_)));
+        let old = "Got fatal error 1236 from master when reading data from binary log: 'Could not find GTID \
+            state requested by slave in any binlog files. Probably the slave state is too old and required \
+            binlog files have been purged.'";
+        assert!(matches!(classify_status(&status("No", old)), FollowOutcome::TooFarBehind(_)));
+        let errant = ReplicationStatus {
+            receiver: "Yes".into(),
+            applier_error: Some(
+                "An attempt was made to binlog GTID 0-1-5 which would create an out-of-order".into(),
+            ),
+            ..ReplicationStatus::default()
+        };
+        assert!(matches!(classify_status(&errant), FollowOutcome::Diverged(_)));
+    }
+}

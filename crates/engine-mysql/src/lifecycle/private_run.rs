@@ -1,0 +1,77 @@
+//! Private runs of the database, which nobody else can reach. They make copies, and look at copies.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::process::{Child, Command};
+use trine_engine_core::EngineError;
+use trine_engine_core::common::files::remove_file;
+use trine_engine_core::common::startup;
+use trine_engine_core::common::tool::configure_command;
+
+use crate::session::MysqlSession;
+use crate::settings::value_of;
+use crate::state::Mysql;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Mysql {
+    /// Starts a private run on a folder, calls `work` with a session, and shuts the database down cleanly.
+    /// Nothing is written to a binary log.
+    pub(crate) async fn with_private_run<T>(
+        &self,
+        data: &Path,
+        more: &[impl AsRef<OsStr>],
+        work: impl AsyncFnOnce(&mut MysqlSession) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let mut server = self.start_private_run(data, more)?;
+        let done = match self.private_session(&mut server).await {
+            Ok(mut session) => work(&mut session).await,
+            Err(e) => Err(e),
+        };
+        let ended = startup::stop_private_run(&mut server, Signal::TERM, &self.private_log()).await;
+        remove_file(&self.paths.private_socket())?;
+        let done = done?;
+        ended.map(|()| done)
+    }
+
+    /// Starts a private run on a folder.
+    pub(crate) fn start_private_run(
+        &self,
+        data: &Path,
+        more: &[impl AsRef<OsStr>],
+    ) -> Result<Child, EngineError> {
+        let log = self.account.create_log(&self.private_log())?;
+        let program = self.binaries.server();
+        let mut command = Command::new(&program);
+        command.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
+        command.arg(format!("--socket={}", self.paths.private_socket().display()));
+        command.arg(format!("--pid-file={}", self.paths.sockets.join("private.pid").display()));
+        // A server that starts deletes the temporary tables of other servers in its `tmpdir`.
+        command.arg(format!("--tmpdir={}", self.paths.sockets.display()));
+        command.args(["--skip-networking", "--skip-log-bin", "--innodb-flush-log-at-trx-commit=1"]);
+        command.args(self.info().private_run_args).args(self.permanent_argument()).args(more);
+        command.current_dir(data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        configure_command(&mut command, &self.account);
+        command.spawn().map_err(EngineError::io("run", program))
+    }
+
+    /// Returns the argument that every run must get because the data was created with it.
+    pub(crate) fn permanent_argument(&self) -> Option<String> {
+        let names = value_of(&self.config.parameters, "lower_case_table_names")?;
+        Some(format!("--lower-case-table-names={names}"))
+    }
+
+    pub(crate) async fn private_session(&self, server: &mut Child) -> Result<MysqlSession, EngineError> {
+        let socket = self.paths.private_socket();
+        let open = || MysqlSession::open(&socket, self.info(), "root", "");
+        startup::private_session(server, &self.private_log(), POLL_INTERVAL, open).await
+    }
+
+    pub(crate) fn private_log(&self) -> PathBuf {
+        self.paths.sockets.join("private.log")
+    }
+}

@@ -1,0 +1,139 @@
+//! Checks whether the database's program accepts the user's settings, before a new cluster has any data.
+//!
+//! If there is data, the program may know more settings than in this check: those of plugins that are
+//! installed in the data.
+
+use std::collections::BTreeMap;
+
+use trine_engine_core::EngineError;
+use trine_engine_core::common::files::remove_file;
+use trine_engine_core::common::tool::Tool;
+
+use crate::settings::{normalize_name, render, value_of};
+use crate::state::Mysql;
+
+/// The dot in the names of settings that belong to components. The program knows these settings only once the
+/// component is installed.
+const COMPONENT_SEPARATOR: char = '.';
+
+impl Mysql {
+    pub(crate) async fn validate_settings(&self) -> Result<(), EngineError> {
+        let mut config = self.config.clone();
+        config.parameters.retain(|name, _| !name.contains(COMPONENT_SEPARATOR));
+        if config.parameters.is_empty() {
+            return Ok(());
+        }
+        let path = self.paths.conf.join("trial.cnf");
+        trine_engine_core::common::files::write_readable(&path, &render(&config, &self.paths))?;
+        let tool =
+            Tool { program: self.binaries.server(), account: &self.account, workdir: &self.paths.tools };
+        let mut args = vec![format!("--defaults-file={}", path.display())];
+        // The data directory does not exist yet.
+        args.push(format!("--datadir={}", self.paths.tools.display()));
+        args.extend(self.info().check_settings_args.iter().map(|&a| a.to_owned()));
+        let said = tool.run(&args, |_| {}).await?;
+        remove_file(&path)?;
+        match refusal_in_output(&config.parameters, said.ok, &said.stderr) {
+            Some(why) => Err(EngineError::Config(format!("{why} (message from {})", self.info().product))),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a change of `lower_case_table_names` if there is data: it can't be changed for existing data.
+    pub(crate) fn check_table_names(&self) -> Result<(), EngineError> {
+        const NAME: &str = "lower_case_table_names";
+        let Ok(last) = std::fs::read_to_string(self.paths.settings()) else { return Ok(()) };
+        if !self.paths.data.join("ibdata1").exists() {
+            return Ok(());
+        }
+        let made = last.lines().filter_map(|l| l.split_once('=')).find(|(name, _)| name.trim() == NAME);
+        let made = made.map_or("0", |(_, value)| value.trim());
+        let wanted = value_of(&self.config.parameters, NAME).unwrap_or("0");
+        if made == wanted {
+            return Ok(());
+        }
+        Err(EngineError::Config(format!(
+            "engine.parameters: {NAME} = {wanted:?} can't be used: the existing data was created with \
+             {made}, which can't be changed. For another value create a new cluster, and restore a dump \
+             there"
+        )))
+    }
+}
+
+/// Returns what is wrong with the settings, from the program's output.
+fn refusal_in_output(parameters: &BTreeMap<String, String>, succeeded: bool, said: &str) -> Option<String> {
+    let refused = refused_setting(parameters, said);
+    if succeeded || refused.is_some() {
+        return refused;
+    }
+    let errors = || said.lines().filter(|l| !l.contains("[Warning]") && !l.contains("[Note]"));
+    // The program does not always name the setting. Its value in the message may show which setting is meant.
+    let by_value = |line: &str| parameters.iter().find(|(_, value)| line.contains(&format!("'{value}'")));
+    let found = errors().find_map(|line| Some(refusal_message(by_value(line)?, line)));
+    found.or_else(|| {
+        Some(format!("engine.parameters can't be used: {}", errors().next().map(message).unwrap_or_default()))
+    })
+}
+
+/// Returns which of the user's settings the database has refused at a start, and why. Another start would not
+/// help.
+pub(crate) fn refused_setting(parameters: &BTreeMap<String, String>, said: &str) -> Option<String> {
+    const REFUSALS: [&str; 3] = ["unknown variable", "unknown option", "Error while setting value"];
+    said.lines().filter(|line| REFUSALS.iter().any(|r| line.contains(r))).find_map(|line| {
+        let plain = normalize_name(line);
+        Some(refusal_message(
+            parameters.iter().find(|(name, _)| plain.contains(&normalize_name(name)))?,
+            line,
+        ))
+    })
+}
+
+fn refusal_message((name, value): (&String, &String), line: &str) -> String {
+    format!("engine.parameters: {name} = {value:?} can't be used: {}", message(line))
+}
+
+/// Returns the message of a log line, without the time and the level:
+/// `2026-12-18 19:27:47 0 [ERROR] mariadbd: unknown variable 'max_conections=5'`.
+fn message(line: &str) -> String {
+    trine_platform::strip_os_error_codes(line.rsplit("] ").next().unwrap_or(line).trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complaint_names_the_setting() {
+        let parameters = |all: &[(&str, &str)]| -> BTreeMap<String, String> {
+            all.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+        };
+        let ours = parameters(&[
+            ("max-conections", "5"),
+            ("character_set_server", "nope"),
+            ("max_connections", "50"),
+        ]);
+        let of = |said: &str| refusal_in_output(&ours, false, said).unwrap();
+        let unknown = "2026-12-18 19:27:47 0 [Warning] Could not increase number of max_open_files\n\
+            2026-12-18 19:27:47 0 [ERROR] mariadbd: unknown variable 'max_conections=5'\n";
+        assert_eq!(
+            of(unknown),
+            "engine.parameters: max-conections = \"5\" can't be used: mariadbd: unknown variable \
+             'max_conections=5'"
+        );
+        assert!(
+            of("mariadbd: Character set 'nope' is not a compiled character set\n")
+                .contains("character_set_server")
+        );
+        assert!(of("out of order\n").starts_with("engine.parameters can't be used: out of order"));
+        // With this error MariaDB goes on without InnoDB, and succeeds.
+        let buffer = parameters(&[("innodb_buffer_pool_size", "abc")]);
+        let said = "0 [ERROR] mariadbd: Error while setting value 'abc' to 'innodb-buffer-pool-size'\n";
+        assert!(
+            refusal_in_output(&buffer, true, said).unwrap().contains("innodb_buffer_pool_size = \"abc\"")
+        );
+        assert_eq!(
+            refusal_in_output(&buffer, true, "0 [ERROR] Couldn't load plugins from 'nothere.so'.\n"),
+            None
+        );
+    }
+}

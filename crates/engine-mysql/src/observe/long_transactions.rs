@@ -1,0 +1,118 @@
+//! Clients' work that a switchover would cut off.
+
+use trine_engine_core::EngineError;
+
+use crate::session::{ADMIN, column};
+use crate::state::Mysql;
+
+/// Work that has gone on for this many seconds is not expected to end within the few seconds that a
+/// switchover waits.
+const MIN_DURATION_S: u64 = 5;
+
+/// How many characters of a statement are shown, at most.
+const MAX_SHOWN: usize = 60;
+
+/// The present time in the time zone of `trx_started`. MariaDB and MySQL give `trx_started` in the time zone
+/// of the system, and `now()` in that of the session.
+const SYSTEM_NOW: &str = "convert_tz(utc_timestamp(), '+00:00', 'SYSTEM')";
+
+impl Mysql {
+    /// On a primary: describes the statement that has been changing data for longest, if it has run for long.
+    /// If there is none, describes the oldest long transaction with changes.
+    ///
+    /// A switchover does not wait for administrators, because a forgotten shell must not prevent it.
+    pub(crate) async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        const ACTION: &str = "look for long transactions";
+        self.must_be_primary(ACTION)?;
+        let processes = self.info().process_list;
+        // Clients who wait for a row while an administrator has an open transaction may wait for this one.
+        let administrators = format!(
+            "select 1 from information_schema.innodb_trx a join {processes} q on q.id = \
+             a.trx_mysql_thread_id where q.user = '{ADMIN}'"
+        );
+        let mut session = self.session().await?;
+        let transactions = format!(
+            "select p.id, p.user, timestampdiff(second, t.trx_started, {SYSTEM_NOW}), t.trx_rows_modified \
+             from information_schema.innodb_trx t join {processes} p on p.id = t.trx_mysql_thread_id where \
+             t.trx_rows_modified > 0 and t.trx_started <= {SYSTEM_NOW} - interval {MIN_DURATION_S} second \
+             and p.id <> connection_id() and p.user <> '{ADMIN}' and coalesce(state, '') not in \
+             ({COMMIT_STATES}) and not (t.trx_state = 'LOCK WAIT' and exists ({administrators})) order by \
+             t.trx_started limit 1"
+        );
+        let row = session.row(ACTION, &transactions).await?;
+        let open = row.and_then(|r| Some((column(&r, 0)?, column(&r, 1)?, column(&r, 2)?, column(&r, 3)?)));
+        // A DDL statement is in no transaction. A statement that changes rows may not have found any yet.
+        let statements = format!(
+            "select id, user, time, info from {processes} where command = 'Query' and \
+             time >= {MIN_DURATION_S} and id <> connection_id() and user <> '{ADMIN}' and info rlike \
+             '{DATA_CHANGE_PATTERN}' and coalesce(state, '') not in ({COMMIT_STATES}) and id not in \
+             ({BLOCKED_SESSIONS}) order by time desc limit 1"
+        );
+        let row = session.row(ACTION, &statements).await?;
+        let runs = row.and_then(|r| Some((column(&r, 0)?, column(&r, 1)?, column(&r, 2)?, column(&r, 3)?)));
+        self.return_session(session);
+        // The statement comes first: MySQL has an internal transaction around a DDL statement, which says
+        // less.
+        Ok(runs.map(statement).or_else(|| open.map(transaction)))
+    }
+}
+
+/// The beginning of a statement that may change data, after comments.
+const DATA_CHANGE_PATTERN: &str = "^[[:space:]]*(/[*].*[*]/[[:space:]]*)*\
+     (alter|call|create|delete|drop|execute|grant|insert|load|\
+     optimize|rename|repair|replace|revoke|truncate|update)[[:space:]]";
+
+/// The states of a session whose commit waits for the standbys. A switchover waits for such a commit, and
+/// does not report it.
+pub(crate) const COMMIT_STATES: &str = "'Waiting for semi-sync ACK from slave', \
+    'Waiting for semi-sync ACK from replica', 'waiting for handler commit', 'Commit'";
+
+/// The sessions that wait for a row that another session has locked. They are not what takes long.
+const BLOCKED_SESSIONS: &str =
+    "select trx_mysql_thread_id from information_schema.innodb_trx where trx_state = 'LOCK WAIT'";
+
+fn transaction((id, user, seconds, rows): (u64, String, u64, u64)) -> String {
+    format!(
+        "session {id} of {user} has had a transaction open for {seconds} s, with {rows} changed rows: let it \
+         end, or end it (kill {id})"
+    )
+}
+
+fn statement((id, user, seconds, text): (u64, String, u64, String)) -> String {
+    let words = shorten(&text);
+    format!(
+        "session {id} of {user} has run a statement for {seconds} s ({words}): let it end, or end it (kill \
+         {id})"
+    )
+}
+
+/// As much of a statement as is shown. The text goes into events and notifications, so it ends before the
+/// first string, which may be a password.
+pub(crate) fn shorten(statement: &str) -> String {
+    let mut words = statement.split_whitespace().collect::<Vec<_>>().join(" ");
+    let is_end =
+        |(count, (_, letter)): &(usize, (usize, char))| *count == MAX_SHOWN || "'\"".contains(*letter);
+    if let Some((_, (at, _))) = words.char_indices().enumerate().find(is_end) {
+        words.truncate(at);
+        words.push('…');
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_statement_is_cut_between_letters() {
+        let told = statement((7, "app".into(), 9, format!("update t\n set {} = 1", "ö".repeat(100))));
+        assert!(told.contains("(update t set ööö") && told.contains("…)"), "{told}");
+        assert!(statement((7, "app".into(), 9, "drop table t".into())).contains("(drop table t)"));
+    }
+
+    #[test]
+    fn no_string_is_shown() {
+        assert_eq!(shorten("create user x identified by 'secret'"), "create user x identified by …");
+        assert_eq!(shorten("set password = \"secret\""), "set password = …");
+    }
+}

@@ -1,0 +1,94 @@
+//! What the database itself does to follow a primary, and to complete its log with what it had received
+//! before a start.
+//!
+//! | file | what |
+//! |---|---|
+//! | `mariadb.rs`, `mysql.rs` | following a primary, on each of the two databases |
+//! | `relay_log.rs` | MariaDB: relay logs that the database would delete when it starts |
+//! | `log_tail.rs` | MariaDB: the end of a lost primary's log, which perhaps nobody has acknowledged |
+//! | `memory_tables.rs` | MariaDB: tables in memory |
+
+mod log_tail;
+mod mariadb;
+mod memory_tables;
+mod mysql;
+mod relay_log;
+
+use std::net::SocketAddr;
+
+pub(super) use self::log_tail::binlogs_in;
+use trine_engine_core::EngineError;
+
+use super::dialect::mariadb::last_in_list;
+use super::dialect::mysql::executed;
+use super::dialect::{Dialect, GtidSet};
+use super::log_end::LogEnd;
+use super::session::{MysqlSession, column};
+use super::state::Mysql;
+
+/// The state of a standby's receiver and applier, as the database reports it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct ReplicationStatus {
+    /// The state of the receiver: `Yes`, `No`, `Connecting`, …
+    pub(super) receiver: String,
+    /// Whether the applier runs.
+    pub(super) applies: bool,
+    /// The last transaction that was received completely.
+    pub(super) received: LogEnd,
+    pub(super) receiver_error: Option<String>,
+    pub(super) applier_error: Option<String>,
+    /// How far the standby is behind the primary, in seconds.
+    pub(super) behind: Option<u64>,
+}
+
+impl Mysql {
+    /// Makes the database take the log from `address` from now on. Before the call, the receiver must be
+    /// stopped, and everything received must be applied.
+    pub(super) async fn start_following(
+        &self,
+        session: &mut MysqlSession,
+        address: SocketAddr,
+    ) -> Result<(), EngineError> {
+        match self.config.dialect {
+            Dialect::MariaDb => self.mariadb_start_following(session, address).await,
+            Dialect::MySql => self.mysql_start_following(session, address).await,
+        }
+    }
+
+    /// Makes the database follow nobody. Before the call, everything received must be applied.
+    pub(super) async fn stop_following(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        match self.config.dialect {
+            Dialect::MariaDb => self.mariadb_stop_following(session).await,
+            Dialect::MySql => self.mysql_stop_following(session).await,
+        }
+    }
+
+    /// Returns the state of replication. `None`: the database is not set up to follow anybody.
+    pub(super) async fn replication_status(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<Option<ReplicationStatus>, EngineError> {
+        const ACTION: &str = "report its replication status";
+        let unreadable = || EngineError::Unreadable { action: ACTION };
+        let Some(row) = session.row(ACTION, self.info().replication_status).await? else { return Ok(None) };
+        let text = |name: &str| column::<String>(&row, name).filter(|t| !t.is_empty());
+        let [receiver, applier, received, behind] = self.info().replication_status_columns;
+        let received = text(received).unwrap_or_default();
+        let received = match self.config.dialect {
+            Dialect::MariaDb => last_in_list(&received),
+            // The column has only what was received since the database follows this upstream.
+            Dialect::MySql => match GtidSet::parse(&received) {
+                Ok(received) => Ok(executed(session).await?.union(&received).log_end()),
+                Err(why) => Err(why),
+            },
+        };
+        Ok(Some(ReplicationStatus {
+            receiver: text(receiver).ok_or_else(unreadable)?,
+            applies: text(applier).is_some_and(|r| r == "Yes"),
+            received: received.map_err(|_| unreadable())?,
+            receiver_error: text("Last_IO_Error"),
+            applier_error: text("Last_SQL_Error"),
+            behind: column(&row, behind),
+        }))
+    }
+}

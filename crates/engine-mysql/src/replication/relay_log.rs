@@ -1,0 +1,205 @@
+//! Relay logs that the database would delete.
+//!
+//! A standby acknowledges a transaction once the transaction is in its relay log, and applies it later. When
+//! MariaDB with GTIDs starts, it deletes its relay log and fetches the transactions from its primary again.
+//! But the primary may be gone, and this relay log may have been the only copy. So the agent sets the files
+//! aside before a start. After the start it applies the transactions that the database has not applied.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::{fs, io};
+
+use tokio::io::AsyncReadExt;
+use tokio::process::Command;
+use trine_engine_core::EngineError;
+use trine_engine_core::common::files::{remove_tree, sync_dir};
+use trine_engine_core::common::safe_fs;
+use trine_engine_core::common::tool::configure_command;
+use trine_engine_core::guard::blocking;
+
+use crate::dialect::mariadb::{binlog, log_ends};
+use crate::log_end::LogEnd;
+use crate::paths::own;
+use crate::state::Mysql;
+
+/// What the names of the relay log's files begin with (`relay_log` in `settings.rs`).
+const RELAY_LOG_PREFIX: &str = "received.";
+
+impl Mysql {
+    /// Before a start: moves the relay log out of the database's way.
+    ///
+    /// If an earlier start has set files aside that are not applied yet, these files stay, and the relay log
+    /// that is there now is deleted. It has nothing new, as a database follows nobody before those files are
+    /// applied.
+    pub(crate) fn save_relay_log(&self) -> Result<(), EngineError> {
+        let (saved, fresh) = (self.own_file(own::SAVED_RELAY_LOG), self.own_file(own::SAVED_RELAY_LOG_NEW));
+        let data = &self.paths.data;
+        let failed = || EngineError::io("save the received log in", data);
+        if !saved.exists() {
+            self.account.make_dir(&fresh)?;
+            for name in relay_log_files(data).map_err(failed())? {
+                safe_fs::rename(&data.join(&name), &fresh.join(&name)).map_err(failed())?;
+            }
+            sync_dir(&fresh)?;
+            sync_dir(data)?;
+            safe_fs::rename(&fresh, &saved).map_err(failed())?;
+        } else {
+            for name in relay_log_files(data).map_err(failed())? {
+                safe_fs::remove(&data.join(&name)).map_err(failed())?;
+            }
+        }
+        sync_dir(data)
+    }
+
+    /// After a start: applies the relay log that was set aside, and removes it.
+    pub(super) async fn apply_saved_relay_log(&self) -> Result<(), EngineError> {
+        let saved = self.own_file(own::SAVED_RELAY_LOG);
+        if !saved.exists() {
+            return Ok(());
+        }
+        let folder = saved.clone();
+        let read = blocking(move || last_in_relay_log(&folder)).await;
+        let (files, last) = read.map_err(unreadable("the received log"))?;
+        for file in &files {
+            self.account.chown(file)?;
+        }
+        self.apply_logs(&files, &last, "the received log").await?;
+        remove_tree(&saved)?;
+        sync_dir(&self.paths.data)
+    }
+
+    /// Applies the transactions in these files that the database has not applied, up to the transaction
+    /// `last`. Then checks that the database has them.
+    ///
+    /// # Errors
+    /// [`EngineError::StartFailed`]: the copy can't apply what it has acknowledged, so it can't be used.
+    pub(super) async fn apply_logs(
+        &self,
+        files: &[PathBuf],
+        last: &LogEnd,
+        what: &'static str,
+    ) -> Result<(), EngineError> {
+        let mut session = self.session().await?;
+        let (applied, written) = log_ends(&mut session).await?;
+        let applied = applied.furthest(written);
+        if last.number > applied.number {
+            tracing::warn!(
+                applied = applied.number,
+                last = last.number,
+                "applying transactions that were not applied before the start: {what}"
+            );
+            let failed =
+                |log: String| EngineError::StartFailed { why: format!("{what} can't be applied"), log };
+            self.apply(files, &applied, last).await.map_err(|e| failed(e.chain()))?;
+            let (applied, written) = log_ends(&mut session).await?;
+            let reached = applied.furthest(written).number;
+            if reached < last.number {
+                return Err(failed(format!(
+                    "it ends at transaction {}, but could be applied only up to {reached}",
+                    last.number
+                )));
+            }
+        }
+        self.return_session(session);
+        Ok(())
+    }
+
+    /// Reads the transactions between two positions with `mariadb-binlog`, and applies them with the client
+    /// `mariadb`. They keep their GTIDs.
+    async fn apply(&self, files: &[PathBuf], from: &LogEnd, to: &LogEnd) -> Result<(), EngineError> {
+        const TOOL: &str = "mariadb-binlog";
+        let failed = |output: String| EngineError::Tool { tool: TOOL, output };
+        let credentials = format!("--defaults-extra-file={}", self.paths.credentials().display());
+        let mut client = Command::new(self.binaries.tool("mariadb"));
+        client.args([credentials.as_str(), "--binary-mode", "--batch"]);
+        client
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .current_dir(&self.paths.tools);
+        configure_command(&mut client, &self.account);
+        let mut client = client.spawn().map_err(EngineError::io("run", self.binaries.tool("mariadb")))?;
+        let mut reader = Command::new(self.binaries.tool(TOOL));
+        reader.args(["--no-defaults", "--verify-binlog-checksum"]);
+        if from.number > 0 {
+            reader.arg(format!("--start-position={}", from.text));
+        }
+        // Incomplete transactions come after this position.
+        reader.arg(format!("--stop-position={}", to.text));
+        reader.args(files).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        reader.current_dir(&self.paths.tools);
+        configure_command(&mut reader, &self.account);
+        let mut reader = reader.spawn().map_err(EngineError::io("run", self.binaries.tool(TOOL)))?;
+        let (Some(mut out), Some(mut into)) = (reader.stdout.take(), client.stdin.take()) else {
+            return Err(failed("it has no output".into()));
+        };
+        let passed = tokio::io::copy(&mut out, &mut into).await;
+        drop(into);
+        let mut said = String::new();
+        for mut stderr in [reader.stderr.take(), client.stderr.take()].into_iter().flatten() {
+            let _ = stderr.read_to_string(&mut said).await;
+        }
+        let ended = (reader.wait().await, client.wait().await);
+        match (passed, ended) {
+            (Ok(_), (Ok(read), Ok(applied))) if read.success() && applied.success() => Ok(()),
+            (passed, ended) => Err(failed(format!("{} ({passed:?}, {ended:?})", said.trim()))),
+        }
+    }
+}
+
+/// For `map_err`: returns the error for a part of this copy's log that can't be read. This part may have
+/// acknowledged transactions, so the copy can't be used, and the files stay.
+pub(super) fn unreadable(what: &str) -> impl FnOnce(io::Error) -> EngineError {
+    let why = format!("{what} can't be read");
+    move |source| EngineError::StartFailed { why, log: source.to_string() }
+}
+
+/// Returns the names of the relay log's files in a folder, including the index file.
+fn relay_log_files(folder: &Path) -> io::Result<Vec<String>> {
+    let names = fs::read_dir(folder)?.map(|e| Ok(e?.file_name().to_string_lossy().into_owned()));
+    let mut found = names
+        .filter(|n| n.as_ref().map_or(true, |n| n.starts_with(RELAY_LOG_PREFIX)))
+        .collect::<io::Result<Vec<_>>>()?;
+    found.sort();
+    Ok(found)
+}
+
+/// Returns the files of a relay log in their order, and the last complete transaction in them.
+fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
+    let numbered =
+        |n: &String| n.rsplit_once('.').is_some_and(|(_, n)| n.bytes().all(|b| b.is_ascii_digit()));
+    let files: Vec<PathBuf> =
+        relay_log_files(folder)?.into_iter().filter(numbered).map(|n| folder.join(n)).collect();
+    // From the last file to the first, so that the rest of a long transaction gets to its beginning.
+    for (at, file) in files.iter().enumerate().rev() {
+        let before = at.checked_sub(1).and_then(|before| files.get(before)).map(PathBuf::as_path);
+        if binlog::move_rest(file, before)? {
+            tracing::info!(file = %file.display(), "the relay log file began within a transaction");
+        }
+    }
+    let mut last = LogEnd::default();
+    for file in &files {
+        last = last.furthest(binlog::last_complete(file, u64::MAX)?.map(LogEnd::from).unwrap_or_default());
+    }
+    Ok((files, last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_received_log_is_taken() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["received.000002", "received.000001", "received.index", "ibdata1", "binlog.000001"] {
+            fs::write(folder.path().join(name), "").unwrap();
+        }
+        assert_eq!(
+            relay_log_files(folder.path()).unwrap(),
+            ["received.000001", "received.000002", "received.index"]
+        );
+        let (files, last) = last_in_relay_log(folder.path()).unwrap();
+        assert_eq!(files, ["received.000001", "received.000002"].map(|n| folder.path().join(n)));
+        assert_eq!(last, LogEnd::default());
+    }
+}

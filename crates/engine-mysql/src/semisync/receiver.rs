@@ -1,0 +1,302 @@
+//! What a standby's agent does for its receiver: it forwards the receiver's connections to the primary,
+//! exchanges messages with the primary's agent, and keeps the receiver as the primary wants it.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use trine_engine_core::common::files::sync_all;
+use trine_engine_core::{EngineError, PeerConnector, PeerRequest};
+use trine_protocol::{Epoch, NodeName};
+
+use crate::receiver_proxy::ReceiverProxy;
+use crate::session::MysqlSession;
+use crate::standby_registry::StandbyProgress;
+use crate::state::Mysql;
+use crate::tunnel_messages::{TunnelHello, TunnelReply, receive_json, send_json};
+
+/// The pause before a broken connection is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often a standby reads and reports its progress. It also does so after each reply of the primary.
+const REPORT_INTERVAL: Duration = Duration::from_millis(25);
+/// How many events a standby that does not acknowledge writes to its relay log before it flushes the log.
+const EVENTS_PER_FLUSH: u32 = 1000;
+
+impl ReceiverProxy {
+    /// Opens a port for the receiver, and a stream on which the primary says whether this standby's
+    /// acknowledgements count.
+    ///
+    /// `applied`: the last transaction that this standby has applied. It must have applied everything that it
+    /// received before.
+    pub(crate) async fn open(
+        engine: &Arc<Mysql>,
+        upstream: NodeName,
+        epoch: Epoch,
+        applied: u64,
+    ) -> Result<Self, EngineError> {
+        let failed = |source| EngineError::Peer { action: "open a port for", node: upstream.clone(), source };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        let peers = engine.peers()?;
+        let acknowledges = Arc::new(AtomicBool::new(false));
+        let (replies, reply) = watch::channel(None);
+        let progress = watch::channel(StandbyProgress { received: applied, applied, streaming: false }).0;
+        let route = ReceiverRoute {
+            engine: Arc::downgrade(engine),
+            peers: Arc::clone(&peers),
+            upstream: upstream.clone(),
+            epoch,
+            acknowledges: Arc::clone(&acknowledges),
+        };
+        let forwarder = forward_connections(listener, route);
+        let report = report_progress(peers, upstream, progress.subscribe(), replies);
+        Ok(Self {
+            address,
+            acknowledges,
+            reply,
+            progress,
+            forwarder: engine.threads.start_task(forwarder),
+            report: engine.threads.start_task(report),
+            reconcile: None,
+        })
+    }
+
+    /// Keeps the receiver as the primary wants it from now on. The receiver does not acknowledge before it
+    /// has received the log up to `caught_up`.
+    pub(crate) fn start_reconciling(&mut self, engine: &Arc<Mysql>, caught_up: u64) {
+        let (reply, acknowledges) = (self.reply.clone(), Arc::clone(&self.acknowledges));
+        let work =
+            reconcile_receiver(Arc::downgrade(engine), reply, acknowledges, self.progress.clone(), caught_up);
+        self.reconcile = engine.threads.start_task(work);
+    }
+}
+
+impl Mysql {
+    /// Closes the proxy, if there is one. Then nothing comes in from a primary's agent any more.
+    pub(crate) async fn close_receiver_proxy(&self) {
+        let mut receiver_proxy = self.receiver_proxy.lock().await;
+        if let Some(open) = receiver_proxy.as_mut() {
+            open.close().await;
+        }
+        *receiver_proxy = None;
+    }
+}
+
+/// Where the receiver's connections are forwarded to, and what the primary's agent is told of them.
+#[derive(Clone)]
+struct ReceiverRoute {
+    engine: Weak<Mysql>,
+    peers: Arc<dyn PeerConnector>,
+    upstream: NodeName,
+    epoch: Epoch,
+    acknowledges: Arc<AtomicBool>,
+}
+
+/// Forwards the receiver's connections to the primary's database.
+async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
+    let mut open = JoinSet::new();
+    loop {
+        let receiver = match listener.accept().await {
+            Ok((receiver, _)) => receiver,
+            Err(error) => {
+                tracing::debug!(%error, "can't accept the receiver's connection");
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+        };
+        let route = route.clone();
+        open.spawn(async move {
+            if let Err(error) = forward_connection(receiver, &route).await {
+                let upstream = &route.upstream;
+                tracing::debug!(%upstream, %error, "the connection to the primary's log has ended");
+            }
+        });
+        while open.try_join_next().is_some() {}
+    }
+}
+
+async fn forward_connection(mut receiver: TcpStream, route: &ReceiverRoute) -> io::Result<()> {
+    receiver.set_nodelay(true)?;
+    let acknowledges = route.acknowledges.load(Ordering::SeqCst);
+    let received = match route.engine.upgrade().filter(|_| acknowledges) {
+        Some(engine) => engine.last_received().await.map_err(io::Error::other)?,
+        None => 0,
+    };
+    let hello = TunnelHello { epoch: route.epoch, acknowledges, received };
+    let mut stream = route.peers.open(&route.upstream, PeerRequest::Log).await?;
+    send_json(&mut stream, &hello).await?;
+    copy_bidirectional(&mut receiver, &mut stream).await.map(drop)
+}
+
+/// Reports this standby's progress to the primary, and receives the primary's replies.
+async fn report_progress(
+    peers: Arc<dyn PeerConnector>,
+    upstream: NodeName,
+    mut progress: watch::Receiver<StandbyProgress>,
+    replies: watch::Sender<Option<TunnelReply>>,
+) {
+    loop {
+        let ended = async {
+            let stream = peers.open(&upstream, PeerRequest::Progress).await?;
+            let (mut read, mut write) = tokio::io::split(stream);
+            let send = async {
+                loop {
+                    let now = *progress.borrow_and_update();
+                    send_json(&mut write, &now).await?;
+                    // Each reading is reported at once. The reports go on if the readings hang.
+                    if let Ok(Err(closed)) = timeout(REPORT_INTERVAL * 2, progress.changed()).await {
+                        return Err(io::Error::other(closed));
+                    }
+                }
+            };
+            let listen = async {
+                loop {
+                    let reply: TunnelReply = receive_json(&mut read).await?;
+                    replies.send_replace(Some(reply));
+                }
+            };
+            let ended: io::Result<()> = tokio::select! { ended = send => ended, ended = listen => ended };
+            ended
+        };
+        if let Err(error) = ended.await {
+            tracing::trace!(%upstream, %error, "can't report the progress to the primary");
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Reads the database's progress regularly. Makes the receiver acknowledge only while the primary counts this
+/// standby and the standby has caught up. Stops the receiver if the standby has errant transactions.
+async fn reconcile_receiver(
+    engine: Weak<Mysql>,
+    mut reply: watch::Receiver<Option<TunnelReply>>,
+    acknowledges: Arc<AtomicBool>,
+    progress: watch::Sender<StandbyProgress>,
+    caught_up: u64,
+) {
+    let mut ticks = interval(REPORT_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut own = None;
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Ok(()) = reply.changed() => {}
+        }
+        let Some(engine) = engine.upgrade() else { return };
+        let there = progress.borrow().received >= caught_up;
+        let wanted = reply.borrow_and_update().map(|t| t.counts && there);
+        let done = async {
+            if let Some(wanted) = wanted.filter(|w| *w != acknowledges.load(Ordering::SeqCst)) {
+                engine.restart_receiver(wanted, &acknowledges).await?;
+            }
+            let mut session = engine.session().await?;
+            let part = engine.own_transactions(&mut session).await?;
+            let applied = engine.log_end(&mut session).await?.number;
+            let goes_back = applied < progress.borrow().applied;
+            if own.as_ref() != Some(&part) || goes_back || engine.accepts_writes(&mut session).await? {
+                let errant = engine.divergence(&mut session).await?;
+                // Set only now: if the check has failed, it is made again.
+                own = Some(part);
+                if let Some(why) = errant {
+                    // The standby must acknowledge nothing more. `follow` will report that its log has
+                    // diverged.
+                    tracing::error!(
+                        why,
+                        "this copy has diverged from the primary's log: its receiver is stopped"
+                    );
+                    session.run("stop its receiver", engine.info().stop_receiver).await?;
+                    progress.send_modify(|p| p.streaming = false);
+                    engine.return_session(session);
+                    return Ok(());
+                }
+            }
+            let status = engine.replication_status(&mut session).await?.unwrap_or_default();
+            if acknowledges.load(Ordering::SeqCst)
+                && status.receiver == "Yes"
+                && engine.has_stopped_acknowledging(&mut session).await?
+            {
+                tracing::warn!("the receiver no longer acknowledges: it is restarted");
+                engine.restart_receiver(true, &acknowledges).await?;
+            }
+            engine.return_session(session);
+            let received = status.received.number.max(applied);
+            let streaming = status.receiver == "Yes" && status.applies;
+            progress.send_replace(StandbyProgress { received, applied, streaming });
+            Ok::<(), EngineError>(())
+        };
+        if let Err(error) = done.await {
+            progress.send_modify(|p| p.streaming = false);
+            tracing::debug!(error = %error.chain(), "can't read the database's position");
+        }
+    }
+}
+
+impl Mysql {
+    /// Returns the last transaction that this standby has received. The receiver must not be connected.
+    ///
+    /// The database is asked each time. The latest report to the primary can be older than the newest
+    /// transactions. Commits may wait for exactly those, and MariaDB does not send them again: the primary's
+    /// agent acknowledges them for this standby only if it knows that this standby has them. If the receiver
+    /// acknowledges, everything that it received before is on disk: see `restart_receiver`.
+    async fn last_received(&self) -> Result<u64, EngineError> {
+        let mut session = self.session().await?;
+        let applied = self.log_end(&mut session).await?.number;
+        let status = self.replication_status(&mut session).await?.unwrap_or_default();
+        self.return_session(session);
+        Ok(status.received.number.max(applied))
+    }
+
+    /// Returns whether the receiver no longer acknowledges, although it was set to. It gives up if the
+    /// primary does not take an acknowledgement in time.
+    async fn has_stopped_acknowledging(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
+        const ACTION: &str = "report whether it acknowledges";
+        Ok(session.status(ACTION, self.info().ack_status).await? != "ON")
+    }
+
+    /// Sets whether the receiver acknowledges from its next start on. If it does, each event of the log is
+    /// flushed to disk. If not, the log is flushed rarely.
+    ///
+    /// To flush each event costs five flushes for a small transaction. On slow disks, a standby that lagged
+    /// received only 80 transactions a second in this way, and a failover that needed this standby waited for
+    /// all of them.
+    pub(crate) async fn set_receiver_mode(
+        &self,
+        session: &mut MysqlSession,
+        acknowledges: bool,
+    ) -> Result<(), EngineError> {
+        let every = if acknowledges { 1 } else { EVENTS_PER_FLUSH };
+        session.run("set sync_relay_log", &format!("set global sync_relay_log = {every}")).await?;
+        session
+            .run("set whether its receiver acknowledges", &self.info().set_acknowledging(acknowledges))
+            .await
+    }
+
+    /// Restarts the receiver, and sets whether it acknowledges. The applier keeps running, so the relay log
+    /// stays.
+    async fn restart_receiver(&self, wanted: bool, acknowledges: &AtomicBool) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        let mut session = self.session().await?;
+        if !self.replication_status(&mut session).await?.is_some_and(|s| s.applies) {
+            // If the receiver and the applier are both stopped, the next start would delete the relay log.
+            return Err(EngineError::NotConfirmed("the sync rule, because its applier has stopped".into()));
+        }
+        session.run("stop its receiver", self.info().stop_receiver).await?;
+        if wanted && !acknowledges.load(Ordering::SeqCst) {
+            // An acknowledgement also covers everything that was received before.
+            sync_all(&self.paths.data).await?;
+        }
+        self.set_receiver_mode(&mut session, wanted).await?;
+        acknowledges.store(wanted, Ordering::SeqCst);
+        session.run("start its receiver", self.info().start_receiver).await?;
+        self.return_session(session);
+        tracing::info!(acknowledges = wanted, "the receiver was started again");
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! The database's settings: which are the engine's, which are the user's, and the settings file. This file is
+//! outside the data directory, so no copy ever brings another node's settings.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use trine_engine_core::EngineError;
+
+use super::config::MysqlConfig;
+use super::dialect::Dialect;
+use super::dialect_info::SettingRules;
+use super::paths::MysqlPaths;
+
+/// Returns a setting's name as the database writes it. To the database `-` and `_` are the same, and so are
+/// upper and lower case.
+pub(super) fn normalize_name(key: &str) -> String {
+    key.trim().to_ascii_lowercase().replace('-', "_")
+}
+
+/// Returns the user's value of a setting, if there is one.
+pub(super) fn value_of<'a>(parameters: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    parameters.iter().find(|(key, _)| normalize_name(key) == name).map(|(_, value)| value.as_str())
+}
+
+/// Checks the user's settings. Each refusal names the setting, the value and the reason.
+pub(super) fn check(dialect: Dialect, parameters: &BTreeMap<String, String>) -> Result<(), EngineError> {
+    for (key, value) in parameters {
+        if let Err(why) = check_one(dialect.settings(), key, value) {
+            return Err(EngineError::Config(format!(
+                "engine.parameters: {key} = {value:?} can't be used: {why}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `value` means the same as `fixed`.
+pub(super) fn same_value(fixed: &str, value: &str) -> bool {
+    value.eq_ignore_ascii_case(fixed) || (fixed == "ON" && value == "1") || (fixed == "OFF" && value == "0")
+}
+
+fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String> {
+    let name = normalize_name(key);
+    let well_formed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
+    if name.is_empty()
+        || !name.chars().all(well_formed)
+        || !name.starts_with(|c: char| c.is_ascii_alphabetic())
+    {
+        return Err("this is not the name of a setting".into());
+    }
+    if value.chars().any(|c| c.is_control() || c == '\'' || c == '"') {
+        return Err("a value must not contain quotes or control characters".into());
+    }
+    // A name with a prefix such as `skip_` or `loose_` means the same setting.
+    let bare =
+        ["loose_", "skip_", "disable_", "enable_", "maximum_"].iter().find_map(|p| name.strip_prefix(p));
+    let any = |wanted: &str| wanted == name || bare == Some(wanted);
+    if let Some((_, fixed, why)) = rules.fixed.iter().find(|(k, _, _)| any(k)) {
+        return if same_value(fixed, value) && bare.is_none() {
+            Ok(())
+        } else {
+            Err(format!("it must be {fixed}: {why}"))
+        };
+    }
+    if any("lower_case_table_names") && !["0", "1"].contains(&value) {
+        return Err("it must be 0 or 1".into());
+    }
+    match rules.owned.iter().find(|(k, _)| any(k)) {
+        Some((_, why)) => Err((*why).to_owned()),
+        None => Ok(()),
+    }
+}
+
+/// Returns the content of this node's settings file. It has no secrets.
+pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
+    let (rules, section) = (config.dialect.settings(), config.dialect.info().section);
+    let mut text = format!(
+        "# Written by trine at each start. Settings of your own go to [engine.parameters].\n[{section}]\n"
+    );
+    let mut put = |key: &str, value: &str| {
+        let _ = writeln!(text, "{key} = {value}");
+    };
+    for (key, value) in rules.defaults {
+        if value_of(&config.parameters, key).is_none() {
+            put(key, value);
+        }
+    }
+    for (key, value) in &config.parameters {
+        put(&normalize_name(key), value);
+    }
+    for (key, value, _) in rules.fixed {
+        put(key, value);
+    }
+    put("datadir", &paths.data.display().to_string());
+    put("socket", &paths.socket().display().to_string());
+    put("pid_file", &paths.sockets.join("mysqld.pid").display().to_string());
+    put("server_id", &config.server_id.to_string());
+    for (key, value) in rules.extra {
+        put(key, value);
+    }
+    // On a primary the agent switches the scheduler on: see `events.rs`.
+    put("event_scheduler", "OFF");
+    // A folder for this database only: when a database starts, it deletes files here that it takes for its
+    // own leftovers, even those of another database.
+    put("tmpdir", &paths.tools.display().to_string());
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(key: &str, value: &str) -> Option<String> {
+        check(Dialect::MariaDb, &BTreeMap::from([(key.to_owned(), value.to_owned())]))
+            .err()
+            .map(|e| e.to_string())
+    }
+
+    #[test]
+    fn what_would_cost_a_commit_is_refused() {
+        for (key, value) in [
+            ("sync_binlog", "0"),
+            ("Sync-Binlog", "0"),
+            ("loose-sync-binlog", "0"),
+            ("rpl_semi_sync_master_timeout", "1000"),
+            ("skip_log_bin", "ON"),
+            ("slave-skip-errors", "all"),
+            ("replicate_do_db", "app"),
+            ("a b", "1"),
+            ("max_connections", "1\nsync_binlog = 0"),
+        ] {
+            let said = refused(key, value).unwrap_or_default();
+            assert!(said.contains(key) && said.contains("can't be used"), "{key}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn an_encrypted_log_is_refused() {
+        for (dialect, key) in [(Dialect::MariaDb, "encrypt_binlog"), (Dialect::MySql, "binlog-encryption")] {
+            let check = |value: &str| check(dialect, &BTreeMap::from([(key.to_owned(), value.to_owned())]));
+            let said = check("ON").unwrap_err().to_string();
+            assert!(said.contains(key) && said.contains("encrypt the disks instead"), "{said}");
+            assert!(check("1").is_err() && check("OFF").is_ok(), "{key}");
+        }
+    }
+
+    #[test]
+    fn files_elsewhere_are_refused() {
+        for (dialect, key) in [
+            (Dialect::MariaDb, "innodb-undo-directory"),
+            (Dialect::MariaDb, "aria_log_dir_path"),
+            (Dialect::MySql, "innodb_doublewrite_dir"),
+            (Dialect::MySql, "innodb_log_group_home_dir"),
+        ] {
+            let said = check(dialect, &BTreeMap::from([(key.to_owned(), "/far".to_owned())]))
+                .unwrap_err()
+                .to_string();
+            assert!(said.contains(key) && said.contains("in one folder"), "{said}");
+        }
+    }
+
+    #[test]
+    fn what_is_the_users_is_taken() {
+        for (key, value) in
+            [("max-connections", "1000"), ("innodb_buffer_pool_size", "4G"), ("sync_binlog", "1")]
+        {
+            assert_eq!(refused(key, value), None);
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! The engine's state on this node.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Mutex as AsyncMutex;
+use trine_engine_core::common::account::Account;
+use trine_engine_core::common::barrier::Barriers;
+use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::recent_messages::RecentMessages;
+use trine_engine_core::common::replay_monitor::ReplayMonitor;
+use trine_engine_core::common::threads::Threads;
+use trine_engine_core::guard::GuardClient;
+use trine_engine_core::history::DivergedLog;
+use trine_engine_core::{EngineError, PeerConnector, Role, SyncSetting};
+use trine_platform::Clock;
+use trine_protocol::{Epoch, Moment, NodeName};
+
+use super::agent_sessions::AgentSessions;
+use super::binaries::MysqlBinaries;
+use super::config::MysqlConfig;
+use super::dialect_info::DialectInfo;
+use super::epoch_table::KnownEpochs;
+use super::last_measurement::{CommitWaits, MeasuredProcess};
+use super::log_end::LogEnd;
+use super::paths::MysqlPaths;
+use super::receiver_proxy::ReceiverProxy;
+use super::session::{MysqlSession, USER};
+use super::standby_registry::StandbyRegistry;
+
+/// How many idle connections are kept: as many as the reconciler's operations and a barrier use at once.
+const MAX_IDLE: usize = 3;
+/// After this time without progress a standby's applier counts as stalled. It applies whole transactions, and
+/// an `alter table` of a large table can take minutes.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A connection that is used only for inspections.
+pub(super) type InspectSession = MysqlSession;
+
+/// The engine's state for the database on this node.
+#[derive(Debug)]
+pub(super) struct Mysql {
+    pub(super) config: MysqlConfig,
+    pub(super) account: Account,
+    pub(super) paths: MysqlPaths,
+    pub(super) binaries: MysqlBinaries,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) guard: GuardClient,
+    pub(super) threads: Threads,
+    pub(super) peers: OnceLock<Arc<dyn PeerConnector>>,
+    /// Held by each operation that changes the copy, the settings or the process.
+    pub(super) operation_lock: Arc<AsyncMutex<()>>,
+    /// Held while a new copy is made. The old copy can be used meanwhile.
+    pub(super) copy_lock: AsyncMutex<()>,
+    /// Idle connections, each with the id of the database process that it is connected to.
+    idle: Mutex<Vec<(u32, MysqlSession)>>,
+    pub(super) agent_sessions: AgentSessions,
+    running: Mutex<RunningState>,
+    pub(super) inspections: InspectionRunner<InspectSession>,
+    pub(super) measurements: MeasurementRunner<MeasuredProcess>,
+    pub(super) commit_waits: MeasurementRunner<CommitWaits>,
+    pub(super) barriers: Barriers,
+    /// The standbys that this node lets in while it is the primary.
+    pub(super) standby_registry: StandbyRegistry,
+    /// If commits wait although a standby has them: the end of the log, and since when this is seen.
+    pub(super) unacknowledged_since: Mutex<Option<(u64, Moment)>>,
+    /// The users whose replicas outside the cluster were ended because they may have acknowledged commits.
+    pub(super) foreign_acks: Mutex<RecentMessages>,
+    /// The end of a primary's log, and since when the log has not grown.
+    pub(super) log_growth: Mutex<Option<(u64, Moment)>>,
+    /// On a standby: the progress of the applier.
+    pub(super) replay_monitor: Mutex<ReplayMonitor>,
+    /// The path on which a standby receives the log from its primary.
+    pub(super) receiver_proxy: AsyncMutex<Option<ReceiverProxy>>,
+    /// The epochs of the copy in use, as its table `trine.epoch` had them last.
+    pub(super) epochs: Mutex<KnownEpochs>,
+    /// The part of the copy's log that the primary does not have, if the last comparison has found one.
+    pub(super) diverged_log: Mutex<Option<DivergedLog>>,
+    /// The length of the database's log file at the last start, in bytes.
+    pub(super) log_mark: AtomicU64,
+    /// Up to which length the database's log file was searched, in bytes.
+    pub(super) log_checked: AtomicU64,
+    /// Whether the cluster has a store, which needs the binary log.
+    pub(super) has_store: AtomicBool,
+}
+
+/// The role that the agent has given to the running database.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct RunningState {
+    /// The epoch that the database is the primary of, and the database's process id.
+    pub(super) leading: Option<(Epoch, u32)>,
+    /// The number of the last transaction before that epoch.
+    pub(super) from: u64,
+    /// The sync rule that the agent wants.
+    pub(super) sync: Option<SyncSetting>,
+    /// Whether the primary has taken over this sync rule.
+    pub(super) settled: bool,
+    /// Whether the database has refused the agent's login after a start that had repaired the agent's
+    /// account.
+    pub(super) refuses: bool,
+    /// The process of the database whose tables in memory the agent has read.
+    pub(super) memory_tables_read: Option<u32>,
+    /// The primary that the database follows, and its epoch.
+    pub(super) following: Option<(NodeName, Epoch)>,
+}
+
+impl Mysql {
+    pub(super) fn new(
+        config: MysqlConfig,
+        account: Account,
+        paths: MysqlPaths,
+        binaries: MysqlBinaries,
+        clock: Arc<dyn Clock>,
+        guard: GuardClient,
+    ) -> Result<Self, EngineError> {
+        let epochs = Mutex::new(KnownEpochs::load(&paths.epochs()));
+        Ok(Self {
+            config,
+            account,
+            paths,
+            binaries,
+            clock,
+            guard,
+            threads: Threads::start()?,
+            peers: OnceLock::new(),
+            operation_lock: Arc::default(),
+            copy_lock: AsyncMutex::new(()),
+            idle: Mutex::new(Vec::new()),
+            agent_sessions: AgentSessions::default(),
+            running: Mutex::default(),
+            inspections: InspectionRunner::default(),
+            measurements: MeasurementRunner::default(),
+            commit_waits: MeasurementRunner::default(),
+            barriers: Barriers::default(),
+            standby_registry: StandbyRegistry::default(),
+            unacknowledged_since: Mutex::default(),
+            foreign_acks: Mutex::default(),
+            log_growth: Mutex::default(),
+            replay_monitor: Mutex::new(ReplayMonitor::new(STALL_TIMEOUT)),
+            receiver_proxy: AsyncMutex::new(None),
+            epochs,
+            diverged_log: Mutex::new(None),
+            log_mark: AtomicU64::new(0),
+            log_checked: AtomicU64::new(0),
+            has_store: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn info(&self) -> &'static DialectInfo {
+        self.config.dialect.info()
+    }
+
+    pub(super) fn running(&self) -> MutexGuard<'_, RunningState> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the id of the database's first process.
+    pub(super) fn database_pid(&self) -> Result<u32, EngineError> {
+        self.guard.pids().map(|(_, database)| database).ok_or(EngineError::NotRunning)
+    }
+
+    /// Returns the epoch that the running database is the primary of.
+    pub(super) fn leading(&self) -> Option<Epoch> {
+        let process = self.database_pid().ok()?;
+        self.running().leading.filter(|(_, of)| *of == process).map(|(epoch, _)| epoch)
+    }
+
+    pub(super) fn must_be_primary(&self, operation: &'static str) -> Result<Epoch, EngineError> {
+        self.database_pid()?;
+        self.leading().ok_or(EngineError::WrongRole {
+            operation,
+            found: Role::Standby,
+            needed: Role::Primary,
+        })
+    }
+
+    pub(super) fn must_be_standby(&self, operation: &'static str) -> Result<(), EngineError> {
+        self.database_pid()?;
+        match self.leading() {
+            Some(_) => Err(EngineError::WrongRole { operation, found: Role::Primary, needed: Role::Standby }),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn peers(&self) -> Result<Arc<dyn PeerConnector>, EngineError> {
+        self.peers.get().cloned().ok_or(EngineError::NotRunning)
+    }
+
+    /// Returns a connection of the agent's user. Give it back when no statement or transaction is under way
+    /// on it.
+    pub(super) async fn session(&self) -> Result<MysqlSession, EngineError> {
+        let pid = self.database_pid()?;
+        let idle = {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.retain(|(of, _)| *of == pid);
+            idle.pop()
+        };
+        match idle {
+            Some((_, session)) => Ok(session),
+            None => self.new_session().await,
+        }
+    }
+
+    pub(super) async fn new_session(&self) -> Result<MysqlSession, EngineError> {
+        let session =
+            MysqlSession::open(&self.paths.socket(), self.info(), USER, &self.config.superuser_password)
+                .await?;
+        Ok(session.register(&self.agent_sessions, self.database_pid()?))
+    }
+
+    /// Keeps a session for the next caller. Closes it if a statement was cancelled in it.
+    pub(super) fn return_session(&self, session: MysqlSession) {
+        if session.is_usable()
+            && let Ok(pid) = self.database_pid()
+        {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            if idle.len() < MAX_IDLE {
+                idle.push((pid, session));
+            }
+        }
+    }
+
+    /// Closes the connections that nobody uses now.
+    pub(super) fn close_idle(&self) {
+        let idle = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
+        drop((idle, self.inspections.take_any_session()));
+    }
+
+    /// Returns the end of the database's log: the last transaction that it has applied or written.
+    pub(super) async fn log_end(&self, session: &mut MysqlSession) -> Result<LogEnd, EngineError> {
+        self.config.dialect.log_end(session).await
+    }
+
+    /// Returns the path of one of trine's own files in the copy in use.
+    pub(super) fn own_file(&self, name: &str) -> PathBuf {
+        self.paths.data.join(name)
+    }
+}

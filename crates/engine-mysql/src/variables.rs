@@ -1,0 +1,118 @@
+//! Finds global settings that somebody has changed since the database was started. Such a change holds only
+//! for this node, and only until its database ends.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use trine_engine_core::{EngineError, Finding};
+
+use super::dialect::Dialect;
+use super::dialect_info::DialectInfo;
+use super::session::{MysqlSession, column};
+use super::state::Mysql;
+
+/// The settings that the agent itself changes while the database runs.
+const AGENT_SETTINGS: [&str; 10] = [
+    "read_only",
+    "super_read_only",
+    "sync_relay_log",
+    "event_scheduler",
+    "innodb_max_dirty_pages_pct",
+    "clone_valid_donor_list",
+    "init_connect",
+    "skip_slave_start",
+    "binlog_expire_logs_seconds",
+    "expire_logs_days",
+];
+/// The beginnings of the names of settings that change by themselves.
+const VOLATILE_PREFIXES: [&str; 3] = ["gtid_", "timestamp", "innodb_redo_log_"];
+
+/// All global settings that a process of the database had when it was started.
+#[derive(Debug, Serialize, Deserialize)]
+struct StartSettings {
+    process: u32,
+    variables: BTreeMap<String, String>,
+}
+
+/// Returns the global settings of the running database, not those of the session.
+pub(super) async fn global(session: &mut MysqlSession) -> Result<BTreeMap<String, String>, EngineError> {
+    let rows = session.rows("show its settings", "show global variables").await?;
+    // Settings whose value is not text are left out. They do not matter here.
+    Ok(rows.iter().filter_map(|row| Some((column(row, 0)?, column(row, 1)?))).collect())
+}
+
+impl Mysql {
+    /// Saves the settings right after a start. They are used only for what a person is told.
+    pub(super) async fn save_variables(&self) -> Result<(), EngineError> {
+        let mut session = self.session().await?;
+        let started = StartSettings { process: self.database_pid()?, variables: global(&mut session).await? };
+        self.return_session(session);
+        let text = serde_json::to_string(&started).unwrap_or_default();
+        trine_engine_core::common::files::write_readable(&self.paths.variables(), &text)
+    }
+
+    /// Returns the finding for the settings that have changed since the start.
+    pub(super) fn changed_variables(&self, now: &BTreeMap<String, String>) -> Option<Finding> {
+        let text = std::fs::read(self.paths.variables()).ok()?;
+        let started: StartSettings = serde_json::from_slice(&text).ok()?;
+        (self.database_pid().ok() == Some(started.process))
+            .then(|| changed(self.config.dialect, self.info(), &started.variables, now))?
+    }
+}
+
+fn changed(
+    dialect: Dialect,
+    info: &DialectInfo,
+    then: &BTreeMap<String, String>,
+    now: &BTreeMap<String, String>,
+) -> Option<Finding> {
+    // `diagnose.rs` checks the settings that the cluster needs.
+    let is_own = |name: &str| {
+        AGENT_SETTINGS.contains(&name)
+            || [info.ack_setting, info.wait_setting, info.compression_setting].contains(&name)
+            || VOLATILE_PREFIXES.iter().any(|m| name.starts_with(m))
+            || dialect.settings().fixed.iter().any(|(fixed, ..)| *fixed == name)
+    };
+    let differs = then.iter().filter(|(name, _)| !is_own(name)).filter_map(|(name, then)| {
+        let now = now.get(name).filter(|now| *now != then)?;
+        Some(format!("{name} = {now:?} ({then:?} at its start)"))
+    });
+    Finding::note(
+        "settings that were changed by SET GLOBAL",
+        differs.collect(),
+        "They apply only on this node, and only until its database restarts. After a failover clients get \
+         the other node's settings.",
+        "write those that you want to keep to [engine.parameters], on every node.",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_somebody_has_set_is_reported() {
+        let all = |values: &[(&str, &str)]| -> BTreeMap<String, String> {
+            values.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+        };
+        for dialect in [Dialect::MariaDb, Dialect::MySql] {
+            let info = dialect.info();
+            let then = all(&[
+                ("sql_mode", ""),
+                ("read_only", "ON"),
+                ("gtid_executed", ""),
+                (info.ack_setting, "OFF"),
+            ]);
+            assert_eq!(changed(dialect, info, &then, &then), None);
+            let now = all(&[
+                ("sql_mode", "ANSI"),
+                ("read_only", "OFF"),
+                ("gtid_executed", "1"),
+                (info.ack_setting, "ON"),
+                ("of_a_plugin", "1"),
+            ]);
+            let found = changed(dialect, info, &then, &now).unwrap();
+            assert_eq!(found.places, ["sql_mode = \"ANSI\" (\"\" at its start)"]);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads the files of a data directory chunk by chunk, while PostgreSQL changes them.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use trine_engine_core::EngineError;
+use trine_engine_core::common::{fast_read, safe_fs};
+use trine_store::{CHUNK_BYTES, FileChunk};
+
+use super::files::Entry;
+use super::pages::PageCheck;
+
+/// The files of one base backup. The methods that read block.
+pub(super) struct FileReader {
+    data: PathBuf,
+    /// What is still to be read.
+    entries: std::vec::IntoIter<Entry>,
+    /// The file that is being read.
+    open: Option<OpenFile>,
+    pages: Option<PageCheck>,
+    /// The memory for the next chunk.
+    pub(super) buffer: Vec<u8>,
+}
+
+struct OpenFile {
+    path: String,
+    /// The rest of the file, up to its size when it was opened. The log has what is appended later.
+    rest: io::Take<File>,
+    offset: u64,
+}
+
+impl FileReader {
+    pub(super) fn new(data: PathBuf, entries: Vec<Entry>, pages: Option<PageCheck>) -> Self {
+        Self { data, entries: entries.into_iter(), open: None, pages, buffer: Vec::new() }
+    }
+
+    /// Returns the next folder, or the next chunk of a file. `None`: all entries are read.
+    pub(super) fn next_chunk(&mut self) -> Result<Option<FileChunk>, EngineError> {
+        loop {
+            if let Some(open) = self.open.take() {
+                let path = self.data.join(&open.path);
+                return self.read_chunk(open).map(Some).map_err(EngineError::io("read", path));
+            }
+            match self.entries.next() {
+                None => return Ok(None),
+                Some(Entry { path, is_folder: true }) => {
+                    return Ok(Some(FileChunk { path, offset: 0, bytes: None }));
+                }
+                Some(Entry { path, .. }) => self.open = self.open_file(path)?,
+            }
+        }
+    }
+
+    /// Whether [`finish`](Self::finish) reads pages again.
+    pub(super) fn has_suspect_pages(&self) -> bool {
+        self.pages.as_ref().is_some_and(PageCheck::has_suspects)
+    }
+
+    /// Describes the pages that are damaged.
+    pub(super) fn finish(self) -> Result<Option<String>, EngineError> {
+        let Some(pages) = self.pages else { return Ok(None) };
+        pages.finish(&self.data).map_err(EngineError::io("check the pages in", self.data))
+    }
+
+    /// `None`: the file was removed meanwhile. The replay removes it, too.
+    fn open_file(&self, path: String) -> Result<Option<OpenFile>, EngineError> {
+        let full_path = self.data.join(&path);
+        match safe_fs::open(&full_path).and_then(|file| Ok((file.metadata()?.len(), file))) {
+            Ok((size, file)) => Ok(Some(OpenFile { path, rest: file.take(size), offset: 0 })),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(EngineError::io("read", full_path)(error)),
+        }
+    }
+
+    /// Keeps the file open if there is more to read.
+    fn read_chunk(&mut self, mut open: OpenFile) -> io::Result<FileChunk> {
+        let mut bytes = std::mem::take(&mut self.buffer);
+        bytes.clear();
+        bytes.reserve_exact(CHUNK_BYTES);
+        fast_read::read_to_end(open.rest.by_ref().take(CHUNK_BYTES as u64), &mut bytes)?;
+        let read = bytes.len();
+        let mut chunk = FileChunk { path: open.path.clone(), offset: open.offset, bytes: Some(bytes) };
+        if let Some(pages) = &mut self.pages {
+            pages.check(open.rest.get_ref(), &mut chunk)?;
+        }
+        open.offset += CHUNK_BYTES as u64;
+        self.open = Some(open).filter(|open| read == CHUNK_BYTES && open.rest.limit() > 0);
+        Ok(chunk)
+    }
+}

@@ -1,0 +1,101 @@
+//! Two small commits that show how long commits take. Only the second one waits for the standbys.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio_postgres::SimpleQueryMessage;
+use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::threads::Threads;
+use trine_engine_core::{CommitTimes, EngineError};
+use trine_protocol::Moment;
+
+use super::Postgres;
+use super::session::{PgSession, literal};
+
+/// Makes one pair of commits at a time.
+///
+/// A commit that waits for the standbys is never cancelled. It ends when they are back, or with the database.
+/// So there is at most one such commit, however long the standbys are away.
+#[derive(Debug, Default)]
+pub(super) struct CommitProbe {
+    runner: MeasurementRunner<()>,
+    /// The pair that is under way.
+    running: Mutex<Option<CommitPair>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CommitPair {
+    began: Moment,
+    /// The end of the first commit, which waits for no standby.
+    first_done: Option<Moment>,
+}
+
+impl CommitPair {
+    /// How long the commits have taken until `now`.
+    fn times(self, now: Moment) -> CommitTimes {
+        let first_done = self.first_done.unwrap_or(now);
+        let local = first_done.since(self.began);
+        CommitTimes { local: Some(local), replication: now.since(first_done).saturating_sub(local) }
+    }
+}
+
+impl CommitProbe {
+    fn running(&self) -> MutexGuard<'_, Option<CommitPair>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Postgres {
+    /// Measures how long commits take. If a commit is still under way after the time limit, the result has
+    /// the time so far.
+    pub(super) async fn commit_times(self: &Arc<Self>, threads: &Threads) -> Option<CommitTimes> {
+        let this = Arc::clone(self);
+        let measured = self.commit_probe.runner.run(threads, |lock| async move {
+            let measured = this.measure_commits().await;
+            *this.commit_probe.running() = None;
+            drop(lock);
+            measured
+                .inspect_err(|e| tracing::debug!(error = %e.chain(), "the time of a commit is not known"))
+                .ok()
+                .flatten()
+        });
+        let measured = measured.await;
+        measured.or_else(|| {
+            let running = *self.commit_probe.running();
+            running.map(|pair| pair.times(self.clock.now()))
+        })
+    }
+
+    /// `None`: the database is a standby.
+    async fn measure_commits(&self) -> Result<Option<CommitTimes>, EngineError> {
+        let session = self.session().await?;
+        let mut pair = CommitPair { began: self.clock.now(), first_done: None };
+        *self.commit_probe.running() = Some(pair);
+        let is_primary = commit(&session, "local").await?;
+        pair.first_done = Some(self.clock.now());
+        let mut times = None;
+        if is_primary {
+            *self.commit_probe.running() = Some(pair);
+            let default = self.config.parameters.get("synchronous_commit").map_or("on", String::as_str);
+            commit(&session, default).await?;
+            times = Some(pair.times(self.clock.now()));
+        }
+        self.return_session(session);
+        Ok(times)
+    }
+}
+
+/// Commits an empty message with this value of `synchronous_commit`. Returns false on a standby, where the
+/// statement does nothing.
+///
+/// If the database ends while the commit waits for the standbys, the database would log a warning that they
+/// may lack the commit. Nobody needs this commit, so the session logs no warnings.
+async fn commit(session: &PgSession, synchronous_commit: &str) -> Result<bool, EngineError> {
+    let statement = format!(
+        "select set_config('synchronous_commit', {}, true), set_config('log_min_messages', 'error', true), \
+         set_config('client_min_messages', 'error', true), pg_logical_emit_message(true, 'trine', '') \
+         where not pg_is_in_recovery()",
+        literal(synchronous_commit)
+    );
+    let rows = session.client.simple_query(&statement).await.map_err(EngineError::sql("make a commit"))?;
+    Ok(rows.iter().any(|row| matches!(row, SimpleQueryMessage::Row(_))))
+}

@@ -1,0 +1,473 @@
+//! The settings of the database: which settings belong to the engine and which to the user, and the files to
+//! which they are written.
+//!
+//! These files are outside the data directory, so a clone or a rewind never brings the settings of another
+//! node.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::net::Ipv6Addr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use trine_engine_core::{EngineError, SyncSetting, Upstream};
+
+use super::PostgresConfig;
+use super::paths::PgPaths;
+use super::standby_names::{self, StandbyNameSuffix};
+
+/// Settings that must have this value because replication depends on them, and the reason.
+pub(super) const FIXED: &[(&str, &str, &str)] = &[
+    ("hot_standby", "on", "standbys answer the agent and readers"),
+    ("fsync", "on", "a commit that was acknowledged must survive a power loss"),
+    ("full_page_writes", "on", "a page half written in a power loss must be repairable"),
+    ("wal_log_hints", "on", "pg_rewind needs it"),
+    ("restart_after_crash", "off", "after a crash the cluster decides who is the primary"),
+    ("data_sync_retry", "off", "a failed fsync must not count as successful"),
+    ("recovery_target_timeline", "latest", "standbys follow the primary of each epoch"),
+    ("recovery_min_apply_delay", "0", "a standby must be able to lead at once"),
+    ("wal_retrieve_retry_interval", "100ms", "standbys must find a new primary quickly"),
+    ("wal_receiver_create_temp_slot", "off", "each member has its own slot"),
+    ("wal_sender_timeout", "5s", "a lost standby must be noticed"),
+    ("wal_receiver_timeout", "5s", "a lost primary must be noticed"),
+    ("wal_receiver_status_interval", "1s", "the primary shows the positions of its standbys"),
+    ("ssl", "on", "nodes identify each other by certificates"),
+    ("ssl_min_protocol_version", "TLSv1.2", "nodes identify each other by certificates"),
+    ("password_encryption", "scram-sha-256", "passwords are stored as SCRAM secrets"),
+    ("lc_messages", "C", "the agent reads the messages"),
+    ("logging_collector", "off", "the guard keeps the log, in log/database.log"),
+    ("log_destination", "stderr", "the guard keeps the log, in log/database.log"),
+    ("log_line_prefix", "%m [%p] %b ", "the agent reads the log"),
+    ("update_process_title", "on", "the agent finds the database's processes by their titles"),
+    ("allow_in_place_tablespaces", "off", "clones and rewinds would not copy them"),
+];
+
+/// Settings whose value the engine computes, or that would undo the work of the engine, and what decides
+/// instead.
+const MANAGED: &[(&str, &str)] = &[
+    ("listen_addresses", "set listen in trine.toml"),
+    ("port", "[ports] in trine.toml decides"),
+    ("unix_socket_directories", "the agent and the endpoints use their own sockets"),
+    ("unix_socket_permissions", "only the node's endpoints may use the socket"),
+    ("unix_socket_group", "only the node's endpoints may use the socket"),
+    ("synchronous_standby_names", "[sync] in trine.toml decides"),
+    ("primary_conninfo", "the cluster decides who follows whom"),
+    ("primary_slot_name", "the cluster decides who follows whom"),
+    ("promote_trigger_file", "the cluster decides who is the primary"),
+    ("restore_command", "a standby's log comes from the primary only"),
+    ("archive_cleanup_command", "a standby's log comes from the primary only"),
+    ("recovery_end_command", "a promotion must not wait for a command"),
+    ("recovery_target", "it is only for a restore"),
+    ("recovery_target_action", "it is only for a restore"),
+    ("recovery_target_inclusive", "it is only for a restore"),
+    ("recovery_target_lsn", "it is only for a restore"),
+    ("recovery_target_name", "it is only for a restore"),
+    ("recovery_target_time", "it is only for a restore"),
+    ("recovery_target_xid", "it is only for a restore"),
+    ("ssl_ca_file", "the node's certificate is used"),
+    ("ssl_cert_file", "the node's certificate is used"),
+    ("ssl_key_file", "the node's certificate is used"),
+    ("ssl_crl_file", "the node's certificate is used"),
+    ("ssl_crl_dir", "the node's certificate is used"),
+    ("ssl_passphrase_command", "the node's certificate is used"),
+    ("data_directory", "it is a path in the node's folder"),
+    ("config_file", "it is a path in the node's folder"),
+    ("hba_file", "write its lines to engine.hba"),
+    ("ident_file", "it is a path in the node's folder"),
+    ("external_pid_file", "the guard knows the process without it"),
+    ("include", "write the included settings themselves"),
+    ("include_if_exists", "write the included settings themselves"),
+    ("include_dir", "write the included settings themselves"),
+];
+
+/// Settings for which the engine needs at least this value.
+const MINIMUMS: &[(&str, u32)] =
+    &[("max_wal_senders", 16), ("max_replication_slots", 16), ("superuser_reserved_connections", 5)];
+
+/// Settings that the user may change, with defaults that differ from PostgreSQL's own.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("wal_level", "replica"),
+    ("max_wal_senders", "16"),
+    ("max_replication_slots", "16"),
+    ("superuser_reserved_connections", "8"),
+    // This is enough for a node that was away for a short time: it can follow or rewind without a slot.
+    ("wal_keep_size", "256MB"),
+    // A member that is away for a long time must not fill the primary's disk.
+    ("max_slot_wal_keep_size", "4GB"),
+    ("synchronous_commit", "on"),
+    // After a crash, the whole file system is flushed once, instead of each of thousands of files.
+    ("recovery_init_sync_method", "syncfs"),
+];
+
+/// Whether this major version knows a setting.
+fn is_supported(key: &str, major: u32) -> bool {
+    match key {
+        "allow_in_place_tablespaces" => major >= 15,
+        "recovery_init_sync_method" => major >= 14,
+        _ => true,
+    }
+}
+
+/// Checks the user's settings. Each refusal names the setting, the value and the reason.
+pub(super) fn check(parameters: &BTreeMap<String, String>) -> Result<(), EngineError> {
+    for (key, value) in parameters {
+        if let Err(why) = check_one(key, value) {
+            return Err(EngineError::Config(format!(
+                "engine.parameters: {key} = {value:?} can't be used: {why}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_one(key: &str, value: &str) -> Result<(), String> {
+    let well_formed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
+    if key.is_empty() || !key.chars().all(well_formed) || !key.starts_with(|c: char| c.is_ascii_alphabetic())
+    {
+        return Err("this is not the name of a setting".into());
+    }
+    if key.chars().any(|c| c.is_ascii_uppercase()) {
+        return Err("write the name in lower case".into());
+    }
+    if value.contains(['\n', '\r', '\0']) {
+        return Err("a value must be on one line".into());
+    }
+    if let Some((_, fixed, why)) = FIXED.iter().find(|(k, ..)| *k == key) {
+        let same = value.eq_ignore_ascii_case(fixed)
+            || (parse_bool(value).is_some() && parse_bool(value) == parse_bool(fixed));
+        return if same { Ok(()) } else { Err(format!("it must be {fixed}, because {why}")) };
+    }
+    if let Some((_, why)) = MANAGED.iter().find(|(k, _)| *k == key) {
+        return Err((*why).into());
+    }
+    if let Some((_, least)) = MINIMUMS.iter().find(|(k, _)| *k == key) {
+        return match value.trim().parse::<u32>() {
+            Ok(n) if n >= *least => Ok(()),
+            _ => Err(format!("it must be a number of at least {least}: the nodes themselves need that many")),
+        };
+    }
+    match key {
+        "wal_level" if !["replica", "logical"].contains(&value) => {
+            Err("it must be replica or logical: standbys need it".into())
+        }
+        "synchronous_commit" if !["on", "remote_apply", "true", "yes", "1"].contains(&value) => Err(
+            "the default must be on or remote_apply, because acknowledged commits could be lost otherwise (a \
+             session may still set another value for itself)"
+                .into(),
+        ),
+        "log_min_messages" if ["fatal", "panic"].contains(&value.trim().to_ascii_lowercase().as_str()) => {
+            Err("the agent reads the log: the highest allowed value is error".into())
+        }
+        "max_slot_wal_keep_size" if value.trim().starts_with('-') => {
+            Err("without a limit the log for an absent node fills the primary's disk".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn parse_bool(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "on" | "true" | "yes" | "1" => Some(true),
+        "off" | "false" | "no" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+/// Whether a setting belongs to the engine alone. Such a setting is removed from what `ALTER SYSTEM` has
+/// written.
+pub(super) fn is_managed(key: &str) -> bool {
+    FIXED.iter().any(|(k, ..)| *k == key) || MANAGED.iter().any(|(k, _)| *k == key)
+}
+
+/// Removes the managed settings from the text of `postgresql.auto.conf`, where they would override all
+/// others. Returns the remaining text and the removed lines.
+pub(super) fn strip_auto_conf(text: &str) -> (String, Vec<String>) {
+    let mut taken = Vec::new();
+    let mut rest = String::new();
+    for line in text.lines() {
+        match line.split('=').next().map(|k| k.trim().to_ascii_lowercase()) {
+            Some(key) if is_managed(&key) || check_one(&key, value_of(line)).is_err() && has_bounds(&key) => {
+                taken.push(line.trim().to_owned());
+            }
+            _ => {
+                rest.push_str(line);
+                rest.push('\n');
+            }
+        }
+    }
+    (rest, taken)
+}
+
+/// The settings that `ALTER SYSTEM` has written. `text` is the content of `postgresql.auto.conf`.
+pub(super) fn settings_in(text: &str) -> BTreeMap<String, String> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    lines
+        .filter_map(|l| Some((l.split_once('=')?.0.trim().to_ascii_lowercase(), value_of(l).to_owned())))
+        .collect()
+}
+
+fn has_bounds(key: &str) -> bool {
+    MINIMUMS.iter().any(|(k, _)| *k == key)
+        || ["wal_level", "synchronous_commit", "max_slot_wal_keep_size", "log_min_messages"].contains(&key)
+}
+
+fn value_of(line: &str) -> &str {
+    line.split_once('=').map(|(_, v)| v.trim().trim_matches('\'')).unwrap_or_default()
+}
+
+/// The settings that change with a reload while the database runs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct LiveSettings {
+    /// The connection to the primary. `None`: the database follows no primary.
+    pub(super) link: Option<UpstreamConnection>,
+    /// The sync rule that commits wait for.
+    pub(super) sync: SyncSetting,
+    /// Whether every process of the database is known to use `sync`.
+    pub(super) settled: bool,
+    /// Whether commits may pass without waiting: an earlier rule allowed this, and it is not yet known to
+    /// have ended.
+    pub(super) passing: bool,
+}
+
+/// The connection of a standby to its primary.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct UpstreamConnection {
+    /// The primary.
+    pub(super) upstream: Upstream,
+    /// The name under which this node counts for the primary's sync rule.
+    pub(super) name: String,
+    /// The folder with the credentials that are used for this connection only.
+    pub(super) folder: String,
+}
+
+/// The settings with which a database starts: it is sealed.
+impl Default for LiveSettings {
+    fn default() -> Self {
+        Self { link: None, sync: SyncSetting::Wait, settled: true, passing: false }
+    }
+}
+
+/// A name that no connection can have. PostgreSQL cuts an `application_name` to 63 bytes (`NAMEDATALEN`), but
+/// not the names in the sync rule.
+const NO_STANDBY: &str = "trine_has_no_standby_that_may_acknowledge_so_all_commits_have_to_wait";
+const _: () = assert!(NO_STANDBY.len() > 63);
+
+/// The sync rule as PostgreSQL writes it, with the names that the standbys have on this primary.
+pub(super) fn sync_names(setting: &SyncSetting, suffix: &StandbyNameSuffix) -> String {
+    match setting {
+        SyncSetting::Alone => String::new(),
+        SyncSetting::Any { acks, standbys } if *acks >= 1 && *acks <= standbys.len() => {
+            let names: Vec<String> = standbys.iter().map(|n| format!("\"{}\"", suffix.name(n))).collect();
+            format!("ANY {acks} ({})", names.join(", "))
+        }
+        SyncSetting::Wait | SyncSetting::Any { .. } => format!("ANY 1 ({NO_STANDBY})"),
+    }
+}
+
+impl LiveSettings {
+    /// The settings of a running database when it is not known what the database was told. Nothing is taken
+    /// for granted.
+    pub(super) fn unknown() -> Self {
+        Self { settled: false, passing: true, ..Self::default() }
+    }
+
+    /// The text of `live.conf`.
+    pub(super) fn render(
+        &self,
+        config: &PostgresConfig,
+        paths: &PgPaths,
+        suffix: &StandbyNameSuffix,
+    ) -> String {
+        let memo = serde_json::to_string(self).unwrap_or_default();
+        let mut text = format!("# {memo}\n");
+        write_setting(&mut text, "synchronous_standby_names", &sync_names(&self.sync, suffix));
+        match &self.link {
+            Some(UpstreamConnection { upstream, name, folder }) => {
+                let conninfo = conninfo(name, upstream, &paths.sockets.join(folder), None);
+                write_setting(&mut text, "primary_conninfo", &conninfo);
+                write_setting(&mut text, "primary_slot_name", &slot_name(config.me.as_str()));
+            }
+            None => {
+                write_setting(&mut text, "primary_conninfo", "");
+                write_setting(&mut text, "primary_slot_name", "");
+                // A sealed node must reach the end of its log, so readers that block the replay are cancelled
+                // at once.
+                write_setting(&mut text, "max_standby_streaming_delay", "0");
+                write_setting(&mut text, "max_standby_archive_delay", "0");
+            }
+        }
+        text
+    }
+
+    /// Parses the text of `live.conf`, for an agent that finds its database running.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        serde_json::from_str(text.lines().next()?.strip_prefix("# ")?).ok()
+    }
+}
+
+/// The name of the replication slot that keeps the log for a member.
+pub(super) fn slot_name(node: &str) -> String {
+    format!("trine_{}", node.replace('-', "_"))
+}
+
+/// The connection string for another node's database, with the role for replication. This node identifies
+/// itself with its certificate, and accepts no other node than `to`. `link` is the folder with the
+/// certificates.
+///
+/// `name` is the name that the primary sees. Only the standby itself uses the name that counts for the sync
+/// rule.
+pub(super) fn conninfo(name: &str, to: &Upstream, link: &Path, database: Option<&str>) -> String {
+    let file = |name: &str| link.join(name).display().to_string();
+    let mut all = vec![
+        ("host", to.node.to_string()),
+        ("hostaddr", to.address.ip().to_string()),
+        ("port", to.address.port().to_string()),
+        ("user", standby_names::REPLICATION_ROLE.into()),
+        ("application_name", name.to_owned()),
+        ("sslmode", "verify-full".into()),
+        ("sslrootcert", file("ca.pem")),
+        ("sslcert", file("node.pem")),
+        ("sslkey", file("node.key")),
+        ("gssencmode", "disable".into()),
+        ("connect_timeout", "2".into()),
+        ("keepalives_idle", "2".into()),
+        ("keepalives_interval", "1".into()),
+        ("keepalives_count", "3".into()),
+        ("tcp_user_timeout", "5000".into()),
+    ];
+    all.extend(database.map(|d| ("dbname", d.to_owned())));
+    let quoted = |v: String| format!("'{}'", v.replace('\\', "\\\\").replace('\'', "\\'"));
+    all.into_iter().map(|(k, v)| format!("{k}={}", quoted(v))).collect::<Vec<_>>().join(" ")
+}
+
+/// The text of `postgresql.conf`. `min_settings` lists the settings for which a standby must not have a lower
+/// value than its primary, with the values of the primary from which the data comes.
+pub(super) fn render(
+    config: &PostgresConfig,
+    paths: &PgPaths,
+    major: u32,
+    min_settings: &[(String, u32)],
+) -> String {
+    let mut text = String::from(
+        "# Written by trine at every start. Your own settings: [engine.parameters] in trine.toml.\n",
+    );
+    for (key, value) in DEFAULTS.iter().filter(|(k, _)| is_supported(k, major)) {
+        if !config.parameters.contains_key(*key) {
+            write_setting(&mut text, key, value);
+        }
+    }
+    if !config.parameters.contains_key("cluster_name") {
+        // `show cluster_name` tells a client which node answers. The process list shows the name, too.
+        write_setting(&mut text, "cluster_name", config.me.as_str());
+    }
+    for (key, value) in config.parameters.iter().filter(|(k, _)| !is_managed(k)) {
+        write_setting(&mut text, key, value);
+    }
+    for (key, least) in min_settings {
+        let default =
+            DEFAULTS.iter().find(|(k, _)| k == key).map_or_else(|| default_value(key), |(_, v)| (*v).into());
+        let has = config.parameters.get(key).map_or(default, Clone::clone);
+        if has.trim().parse::<u32>().is_ok_and(|has| has < *least) {
+            tracing::warn!(
+                setting = %key, value = %has, needed = least,
+                "raised a setting: the primary of this data has a higher value"
+            );
+            write_setting(&mut text, key, &least.to_string());
+        }
+    }
+    for (key, value, _) in FIXED.iter().filter(|(k, ..)| is_supported(k, major)) {
+        write_setting(&mut text, key, value);
+    }
+    let tls = |name: &str| paths.sockets.join(name).display().to_string();
+    // For PostgreSQL, `::` does not include IPv4.
+    let all = config.address == Ipv6Addr::UNSPECIFIED;
+    let address = if all { "*".to_owned() } else { config.address.to_string() };
+    write_setting(&mut text, "listen_addresses", &address);
+    write_setting(&mut text, "port", &config.port.to_string());
+    let sockets = format!("{}, {}", paths.sockets.display(), paths.admin.display());
+    write_setting(&mut text, "unix_socket_directories", &sockets);
+    write_setting(&mut text, "ssl_ca_file", &tls("ca.pem"));
+    write_setting(&mut text, "ssl_cert_file", &tls("node.pem"));
+    write_setting(&mut text, "ssl_key_file", &tls("node.key"));
+    for key in ["restore_command", "archive_cleanup_command", "recovery_end_command"] {
+        write_setting(&mut text, key, "");
+    }
+    text.push_str("include 'live.conf'\n");
+    text
+}
+
+/// PostgreSQL's own defaults of the settings for which a standby must not have a lower value than its
+/// primary.
+fn default_value(key: &str) -> String {
+    let default = match key {
+        "max_connections" => "100",
+        "max_worker_processes" => "8",
+        "max_locks_per_transaction" => "64",
+        _ => "0",
+    };
+    default.into()
+}
+
+fn write_setting(text: &mut String, key: &str, value: &str) {
+    let _ = writeln!(text, "{key} = '{}'", value.replace('\\', "\\\\").replace('\'', "''"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(key: &str, value: &str) -> String {
+        check(&BTreeMap::from([(key.to_owned(), value.to_owned())])).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn a_setting_that_replication_needs_is_refused_with_the_reason() {
+        assert_eq!(
+            refusal("fsync", "off"),
+            "engine.parameters: fsync = \"off\" can't be used: it must be on, because a commit that was \
+             acknowledged must survive a power loss"
+        );
+        assert!(refusal("primary_conninfo", "host=x").contains("the cluster decides who follows whom"));
+        assert!(refusal("max_wal_senders", "3").contains("at least 16"));
+        assert!(refusal("synchronous_commit", "local").contains("could be lost"));
+        assert!(refusal("Work_mem", "1MB").contains("lower case"));
+        assert!(refusal("work_mem", "1MB\nfsync=off").contains("one line"));
+        let fine = [
+            ("fsync", "true"),
+            ("work_mem", "8MB"),
+            ("wal_level", "logical"),
+            ("pg_stat_statements.max", "1"),
+        ];
+        check(&fine.map(|(k, v)| (k.to_owned(), v.to_owned())).into()).unwrap();
+    }
+
+    #[test]
+    fn alter_system_does_not_reach_managed_settings() {
+        let (rest, taken) = strip_auto_conf(
+            "# note\nwork_mem = '8MB'\nsynchronous_standby_names = '*'\nport = '1'\n\
+             synchronous_commit = 'off'\n",
+        );
+        assert_eq!(rest, "# note\nwork_mem = '8MB'\n");
+        assert_eq!(taken, ["synchronous_standby_names = '*'", "port = '1'", "synchronous_commit = 'off'"]);
+    }
+
+    #[test]
+    fn the_sync_rule_in_words() {
+        let names = |list: &[&str]| list.iter().map(|n| n.parse().unwrap()).collect();
+        let any = SyncSetting::Any { acks: 1, standbys: names(&["n2", "n-3"]) };
+        let sync_names = |setting: &SyncSetting| sync_names(setting, &StandbyNameSuffix::of("e1"));
+        assert_eq!(sync_names(&any), "ANY 1 (\"n-3_e1\", \"n2_e1\")");
+        assert_eq!(sync_names(&SyncSetting::Alone), "");
+        assert_eq!(sync_names(&SyncSetting::Wait), format!("ANY 1 ({NO_STANDBY})"));
+        // A rule that no set of standbys can meet must block commits. It must never become a rule that any
+        // standby meets.
+        assert_eq!(
+            sync_names(&SyncSetting::Any { acks: 2, standbys: names(&["n2"]) }),
+            format!("ANY 1 ({NO_STANDBY})")
+        );
+        assert_eq!(
+            sync_names(&SyncSetting::Any { acks: 0, standbys: names(&["n2"]) }),
+            format!("ANY 1 ({NO_STANDBY})")
+        );
+    }
+}

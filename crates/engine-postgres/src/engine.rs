@@ -1,0 +1,330 @@
+//! The engine for PostgreSQL, as the agent uses it.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use async_trait::async_trait;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::{Mutex as AsyncMutex, watch};
+use trine_engine_core::common::account::Account;
+use trine_engine_core::common::barrier::Barriers;
+use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::replay_monitor::ReplayMonitor;
+use trine_engine_core::common::threads::Threads;
+use trine_engine_core::guard::GuardClient;
+use trine_engine_core::guard::process_tree::ProcessFilter;
+use trine_engine_core::{
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
+    Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
+    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
+    Versions, WriterProbe,
+};
+use trine_platform::{BoxStream, Clock};
+use trine_protocol::{Epoch, Moment, NodeName};
+
+use super::backup::{PostgresBackups, PostgresReplica};
+use super::binaries::{PgBinaries, data_major};
+use super::commit_times::CommitProbe;
+use super::config::LiveSettings;
+use super::observe::inspect;
+use super::observe::writer_probe::PostgresProbe;
+use super::paths::PgPaths;
+use super::standby_names::StandbyNameSuffix;
+use super::{Postgres, PostgresConfig, config, hba};
+
+/// The engine for PostgreSQL on this node.
+#[derive(Clone, Debug)]
+pub struct PostgresEngine {
+    inner: Arc<Postgres>,
+    threads: Arc<Threads>,
+}
+
+impl PostgresEngine {
+    /// Checks the configuration and makes the node's folders. Starts nothing.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`] and [`EngineError::NoBinaries`] say which setting is wrong and why.
+    pub fn open(config: PostgresConfig, clock: Arc<dyn Clock>) -> Result<Self, EngineError> {
+        config::check(&config.parameters)?;
+        hba::check(&config.hba)?;
+        let account = Account::find(config.user.as_deref(), Some("postgres"), "engine.user")?;
+        let paths = PgPaths::prepare(&config.dir, &account, config.port)?;
+        PgBinaries::find(config.bin_dir.as_deref(), data_major(&paths.data))?;
+        let guard = GuardClient::new(
+            config.guard.clone(),
+            &paths.run,
+            paths.guard_log.clone(),
+            vec![paths.data.clone()],
+            ProcessFilter::Postgres,
+        );
+        let name_suffix = StandbyNameSuffix::load(&paths.conf)?;
+        let inner = Postgres {
+            config,
+            account,
+            paths,
+            clock,
+            guard,
+            operation_lock: Arc::default(),
+            copy_lock: AsyncMutex::new(()),
+            live: Mutex::new(LiveSettings::default()),
+            name_suffix,
+            unauthorized: Mutex::default(),
+            replay_monitor: Mutex::new(ReplayMonitor::new(inspect::STALL_TIMEOUT)),
+            backlog: Mutex::default(),
+            notices: Mutex::default(),
+            was_primary: AtomicBool::new(false),
+            has_store: AtomicBool::new(false),
+            idle: Mutex::new(Vec::new()),
+            cached_binaries: Mutex::new(None),
+            inspections: InspectionRunner::default(),
+            measurements: MeasurementRunner::default(),
+            commit_probe: CommitProbe::default(),
+            barriers: Barriers::default(),
+            archive_lock: AsyncMutex::default(),
+            archive_run: AtomicU64::new(0),
+            archived_epoch: AtomicU64::new(0),
+            log_mark: AtomicU64::new(0),
+            diverged_log: Mutex::new(None),
+            roles_checked: Mutex::new(None),
+            peers: OnceLock::new(),
+        };
+        Ok(Self { inner: Arc::new(inner), threads: Arc::new(Threads::start()?) })
+    }
+
+    fn inner(&self) -> Arc<Postgres> {
+        Arc::clone(&self.inner)
+    }
+
+    /// The unix socket through which clients on this machine connect to the database.
+    #[must_use]
+    pub fn client_socket(&self) -> PathBuf {
+        self.inner.paths.socket(self.inner.config.port)
+    }
+}
+
+#[async_trait]
+impl Engine for PostgresEngine {
+    fn kind(&self) -> &'static str {
+        "postgres"
+    }
+
+    async fn validate_settings(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.validate_settings().await }).await
+    }
+
+    fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
+        let _ = self.inner.peers.set(peers);
+    }
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        self.inner.has_store.store(true, Ordering::Relaxed);
+        Some(Arc::new(PostgresBackups::new(self.inner())))
+    }
+
+    fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        Some(Arc::new(PostgresReplica::new(self.inner())))
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        if request != PeerRequest::Compare {
+            return;
+        }
+        let this = self.inner();
+        if let Err(error) = self.threads.run(async move { this.serve_comparison(stream).await }).await {
+            tracing::info!(%from, %error, "the comparison with another node's copy has ended");
+        }
+    }
+
+    async fn attach(&self) -> Result<ProcessState, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.attach().await }).await
+    }
+
+    async fn inspect(&self) -> Inspection {
+        // The time limit is enforced here, whatever the engine's threads wait for.
+        match InspectionRunner::<inspect::PreparedSession>::wait(self.inner.start_inspection(&self.threads))
+            .await
+        {
+            Some(seen) => seen,
+            None => self.inner.last_known(),
+        }
+    }
+
+    async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
+        let this = self.inner();
+        let read = async move {
+            if data_major(&this.paths.data).is_none() {
+                return Ok(None);
+            }
+            this.control().await.map(|c| Some(c.identity))
+        };
+        self.threads.run(read).await
+    }
+
+    async fn bootstrap(&self) -> Result<CopyId, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.create_first_copy().await }).await
+    }
+
+    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        let (this, from) = (self.inner(), from.to_owned());
+        self.threads.run(async move { this.adopt(&from).await }).await
+    }
+
+    async fn start(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        let start = async move {
+            this.start().await?;
+            // Nobody waits for the archive.
+            tokio::spawn(this.complete_archive(None));
+            Ok(())
+        };
+        self.threads.run(start).await
+    }
+
+    async fn seal(&self) -> Result<Sealed, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.seal().await }).await.map(Sealed::at)
+    }
+
+    async fn promote(
+        &self,
+        epoch: Epoch,
+        members: &BTreeSet<NodeName>,
+        _: Sealed,
+    ) -> Result<(), EngineError> {
+        let (this, members) = (self.inner(), members.clone());
+        self.threads.run(async move { Postgres::promote(&this, epoch, &members).await }).await
+    }
+
+    async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        let (this, members) = (self.inner(), members.clone());
+        self.threads.run(async move { this.set_members(&members).await }).await
+    }
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.history().await }).await
+    }
+
+    async fn follow(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<FollowOutcome, EngineError> {
+        let (this, upstream, history) = (self.inner(), upstream.clone(), history.clone());
+        self.threads.run(async move { this.follow(&upstream, &history).await }).await
+    }
+
+    async fn rejoin(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (this, upstream, history, progress) =
+            (self.inner(), upstream.clone(), history.clone(), progress.clone());
+        self.threads.run(async move { Postgres::rejoin(&this, &upstream, &history, &progress).await }).await
+    }
+
+    async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        _: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (this, upstream, progress) = (self.inner(), upstream.clone(), progress.clone());
+        self.threads.run(async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (this, progress) = (self.inner(), progress.clone());
+        self.threads.run(async move { this.rebuild_from_backup(backup, &progress).await }).await
+    }
+
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        let (this, setting) = (self.inner(), setting.clone());
+        self.threads.run(async move { this.set_sync(&setting).await }).await
+    }
+
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { Postgres::barrier(&this, epoch).await }).await
+    }
+
+    async fn prepare_stop(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.checkpoint().await }).await
+    }
+
+    async fn stop(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.stop().await }).await
+    }
+
+    fn kill(&self) {
+        self.inner.guard.kill();
+    }
+
+    fn extend_deadline(&self, deadline: Moment) {
+        self.inner.guard.extend_deadline(deadline);
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.guard.state()
+    }
+
+    async fn verify(
+        &self,
+        max_bytes_per_s: Option<u64>,
+        progress: &watch::Sender<Verification>,
+    ) -> Result<(), EngineError> {
+        let (this, progress) = (self.inner(), progress.clone());
+        self.threads.run(async move { this.verify(max_bytes_per_s, &progress).await }).await
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.diagnose().await }).await
+    }
+
+    async fn versions(&self) -> Versions {
+        let this = self.inner();
+        self.threads.run(async move { this.versions().await.unwrap_or_default() }).await
+    }
+
+    async fn measure(&self) -> Option<Measurements> {
+        self.inner.measure(&self.threads).await
+    }
+
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        self.inner.commit_times(&self.threads).await
+    }
+
+    async fn client_login_error(&self) -> Option<String> {
+        let this = self.inner();
+        self.threads.run(async move { this.client_login_error().await }).await
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(PostgresProbe::new(&self.inner.config.app_password)))
+    }
+
+    async fn connect(&self) -> std::io::Result<BoxStream> {
+        Ok(Box::new(UnixStream::connect(self.client_socket()).await?))
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        TcpStream::connect(other.address).await.map(drop)
+    }
+}

@@ -1,0 +1,264 @@
+//! PostgreSQL 13 and later.
+//!
+//! `engine.rs` is the engine as the agent uses it. The operations are in `lifecycle/`, `replication/`,
+//! `observe/` and `backup/`. The other files contain what several operations use: the settings, the paths,
+//! the sessions.
+
+mod backup;
+mod binaries;
+mod commit_times;
+mod config;
+mod control_data;
+mod engine;
+mod hba;
+mod lifecycle;
+mod message_limit;
+mod observe;
+mod paths;
+mod private_run;
+mod replication;
+mod roles;
+mod session;
+mod standby_names;
+mod tablespaces;
+mod timeline;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use tokio::sync::Mutex as AsyncMutex;
+use trine_engine_core::common::account::Account;
+use trine_engine_core::common::barrier::Barriers;
+use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::recent_messages::RecentMessages;
+use trine_engine_core::common::replay_monitor::ReplayMonitor;
+use trine_engine_core::common::tool::ToolOutput;
+use trine_engine_core::guard::{GuardClient, GuardCommand};
+use trine_engine_core::history::DivergedLog;
+use trine_engine_core::{EngineError, PeerConnector};
+use trine_platform::Clock;
+use trine_protocol::{Moment, NodeName};
+
+use binaries::{PgBinaries, data_major};
+use commit_times::CommitProbe;
+use config::LiveSettings;
+use control_data::ControlData;
+use paths::PgPaths;
+use session::PgSession;
+use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
+
+pub use engine::PostgresEngine;
+
+/// The maximum number of idle connections: as many as the operations of the reconciler and a barrier use at
+/// the same time. Opening a connection takes a fork and an authentication, 5 to 15 ms during which clients
+/// may be waiting.
+const MAX_IDLE: usize = 3;
+
+/// The configuration of PostgreSQL on this node.
+#[derive(Clone)]
+pub struct PostgresConfig {
+    /// The name of this node.
+    pub me: NodeName,
+    /// The node's folder. The engine creates `data/`, `run/`, `log/`, `conf/` and `kept/` in it.
+    pub dir: PathBuf,
+    /// The address at which the database listens for the standbys. `::`: all addresses of this machine.
+    pub address: IpAddr,
+    /// The port at which the database listens. This is also the number in the name of its unix socket.
+    pub port: u16,
+    /// The folder with PostgreSQL's programs. `None`: the engine looks for the programs in the version of the
+    /// data, or in the newest version when there is no data.
+    pub bin_dir: Option<PathBuf>,
+    /// The user that runs the database when the agent is root. `None`: `postgres`.
+    pub user: Option<String>,
+    /// The user's own settings.
+    pub parameters: BTreeMap<String, String>,
+    /// The user's own lines for `pg_hba.conf`. Only `local` lines are allowed.
+    pub hba: Vec<String>,
+    /// The password of the roles `trine` and `trine_admin`.
+    pub superuser_password: String,
+    /// The password of the role `app`.
+    pub app_password: String,
+    /// The cluster CA's certificate.
+    pub ca: PathBuf,
+    /// The node's certificate.
+    pub cert: PathBuf,
+    /// The node's key.
+    pub key: PathBuf,
+    /// How a guard is started.
+    pub guard: GuardCommand,
+}
+
+impl std::fmt::Debug for PostgresConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PostgresConfig").field("me", &self.me).field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug)]
+struct Postgres {
+    config: PostgresConfig,
+    account: Account,
+    paths: PgPaths,
+    clock: Arc<dyn Clock>,
+    guard: GuardClient,
+    /// Locked by each operation that changes the copy, the settings or the process.
+    operation_lock: Arc<AsyncMutex<()>>,
+    /// Locked while a new copy is made. The old copy can be used meanwhile.
+    copy_lock: AsyncMutex<()>,
+    live: Mutex<LiveSettings>,
+    /// The suffix of the names that standbys have on this node.
+    name_suffix: StandbyNameSuffix,
+    unauthorized: Mutex<UnauthorizedReceivers>,
+    replay_monitor: Mutex<ReplayMonitor>,
+    backlog: Mutex<observe::stalled_commit::Backlog>,
+    notices: Mutex<RecentMessages>,
+    /// Whether the copy was a primary before the last start of the database.
+    was_primary: AtomicBool,
+    /// Whether the cluster has a store, for which the database keeps its log.
+    has_store: AtomicBool,
+    /// The idle connections, each with the process number of the database that it belongs to. A connection is
+    /// taken out while it is used, so that a connection with an unfinished operation is never used again.
+    idle: Mutex<Vec<(u32, PgSession)>>,
+    /// The programs that were found last.
+    cached_binaries: Mutex<Option<PgBinaries>>,
+    inspections: InspectionRunner<observe::inspect::PreparedSession>,
+    measurements: MeasurementRunner<observe::measure::MeasureSession>,
+    commit_probe: CommitProbe,
+    barriers: Barriers,
+    /// Locked while the user's archive is being completed. `archive_run` counts how often this was begun.
+    archive_lock: AsyncMutex<()>,
+    archive_run: AtomicU64,
+    /// The last epoch for which this node, as the primary, has begun to complete the archive.
+    archived_epoch: AtomicU64,
+    /// The length of the database's log, in bytes, when the upstream was last set or the database last
+    /// started.
+    log_mark: AtomicU64,
+    /// The part of the copy's log that the primary does not have, if the last comparison has found one and no
+    /// rewind has saved it.
+    diverged_log: Mutex<Option<DivergedLog>>,
+    /// When the cluster's roles were last checked.
+    roles_checked: Mutex<Option<Moment>>,
+    /// The engines of the other nodes, for comparisons of the copies.
+    peers: OnceLock<Arc<dyn PeerConnector>>,
+}
+
+impl Postgres {
+    /// The programs for the existing data.
+    fn binaries(&self) -> Result<PgBinaries, EngineError> {
+        let major = data_major(&self.paths.data);
+        let mut found = self.cached_binaries.lock().unwrap_or_else(PoisonError::into_inner);
+        match found.as_ref() {
+            Some(b) if Some(b.major) == major && b.program("postgres").exists() => Ok(b.clone()),
+            _ => {
+                let new = PgBinaries::find(self.config.bin_dir.as_deref(), major)?;
+                *found = Some(new.clone());
+                Ok(new)
+            }
+        }
+    }
+
+    /// The programs for a new copy.
+    fn newest_binaries(&self) -> Result<PgBinaries, EngineError> {
+        PgBinaries::find(self.config.bin_dir.as_deref(), None)
+    }
+
+    async fn control(&self) -> Result<ControlData, EngineError> {
+        ControlData::read(&self.binaries()?, &self.account, &self.paths.data).await
+    }
+
+    fn check_tool(&self, tool: &'static str, said: &ToolOutput) -> Result<(), EngineError> {
+        match said {
+            ToolOutput { ok: true, .. } => Ok(()),
+            said if said.is_disk_full() => {
+                Err(EngineError::DiskFull { path: self.paths.dir.clone(), what: said.last_lines() })
+            }
+            said => Err(EngineError::Tool { tool, output: said.last_lines() }),
+        }
+    }
+
+    /// The process number of the database's first process.
+    fn database_pid(&self) -> Result<u32, EngineError> {
+        self.guard.pids().map(|(_, database)| database).ok_or(EngineError::NotRunning)
+    }
+
+    /// A connection with the agent's role. Give the connection back when no operation is under way on it.
+    async fn session(&self) -> Result<PgSession, EngineError> {
+        let pid = self.database_pid()?;
+        let idle = {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.retain(|(of, session)| *of == pid && !session.client.is_closed());
+            idle.pop()
+        };
+        match idle {
+            Some((_, session)) => Ok(session),
+            None => self.new_session().await,
+        }
+    }
+
+    async fn new_session(&self) -> Result<PgSession, EngineError> {
+        self.new_session_in("postgres").await
+    }
+
+    async fn new_session_in(&self, database: &str) -> Result<PgSession, EngineError> {
+        PgSession::open(&self.paths.sockets, self.config.port, &self.config.superuser_password, database)
+            .await
+    }
+
+    fn return_session(&self, session: PgSession) {
+        if let Ok(pid) = self.database_pid() {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            if idle.len() < MAX_IDLE {
+                idle.push((pid, session));
+            }
+        }
+    }
+
+    /// Records an event, for the cluster's events.
+    fn notice(&self, text: String) {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).add(text, self.clock.now());
+    }
+
+    fn live(&self) -> LiveSettings {
+        self.live.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Writes the settings that change with a reload, but does not reload them.
+    fn write_live(&self, live: &LiveSettings) -> Result<(), EngineError> {
+        trine_engine_core::common::files::write_readable(
+            &self.paths.conf.join("live.conf"),
+            &live.render(&self.config, &self.paths, &self.name_suffix),
+        )?;
+        *self.live.lock().unwrap_or_else(PoisonError::into_inner) = live.clone();
+        Ok(())
+    }
+
+    /// Makes the running database reload its settings. Managed settings that `ALTER SYSTEM` has written are
+    /// removed first.
+    fn reload(&self) -> Result<(), EngineError> {
+        self.strip_auto_conf()?;
+        self.guard.signal(rustix::process::Signal::HUP);
+        Ok(())
+    }
+
+    fn strip_auto_conf(&self) -> Result<(), EngineError> {
+        let path = self.paths.data.join("postgresql.auto.conf");
+        let text = match trine_engine_core::common::safe_fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(e) => return Err(EngineError::io("read", path)(e)),
+        };
+        let (rest, taken) = config::strip_auto_conf(&text);
+        if taken.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            file = %path.display(), settings = ?taken,
+            "removed settings of ALTER SYSTEM: the cluster decides them"
+        );
+        self.account.write(&path, rest.as_bytes())
+    }
+}

@@ -1,0 +1,255 @@
+//! Starts and stops the database.
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::time::timeout;
+use trine_engine_core::common::files::write_readable;
+use trine_engine_core::common::safe_fs;
+use trine_engine_core::common::startup::{self, FailedStart};
+use trine_engine_core::common::tool::environment;
+use trine_engine_core::guard::messages::LaunchSpec;
+use trine_engine_core::guard::{blocking, process_tree};
+use trine_engine_core::{CopyState, EngineError, ProcessState, copy_state_after};
+
+use super::start_errors::{RECOVERY_MARKER, StartFailure, classify_failure};
+use crate::binaries::data_major;
+use crate::config::{self, LiveSettings};
+use crate::control_data::ControlData;
+use crate::paths::{remove_file, remove_tree, sync_dir};
+use crate::{Postgres, hba, timeline};
+
+/// How long a clean stop may take.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Postgres {
+    pub(crate) async fn attach(&self) -> Result<ProcessState, EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        let found = self.guard.attach(self.paths.process_folders()).await?;
+        if found {
+            let text = fs::read_to_string(self.paths.conf.join("live.conf")).unwrap_or_default();
+            let live = LiveSettings::parse(&text).unwrap_or_else(LiveSettings::unknown);
+            *self.live.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = live;
+            self.log_mark.store(self.log_length(), Ordering::Relaxed);
+        }
+        self.finish_clone()?;
+        remove_tree(&self.paths.private())?;
+        Ok(*self.guard.state().borrow())
+    }
+
+    pub(crate) async fn start(&self) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        self.check_copy()?;
+        self.start_as(&LiveSettings::default()).await
+    }
+
+    /// The state of the copy. Reads a few small files.
+    pub(crate) fn copy_state(&self) -> CopyState {
+        copy_state_after(&self.check_copy())
+    }
+
+    /// Fails with the reason if the copy is missing or incomplete.
+    fn check_copy(&self) -> Result<(), EngineError> {
+        let data = &self.paths.data;
+        let incomplete = |why: String| Err(EngineError::IncompleteCopy { path: data.clone(), why });
+        if !data.join("PG_VERSION").exists() {
+            return match fs::read_dir(data).map(|mut d| d.next().is_some()) {
+                Ok(true) => incomplete("it has no PG_VERSION".into()),
+                _ => Err(EngineError::NoCopy(data.clone())),
+            };
+        }
+        if data_major(data).is_none() {
+            return incomplete("its PG_VERSION can't be read".into());
+        }
+        if !data.join("global/pg_control").exists() {
+            return incomplete("it has no global/pg_control".into());
+        }
+        match self.rewind_mark() {
+            Some(mark) => incomplete(mark.why()),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses to replace files that trine has not made. trine itself leaves an unusable copy only after an
+    /// interrupted rewind, and marks this copy.
+    pub(crate) fn refuse_foreign_data(&self) -> Result<(), EngineError> {
+        match self.check_copy() {
+            Err(EngineError::IncompleteCopy { path, why }) if self.rewind_mark().is_none() => {
+                Err(EngineError::ForeignData { path, why })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Starts the database as a standby with the settings `live`, or waits for a database that already runs.
+    pub(crate) async fn start_as(&self, live: &LiveSettings) -> Result<(), EngineError> {
+        if self.database_pid().is_err() && !self.guard.attach(vec![self.paths.data.clone()]).await? {
+            let mark = self.log_length();
+            self.log_mark.store(mark, Ordering::Relaxed);
+            let spec = self.prepare(live).await?;
+            self.guard.spawn(&spec).await?;
+        }
+        self.wait_until_up().await
+    }
+
+    async fn wait_until_up(&self) -> Result<(), EngineError> {
+        let is_refusal = |e: &EngineError| e.refused_login().is_some() || e.refused_session().is_some();
+        match startup::first_session(&self.guard, || self.new_session(), is_refusal).await {
+            Ok(Some(session)) => {
+                self.drop_slots(&session).await;
+                self.return_session(session);
+                Ok(())
+            }
+            Ok(None) => Err(self.start_failed().await),
+            Err(e) if e.refused_login().is_some() => Err(e),
+            Err(e) => match e.refused_session().map(|said| format!("FATAL:  {said}")) {
+                Some(said) => Err(self.refused_setting(&said).unwrap_or(e)),
+                None => Err(e),
+            },
+        }
+    }
+
+    pub(crate) async fn start_failed(&self) -> EngineError {
+        let mark = self.log_mark.load(Ordering::Relaxed);
+        let new = trine_platform::bytes_added(self.log_length(), mark);
+        let FailedStart { text, log, exit, why } = FailedStart::read(&self.guard, &self.paths.log, new).await;
+        let has_begun = self.paths.data.join(RECOVERY_MARKER).exists();
+        if !has_begun && let Some(refused) = self.refused_setting(&text) {
+            return refused;
+        }
+        let by_itself = exit.is_some_and(|e| !e.deadline && e.code.is_some());
+        match classify_failure(&text) {
+            StartFailure::Data if has_begun && by_itself => EngineError::StartFailed { why, log },
+            StartFailure::Tablespace(why) if has_begun => EngineError::NeedsRebuild(why),
+            _ => EngineError::StartRefused { why, log },
+        }
+    }
+
+    /// Writes everything that a start needs, and returns the launch spec for the guard.
+    pub(crate) async fn prepare(&self, live: &LiveSettings) -> Result<LaunchSpec, EngineError> {
+        let binaries = self.binaries()?;
+        let control = ControlData::read(&binaries, &self.account, &self.paths.data).await?;
+        // Nothing in the directory may be written before this check.
+        self.paths.identity.check(&self.paths.data, control.identity)?;
+        self.was_primary.store(control.was_primary(), Ordering::Relaxed);
+        timeline::remove_diverged(&self.paths.wal(), &control, &self.paths.kept.join("histories"))?;
+        self.remove_credentials(live)?;
+        self.copy_certificates(&self.paths.sockets)?;
+        let conf = |name: &str| self.paths.conf.join(name);
+        let main = config::render(&self.config, &self.paths, binaries.major, &control.min_settings);
+        write_readable(&conf("postgresql.conf"), &main)?;
+        let admin = self.account.is_other().then_some(self.account.name.as_str());
+        write_readable(&conf("pg_hba.conf"), &hba::render(&self.config.hba, admin))?;
+        write_readable(&conf("pg_ident.conf"), &hba::render_ident(admin))?;
+        self.write_admin_password()?;
+        self.write_live(live)?;
+        self.strip_auto_conf()?;
+        self.account.write(&self.paths.data.join("standby.signal"), b"")?;
+        remove_file(&self.paths.data.join("recovery.signal"))?;
+        remove_file(&self.paths.data.join(RECOVERY_MARKER))?;
+        remove_stale_pid_file(&self.paths.data)?;
+        for socket in [self.paths.socket(self.config.port), self.paths.admin_socket(self.config.port)] {
+            remove_file(&socket)?;
+            remove_file(&socket.with_extension(format!("{}.lock", self.config.port)))?;
+        }
+        sync_dir(&self.paths.data)?;
+        let file = |key: &str, name: &str| ["-c".to_owned(), format!("{key}={}", conf(name).display())];
+        let mut args = vec!["-D".to_owned(), self.paths.data.display().to_string()];
+        args.extend(file("config_file", "postgresql.conf"));
+        args.extend(file("hba_file", "pg_hba.conf"));
+        args.extend(file("ident_file", "pg_ident.conf"));
+        Ok(LaunchSpec {
+            socket: self.paths.run.join("guard.sock"),
+            lock: self.paths.run.join("guard.lock"),
+            log: self.paths.log.clone(),
+            data: self.paths.data.clone(),
+            workdir: None,
+            account: self.account.change_to(),
+            program: binaries.program("postgres"),
+            args,
+            env: environment(),
+            cage: None,
+        })
+    }
+
+    /// Writes the administrators' password, if they need one: see [`hba::render`].
+    fn write_admin_password(&self) -> Result<(), EngineError> {
+        let path = self.paths.admin_password();
+        if self.account.is_other() {
+            return remove_file(&path);
+        }
+        let password = self.config.superuser_password.replace('\\', "\\\\").replace(':', "\\:");
+        self.account.write_without_sync(&path, format!("*:*:*:trine_admin:{password}\n").as_bytes())
+    }
+
+    /// Copies the node's certificates to a folder where the database's user can read them.
+    pub(crate) fn copy_certificates(&self, folder: &Path) -> Result<(), EngineError> {
+        let all =
+            [(&self.config.ca, "ca.pem"), (&self.config.cert, "node.pem"), (&self.config.key, "node.key")];
+        for (from, name) in all {
+            let content = fs::read(from).map_err(EngineError::io("read", from))?;
+            self.account.write_without_sync(&folder.join(name), &content)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn log_length(&self) -> u64 {
+        fs::metadata(&self.paths.log).map_or(0, |m| m.len())
+    }
+
+    pub(crate) async fn stop(&self) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        self.stop_locked().await
+    }
+
+    pub(crate) async fn checkpoint(&self) -> Result<(), EngineError> {
+        let session = self.session().await?;
+        session.run("make a checkpoint", "checkpoint").await?;
+        self.return_session(session);
+        Ok(())
+    }
+
+    pub(crate) async fn stop_locked(&self) -> Result<(), EngineError> {
+        let mut state = self.guard.state();
+        if *state.borrow() == ProcessState::Stopped && self.database_pid().is_err() {
+            return Ok(());
+        }
+        self.guard.signal(Signal::INT);
+        match timeout(STOP_TIMEOUT, state.wait_for(|s| *s == ProcessState::Stopped)).await {
+            Ok(_) => Ok(()),
+            Err(_) => {
+                Err(EngineError::StopFailed(format!("it still runs after {} s", STOP_TIMEOUT.as_secs())))
+            }
+        }
+    }
+
+    /// Kills the processes that work in a folder, and waits for their end outside the async threads.
+    pub(crate) async fn kill_processes_in(&self, folder: &Path) -> Result<(), EngineError> {
+        let folders = vec![folder.to_owned()];
+        blocking(move || {
+            process_tree::kill_and_wait(
+                &folders,
+                process_tree::ProcessFilter::Postgres,
+                Duration::from_secs(10),
+            )
+        })
+        .await
+        .map(drop)
+        .map_err(|left| EngineError::StopFailed(format!("can't kill processes {left:?}")))
+    }
+}
+
+/// Removes a `postmaster.pid` whose process number now belongs to another process, because PostgreSQL would
+/// take that process for a running server. (No process of the database is left when this function is called.
+/// If no process has the number, the file stays: PostgreSQL uses it to check its shared memory.)
+fn remove_stale_pid_file(data: &Path) -> Result<(), EngineError> {
+    let path = data.join("postmaster.pid");
+    let pid = safe_fs::read_to_string(&path).ok().and_then(|t| t.lines().next()?.trim().parse::<u32>().ok());
+    match pid.and_then(process_tree::pid) {
+        Some(pid) if rustix::process::test_kill_process(pid).is_ok() => remove_file(&path),
+        _ => Ok(()),
+    }
+}

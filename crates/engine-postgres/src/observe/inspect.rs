@@ -1,0 +1,190 @@
+//! Inspections that are never held up by a database that hangs.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_postgres::Statement;
+use trine_engine_core::common::replay_monitor::{ReplayProblem, ReplayProgress};
+use trine_engine_core::common::threads::Threads;
+use trine_engine_core::guard::blocking;
+use trine_engine_core::{CopyId, EngineError, Inspection, Role};
+use trine_protocol::{Epoch, Moment, Position};
+
+use super::senders::{self, SENDERS};
+use crate::Postgres;
+use crate::session::PgSession;
+
+/// After this time without progress the replay counts as stalled. As a rule, no single step takes that long.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A connection with prepared statements.
+#[derive(Debug)]
+pub(crate) struct PreparedSession {
+    session: PgSession,
+    state: Statement,
+    standbys: Statement,
+}
+
+const STATE: &str = "select pg_is_in_recovery(), \
+    case when pg_is_in_recovery() then null else (pg_current_wal_flush_lsn() - '0/0'::pg_lsn)::bigint end, \
+    case when pg_is_in_recovery() then (pg_last_wal_receive_lsn() - '0/0'::pg_lsn)::bigint end, \
+    case when pg_is_in_recovery() then (pg_last_wal_replay_lsn() - '0/0'::pg_lsn)::bigint end, \
+    case when pg_is_in_recovery() then null else pg_walfile_name(pg_current_wal_insert_lsn()) end, \
+    (select timeline_id from pg_control_checkpoint()), (select system_identifier from pg_control_system()), \
+    coalesce(r.status = 'streaming' and (r.last_msg_send_time is distinct from r.last_msg_receipt_time \
+        or (select wait_event from pg_stat_activity a where a.pid = r.pid) = 'WalReceiverMain'), false), \
+    r.received_tli, \
+    case when pg_is_in_recovery() then \
+        extract(epoch from clock_timestamp() - pg_last_xact_replay_timestamp())::float8 end, \
+    s.pid, case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end, \
+    coalesce(s.wait_event_type in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false) \
+    from (select 1) x left join pg_stat_wal_receiver r on true \
+    left join pg_stat_activity s on s.backend_type = 'startup'";
+
+impl Postgres {
+    /// Starts an inspection, unless another inspection is under way.
+    pub(crate) fn start_inspection(
+        self: &Arc<Self>,
+        threads: &Threads,
+    ) -> watch::Receiver<Option<Inspection>> {
+        let this = Arc::clone(self);
+        self.inspections.start(&*self.clock, threads, |tell| async move {
+            let seen = this.inspect_now().await;
+            this.inspections.finish(seen, &tell);
+        })
+    }
+
+    /// What is known while the database does not answer.
+    pub(crate) fn last_known(&self) -> Inspection {
+        let known = self.inspections.last_known(*self.guard.state().borrow());
+        self.add_process_state(known, self.inspections.last_answer())
+    }
+
+    /// Adds the fields that need no answer of the database. A database that runs and has not answered counts
+    /// as hung.
+    fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
+        seen.add_process_state(self.guard.pids(), answered, self.clock.now());
+        seen.notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now());
+        seen.following =
+            self.live().link.map(|l| l.upstream.node).filter(|_| seen.role == Some(Role::Standby));
+        seen
+    }
+
+    async fn inspect_now(self: &Arc<Self>) -> Inspection {
+        let this = Arc::clone(self);
+        let copy = blocking(move || this.copy_state()).await;
+        let mut seen = Inspection::of(copy, *self.guard.state().borrow());
+        if let Ok(database) = self.database_pid() {
+            match self.query_state(database, &mut seen).await {
+                Ok(()) => {
+                    self.guard.mark_answered(database);
+                    seen.process = *self.guard.state().borrow();
+                    self.inspections.mark_answered(self.clock.now());
+                }
+                Err(e) => {
+                    tracing::debug!(error = %e.chain(), "the database does not answer");
+                    // A database whose connections are all in use is alive.
+                    if e.is_out_of_connections() {
+                        self.inspections.mark_answered(self.clock.now());
+                    }
+                    if e.refused_login().is_some() {
+                        self.start_role_check();
+                    }
+                    seen.unwell = Some(e.chain());
+                }
+            }
+        }
+        let mut seen = self.add_process_state(seen, self.inspections.last_answer());
+        if seen.role == Some(Role::Primary) {
+            self.start_role_check();
+        }
+        if seen.following.is_some() && !seen.streaming {
+            seen.receiver_error = self.receiver_error().await;
+        }
+        seen
+    }
+
+    fn update_replay(&self, replay: ReplayProgress) -> (Option<Duration>, Option<String>) {
+        let mut monitor = self.replay_monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let (lag, problem) = monitor.update(replay, self.clock.now());
+        (Some(lag), problem.map(|problem| replay_alarm(problem).to_owned()))
+    }
+
+    async fn query_state(&self, database: u32, seen: &mut Inspection) -> Result<(), EngineError> {
+        let failed = || EngineError::sql("report its state");
+        let prepared = match self.inspections.take_session(database) {
+            Some(prepared) if !prepared.session.client.is_closed() => prepared,
+            _ => {
+                let session = self.new_session().await?;
+                let state = session.client.prepare(STATE).await.map_err(failed())?;
+                let standbys = session.client.prepare(SENDERS).await.map_err(failed())?;
+                PreparedSession { session, state, standbys }
+            }
+        };
+        let client = &prepared.session.client;
+        let (state, standbys) =
+            tokio::join!(client.query_one(&prepared.state, &[]), client.query(&prepared.standbys, &[]));
+        let (state, standbys) = (state.map_err(failed())?, standbys.map_err(failed())?);
+        let offset = |i: usize| state.get::<_, Option<i64>>(i).map(i64::cast_unsigned);
+        let timeline = |t: i32| u64::try_from(t).ok();
+        seen.identity = Some(CopyId(state.get::<_, i64>(6).cast_unsigned()));
+        if state.get(0) {
+            seen.role = Some(Role::Standby);
+            seen.streaming = state.get(7);
+            (seen.received, seen.replayed) = (offset(2), offset(3));
+            let age =
+                state.get::<_, Option<f64>>(9).and_then(|s| Duration::try_from_secs_f64(s.max(0.0)).ok());
+            let replay = ReplayProgress {
+                is_streaming: seen.streaming,
+                received: seen.received,
+                replayed: seen.replayed.unwrap_or(0),
+                is_paused: state.get(11),
+                is_blocked: state.get(12),
+                age,
+            };
+            (seen.lag, seen.alarm) = self.update_replay(replay);
+            let end = seen.received.max(seen.replayed);
+            let mut epoch = None;
+            if let Some(received) = state.get::<_, Option<i32>>(8).filter(|_| seen.streaming) {
+                seen.timeline = timeline(received);
+                epoch = seen.timeline;
+            } else {
+                let startup = state.get::<_, Option<i32>>(10).and_then(|p| u32::try_from(p).ok());
+                if let Ok(line) = self.timeline_history(startup).await {
+                    seen.timeline = Some(line.timeline_at(seen.replayed.unwrap_or(0)));
+                    epoch = end.map(|end| line.timeline_at(end));
+                }
+            }
+            seen.position = end.zip(epoch).map(|(offset, epoch)| Position { epoch: Epoch(epoch), offset });
+        } else {
+            seen.role = Some(Role::Primary);
+            let file: Option<String> = state.get(4);
+            seen.timeline = file.and_then(|f| u64::from_str_radix(f.get(..8)?, 16).ok());
+            seen.position =
+                offset(1).zip(seen.timeline).map(|(offset, epoch)| Position { epoch: Epoch(epoch), offset });
+            seen.rewind_ready = timeline(state.get(5)) == seen.timeline;
+            seen.standbys = self.standbys(client, &standbys).await;
+            let stalled = self.stalled_commit(client, offset(1).unwrap_or(0), &seen.standbys).await;
+            seen.alarm = senders::alarm(&self.unauthorized_receivers()).or(stalled);
+        }
+        self.inspections.return_session(database, prepared);
+        Ok(())
+    }
+}
+
+fn replay_alarm(problem: ReplayProblem) -> &'static str {
+    match problem {
+        ReplayProblem::Paused => {
+            "the replay is paused, so readers see older and older data: select pg_wal_replay_resume()"
+        }
+        ReplayProblem::Blocked => {
+            "the replay waits for a reader's transaction, so all other readers see older and older data: \
+             end the transaction, or lower max_standby_streaming_delay"
+        }
+        ReplayProblem::Stalled => {
+            "the replay stands still although there is more to apply, so readers see older and older data: \
+             see log/database.log"
+        }
+    }
+}

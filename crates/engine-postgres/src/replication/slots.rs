@@ -1,0 +1,86 @@
+//! Replication slots. A primary keeps the log for its members. A standby keeps no log for those who knew it
+//! as a primary.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use trine_engine_core::EngineError;
+use trine_protocol::NodeName;
+
+use crate::Postgres;
+use crate::backup::STORE_SLOT;
+use crate::config::slot_name;
+use crate::session::PgSession;
+
+/// Drops the slots that a database must not keep as a standby: the slots of its members and, if it was a
+/// primary until now, all other slots. These slots would hold back the log for clients that do not connect to
+/// a standby. A logical slot does more harm: before PostgreSQL 16, nothing keeps the catalog rows that its
+/// reader needs. If the reader comes back when this node is the primary again, it gets wrong rows, or crashes
+/// the database.
+const DROP_SLOTS: &str = "select slot_name::text, coalesce(database::text, ''), slot_name ~ '^trine_', \
+    pg_drop_replication_slot(slot_name) from pg_replication_slots s where pg_is_in_recovery() and not active \
+    and not coalesce((to_jsonb(s) ->> 'synced')::boolean, false) and slot_name::text <> $2 \
+    and ((slot_type = 'physical' and slot_name ~ '^trine_') or $1 \
+        or (slot_type = 'logical' and current_setting('server_version_num')::int < 160000))";
+
+impl Postgres {
+    /// The slot that stays in any role. Empty if the cluster has no store, so that an old slot is dropped.
+    fn store_slot(&self) -> &'static str {
+        if self.has_store.load(Ordering::Relaxed) { STORE_SLOT } else { "" }
+    }
+
+    /// Creates a slot for each other member. Drops the slots of nodes that are no longer members, and the
+    /// slots that have lost their log.
+    pub(crate) async fn update_slots(
+        &self,
+        session: &PgSession,
+        members: &BTreeSet<NodeName>,
+    ) -> Result<(), EngineError> {
+        let others = members.iter().filter(|m| **m != self.config.me);
+        let wanted: Vec<String> = others.map(|m| slot_name(m.as_str())).collect();
+        let drop = "select slot_name::text, pg_drop_replication_slot(slot_name) from pg_replication_slots \
+            where slot_type = 'physical' and not active and slot_name ~ '^trine_' and slot_name::text <> $2 \
+            and (slot_name <> all ($1) or wal_status = 'lost')";
+        let dropped = session.client.query(drop, &[&wanted, &self.store_slot()]).await;
+        for row in dropped.map_err(EngineError::sql("drop the slots of former members"))? {
+            let slot: String = row.get(0);
+            if wanted.contains(&slot) {
+                tracing::warn!(
+                    %slot,
+                    "a replication slot has lost its log and is replaced: its standby was away for too long"
+                );
+            }
+        }
+        let make = "select pg_create_physical_replication_slot(n::name, true) from unnest($1::text[]) n \
+            where not exists (select from pg_replication_slots s where s.slot_name = n)";
+        session
+            .client
+            .execute(make, &[&wanted])
+            .await
+            .map_err(EngineError::sql("create the members' slots"))?;
+        Ok(())
+    }
+
+    /// Drops the slots that a standby must not keep. Called when a standby starts.
+    pub(crate) async fn drop_slots(&self, session: &PgSession) {
+        let was_primary = self.was_primary.load(Ordering::Relaxed);
+        let dropped = match session.client.query(DROP_SLOTS, &[&was_primary, &self.store_slot()]).await {
+            Ok(dropped) => dropped,
+            Err(error) => {
+                tracing::warn!(%error, "can't drop the slots of an earlier epoch");
+                return;
+            }
+        };
+        for row in dropped.iter().filter(|row| !row.get::<_, bool>(2)) {
+            let (slot, database) = (row.get::<_, String>(0), row.get::<_, String>(1));
+            let of = if database.is_empty() { String::new() } else { format!(" of the database {database}") };
+            tracing::warn!(%slot, %database, "dropped a replication slot: the node is no longer the primary");
+            let text = format!(
+                "the replication slot {slot}{of} was dropped on {}, which is no longer the primary: its \
+                 clients must start again at the new primary",
+                self.config.me
+            );
+            self.notice(text);
+        }
+    }
+}

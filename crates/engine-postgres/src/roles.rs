@@ -1,0 +1,223 @@
+//! The cluster's own roles and their privileges. They are created with the first copy, and corrected on each
+//! primary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trine_engine_core::{EngineError, Finding};
+
+use super::Postgres;
+use super::session::{PgSession, literal};
+
+/// How often the roles of a primary are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The functions that the replication role may call: all functions that pg_rewind calls.
+const REWIND_FUNCTIONS: [&str; 4] = [
+    "pg_catalog.pg_ls_dir(text, boolean, boolean)",
+    "pg_catalog.pg_stat_file(text, boolean)",
+    "pg_catalog.pg_read_binary_file(text)",
+    "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
+];
+
+/// The members of the cluster's roles. Also the roles that `app` is a member of and that would give it the
+/// rights of the database's user on the node's machine.
+const MEMBERS: &str = "select g.rolname::text as taken, m.rolname::text as member \
+    from pg_catalog.pg_auth_members a join pg_catalog.pg_roles g on g.oid = a.roleid \
+    join pg_catalog.pg_roles m on m.oid = a.member \
+    where g.rolname in ('trine', 'trine_admin', 'trine_replication') or m.rolname = 'app' and g.rolname in \
+    ('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files')";
+
+/// Roles that are not superusers, but can run programs, or read and write files, as the database's user.
+/// Before PostgreSQL 16, a role that can create roles can create such a role.
+const PRIVILEGED_ROLES: &str = "select r.rolname::text from pg_roles r where not r.rolsuper and r.rolname !~ \
+    '^pg_' and (r.rolcreaterole and current_setting('server_version_num')::int < 160000 or exists (select \
+    from pg_roles g where g.rolname in ('pg_execute_server_program', 'pg_read_server_files', \
+    'pg_write_server_files') and pg_has_role(r.oid, g.oid, 'member'))) order by 1";
+
+/// The query for the roles that are not as they must be. The first column is the role with which the agent
+/// itself is logged in.
+fn wrong_roles_query() -> String {
+    let may =
+        REWIND_FUNCTIONS.map(|f| format!("has_function_privilege(oid, '{f}', 'execute')")).join(" and ");
+    format!(
+        "with r as (select * from pg_catalog.pg_roles where rolvaliduntil is null or \
+         rolvaliduntil = 'infinity') select session_user::text, array_remove(array[ case when not exists \
+         (select from r where rolname = 'trine' and rolsuper and rolcanlogin) then 'trine' end, case when \
+         not exists (select from r where rolname = 'trine_admin' and rolsuper and rolcanlogin) then \
+         'trine_admin' end, case when not exists (select from r where rolname = 'trine_replication' and \
+         rolcanlogin and rolreplication and not rolsuper and rolconnlimit = -1 and {may}) then \
+         'trine_replication' end, case when exists (select from pg_catalog.pg_roles where rolname = 'app' \
+         and (rolsuper or rolcreaterole or rolcreatedb or rolreplication)) then 'app' end], null) || \
+         array(select member || ' (a member of ' || taken || ')' from ({MEMBERS}) m)"
+    )
+}
+
+/// Gives a role another name if it is not a superuser. Called before a role of this name becomes a superuser:
+/// whoever has made the present one may own functions that run with its rights.
+pub(super) fn set_aside(role: &str) -> String {
+    format!(
+        "do $$ declare r record; begin for r in select oid from pg_catalog.pg_roles where rolname = '{role}' \
+         and not rolsuper loop execute 'alter role {role} rename to former_{role}_' || r.oid::text; end \
+         loop; end $$;\n"
+    )
+}
+
+fn create_role(role: &str) -> String {
+    format!(
+        "do $$ begin if not exists (select from pg_catalog.pg_roles where rolname = '{role}') \
+         then create role {role}; end if; end $$;\n"
+    )
+}
+
+/// Creates the roles of the agent (`trine`), of administrators (`trine_admin`) and of the nodes where they
+/// are missing, and gives all roles exactly the rights that they must have. The role `app` belongs to the
+/// users: they decide on its password, and on whether it exists.
+fn statements(superuser: &str) -> String {
+    let password = literal(superuser);
+    format!(
+        "{}alter role trine superuser login valid until 'infinity' password {password};\n\
+         {}{}alter role trine_admin superuser login valid until 'infinity' password {password};\n\
+         {}alter role trine_replication nosuperuser replication login connection limit -1 valid until \
+         'infinity';\n\
+         do $$ begin if exists (select from pg_catalog.pg_roles where rolname = 'app') then alter role app \
+         nosuperuser nocreatedb nocreaterole noreplication; end if; end $$;\n\
+         grant execute on function {} to trine_replication;\n\
+         do $$ declare r record; begin for r in {MEMBERS} loop execute format('revoke %I from %I cascade', \
+         r.taken, r.member); end loop; end $$;\n",
+        create_role("trine"),
+        set_aside("trine_admin"),
+        create_role("trine_admin"),
+        create_role("trine_replication"),
+        REWIND_FUNCTIONS.join(", "),
+    )
+}
+
+/// Creates the roles and the application's database, where they are missing.
+pub(super) async fn set_up(session: &PgSession, superuser: &str, app: &str) -> Result<(), EngineError> {
+    let rest = format!("alter role app login password {};\ngrant pg_monitor to app;\n", literal(app));
+    session.run("set up the roles", &(create_role("app") + &statements(superuser) + &rest)).await?;
+    let there =
+        session.client.query_opt("select from pg_catalog.pg_database where datname = 'app'", &[]).await;
+    if there.map_err(EngineError::sql("look for the database app"))?.is_none() {
+        session.run("create the database app", "create database app owner app").await?;
+    }
+    Ok(())
+}
+
+impl Postgres {
+    /// Corrects the roles on a primary where somebody has changed them. The connections of the standbys may
+    /// depend on these roles, so the commit waits for no standby.
+    pub(super) async fn repair_roles(&self, session: &PgSession) -> Result<(), EngineError> {
+        let row = session
+            .client
+            .query_one(&wrong_roles_query(), &[])
+            .await
+            .map_err(EngineError::sql("report its roles"))?;
+        let (agent, wrong): (String, Vec<String>) = (row.get(0), row.get(1));
+        if wrong.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            roles = ?wrong,
+            "roles of the cluster were changed, or have too many rights: correcting them"
+        );
+        // A role can't rename the role with which it is logged in.
+        let back = if agent != "trine" && wrong.iter().any(|w| w == "trine") {
+            format!(
+                "create role trine_mender superuser;\nset session authorization trine_mender;\n\
+                 alter role \"{}\" rename to trine;\nreset session authorization;\ndrop role trine_mender;\n",
+                agent.replace('"', "\"\"")
+            )
+        } else {
+            String::new()
+        };
+        self.change_roles(session, &(back + &statements(&self.config.superuser_password))).await
+    }
+
+    async fn change_roles(&self, session: &PgSession, statements: &str) -> Result<(), EngineError> {
+        // This is one transaction. No client hears of the commit, so it may be lost with this primary. The
+        // next primary then corrects the roles again.
+        let alone = "set local synchronous_commit = local;\nset local lock_timeout = '500ms';\n";
+        session.run("correct the cluster's roles", &format!("{alone}{statements}")).await
+    }
+
+    /// Starts a check of the roles, unless the last check began less than `CHECK_INTERVAL` ago. Does not wait
+    /// for the check.
+    pub(super) fn start_role_check(self: &Arc<Self>) {
+        let now = self.clock.now();
+        {
+            let mut last = self.roles_checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            if last.is_some_and(|last| now.since(last) < CHECK_INTERVAL) {
+                return;
+            }
+            *last = Some(now);
+        }
+        let this = Arc::clone(self);
+        tokio::spawn(async move {
+            if let Err(e) = this.check_roles().await {
+                tracing::warn!(error = %e.chain(), "can't check the cluster's roles");
+            }
+        });
+    }
+
+    async fn check_roles(&self) -> Result<(), EngineError> {
+        // The check uses a connection that is already open: if the agent's role was changed, the agent may
+        // get no other connection.
+        let session = self.session().await?;
+        let done = self.check_roles_with(&session).await;
+        // The connection is given back even after a failure, because it may be the last one.
+        self.return_session(session);
+        done
+    }
+
+    async fn check_roles_with(&self, session: &PgSession) -> Result<(), EngineError> {
+        if self.primary_state(session).await?.is_none() {
+            // A standby gets the roles from its primary.
+            return Ok(());
+        }
+        self.repair_roles(session).await?;
+        match self.new_session().await {
+            Err(e) if e.refused_login().is_some() => {
+                tracing::warn!(
+                    error = %e.chain(),
+                    "the database refuses the agent's role: setting its password again"
+                );
+                self.change_roles(session, &statements(&self.config.superuser_password)).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Why the database refuses the role `app` with the password that is configured on this node. `None`: no
+    /// refusal is known.
+    pub(super) async fn client_login_error(&self) -> Option<String> {
+        self.database_pid().ok()?;
+        let (sockets, port) = (&self.paths.sockets, self.config.port);
+        let login = PgSession::login(sockets, port, ("app", &self.config.app_password), "app").await;
+        login.err()?.refused_login().map(str::to_owned)
+    }
+
+    /// Findings about the roles that users would want to know.
+    pub(super) async fn role_findings(&self, session: &PgSession) -> Result<Vec<Finding>, EngineError> {
+        let rows =
+            session.client.query(PRIVILEGED_ROLES, &[]).await.map_err(EngineError::sql("be examined"))?;
+        let powerful = Finding::note(
+            "roles with the rights of the database's operating system user",
+            rows.iter().map(|row| row.get(0)).collect(),
+            "They can run programs or read files on the nodes' machines, or give themselves the right to do \
+             so.",
+            "alter role … nocreaterole; revoke pg_execute_server_program from …; likewise \
+             pg_read_server_files and pg_write_server_files",
+        );
+        let refused = Finding::warning(
+            "clients can't log in as `trine endpoints` says",
+            self.client_login_error().await.into_iter().collect(),
+            "The password of the role app differs from app_password in secrets.toml, or the role may not log \
+             in.",
+            "write the new password into secrets.toml on every node and restart the agents, standbys first; \
+             or: alter role app login valid until 'infinity' password '…'",
+        );
+        Ok(powerful.into_iter().chain(refused).collect())
+    }
+}

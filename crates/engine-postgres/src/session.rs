@@ -1,0 +1,119 @@
+//! The agent's own connections to the database, over its unix socket.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_postgres::tls::NoTlsStream;
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
+use trine_engine_core::EngineError;
+
+use super::message_limit::MessageLimit;
+
+/// A connection to the database. Dropping the session closes the connection.
+#[derive(Debug)]
+pub(super) struct PgSession {
+    pub(super) client: Client,
+    notices: Arc<Mutex<Vec<String>>>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for PgSession {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Options that override the settings of the user, the database and the role: the agent's statements have no
+/// time limit, and its commits obey the sync rule. The owner of a database can't give the session another
+/// role, and no policy of row security runs in it.
+const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
+    -c synchronous_commit=on -c default_transaction_read_only=off -c client_min_messages=warning \
+    -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c role=none \
+    -c row_security=off";
+
+/// How long connecting may take. A database that has not let the agent in by then counts as not answering.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl PgSession {
+    /// Connects with the agent's role.
+    pub(super) async fn open(
+        sockets: &Path,
+        port: u16,
+        password: &str,
+        database: &str,
+    ) -> Result<Self, EngineError> {
+        Self::login(sockets, port, ("trine", password), database).await
+    }
+
+    /// Connects with a role and its password.
+    pub(super) async fn login(
+        sockets: &Path,
+        port: u16,
+        account: (&str, &str),
+        database: &str,
+    ) -> Result<Self, EngineError> {
+        Self::start(config(account, database).host_path(sockets).port(port).connect(NoTls)).await
+    }
+
+    /// Like [`Self::login`], for sessions that read what users control. A long message ends the session.
+    pub(super) async fn login_with_message_limit(
+        sockets: &Path,
+        port: u16,
+        account: (&str, &str),
+        database: &str,
+    ) -> Result<Self, EngineError> {
+        let path = sockets.join(format!(".s.PGSQL.{port}"));
+        let socket = UnixStream::connect(&path).await;
+        let (reader, writer) = socket.map_err(EngineError::io("connect to", path))?.into_split();
+        let stream = tokio::io::join(MessageLimit::new(reader), writer);
+        Self::start(config(account, database).connect_raw(stream, NoTls)).await
+    }
+
+    async fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        connect: impl Future<Output = Result<(Client, Connection<S, NoTlsStream>), tokio_postgres::Error>>,
+    ) -> Result<Self, EngineError> {
+        let (client, mut connection) = timeout(CONNECT_TIMEOUT, connect)
+            .await
+            .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
+            .map_err(EngineError::sql("accept the agent's connection"))?;
+        let notices = Arc::new(Mutex::new(Vec::new()));
+        let heard = Arc::clone(&notices);
+        let task = tokio::spawn(async move {
+            while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
+                if let AsyncMessage::Notice(n) = message {
+                    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+                    if heard.len() < 100 {
+                        heard.push(n.message().chars().take(1000).collect::<String>());
+                    }
+                }
+            }
+        });
+        Ok(Self { client, notices, task })
+    }
+
+    /// The warnings that the database has sent in this session.
+    pub(super) fn notices(&self) -> Vec<String> {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs statements without parameters.
+    pub(super) async fn run(&self, action: &'static str, statements: &str) -> Result<(), EngineError> {
+        self.client.batch_execute(statements).await.map_err(EngineError::sql(action))
+    }
+}
+
+fn config((role, password): (&str, &str), database: &str) -> Config {
+    let mut config = Config::new();
+    config.user(role).password(password).dbname(database).application_name("trine_agent").options(OPTIONS);
+    config
+}
+
+/// A string as an SQL literal.
+pub(super) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

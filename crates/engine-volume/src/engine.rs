@@ -1,0 +1,333 @@
+//! The engine for any other database: it replicates the volume that contains the database's files.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use async_trait::async_trait;
+use tokio::sync::{Mutex as AsyncMutex, watch};
+use trine_description::Instance;
+use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::threads::Threads;
+use trine_engine_core::guard::blocking;
+use trine_engine_core::{
+    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory,
+    FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest,
+    ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Role, Sealed, SyncSetting,
+    Upstream, Verification, Versions, WriterProbe,
+};
+use trine_platform::{BoxStream, Clock};
+use trine_protocol::{Epoch, Moment, NodeName};
+use trine_volume::{detach_stale_mounts, replication};
+
+use super::backup::VolumeBackups;
+use super::config::VolumeConfig;
+use super::paths::Paths;
+use super::replica::VolumeReplica;
+use super::standby::own_history;
+use super::state::{EngineState, OpenState};
+use super::verify;
+use super::writer_probe::VolumeProbe;
+
+/// The engine of a database on a replicated volume. Only the primary runs the database. A standby only keeps
+/// a copy of the volume.
+#[derive(Clone, Debug)]
+pub struct VolumeEngine {
+    inner: Arc<EngineState>,
+}
+
+impl VolumeEngine {
+    /// Creates the node's folders. Starts nothing.
+    ///
+    /// # Errors
+    /// A folder or a thread can't be created.
+    pub fn open(config: VolumeConfig, clock: Arc<dyn Clock>) -> Result<Self, EngineError> {
+        // If an agent was killed, its mount is left behind, and every access to the mount point fails.
+        detach_stale_mounts(&config.dir.join("data"))?;
+        let paths = Paths::prepare(&config.dir)?;
+        let open = OpenState {
+            volume: None,
+            database: None,
+            copy: CopyState::Missing,
+            diverged_log: None,
+            too_little_space: None,
+            replication: None,
+            hung_since: None,
+            problem: None,
+            end_reason: None,
+        };
+        let inner = EngineState {
+            instance: Instance::new(config.spec.clone(), config.guard.clone()),
+            paths,
+            clock,
+            threads: Threads::start()?,
+            log_threads: Threads::start_one("volume-log")?,
+            neighbours: OnceLock::new(),
+            operation_lock: Arc::default(),
+            copy_lock: AsyncMutex::new(()),
+            log_receiver: AsyncMutex::new(None),
+            close_lock: AsyncMutex::new(()),
+            measurements: MeasurementRunner::default(),
+            open: Mutex::new(open),
+            process: watch::channel(ProcessState::Stopped).0,
+            config,
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Runs `work` on the engine's own threads, because `work` may wait for a disk.
+    async fn run<T: Send + 'static, F>(&self, work: impl FnOnce(Arc<EngineState>) -> F) -> T
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        self.inner.threads.run(work(Arc::clone(&self.inner))).await
+    }
+}
+
+#[async_trait]
+impl Engine for VolumeEngine {
+    fn kind(&self) -> &'static str {
+        "volume"
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        true
+    }
+
+    fn set_peers(&self, neighbours: Arc<dyn PeerConnector>) {
+        let _ = self.inner.neighbours.set(neighbours);
+    }
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        Some(Arc::new(VolumeBackups(Arc::clone(&self.inner))))
+    }
+
+    fn replica(&self, options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        let EngineState { config, paths, clock, .. } = &*self.inner;
+        Some(Arc::new(VolumeReplica::new(config.clone(), paths.copy.clone(), options, Arc::clone(clock))))
+    }
+
+    async fn serve(&self, from: &NodeName, ask: PeerRequest, stream: BoxStream) {
+        let Ok(volume) = self.inner.volume() else { return };
+        let from = from.clone();
+        let threads = if ask == PeerRequest::Log { &self.inner.log_threads } else { &self.inner.threads };
+        let work = async move {
+            let served = match ask {
+                PeerRequest::Log => replication::send_log(&volume, &from, stream).await,
+                PeerRequest::Copy => replication::send_copy(&volume, from.as_str(), stream).await,
+                PeerRequest::Progress | PeerRequest::Compare | PeerRequest::Nothing => Ok(()),
+            };
+            if let Err(error) = served {
+                tracing::debug!(%from, ?ask, %error, "a stream to another node has ended");
+            }
+        };
+        threads.run(work).await;
+    }
+
+    async fn attach(&self) -> Result<ProcessState, EngineError> {
+        self.run(|this| async move { this.attach().await }).await
+    }
+
+    async fn inspect(&self) -> Inspection {
+        self.inner.inspect()
+    }
+
+    async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
+        self.run(|this| async move { this.identity() }).await
+    }
+
+    async fn bootstrap(&self) -> Result<CopyId, EngineError> {
+        self.run(|this| async move { this.bootstrap() }).await
+    }
+
+    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from) }).await
+    }
+
+    async fn start(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.start().await }).await
+    }
+
+    async fn seal(&self) -> Result<Sealed, EngineError> {
+        self.run(|this| async move { this.seal().await }).await.map(Sealed::at)
+    }
+
+    async fn promote(
+        &self,
+        epoch: Epoch,
+        _members: &BTreeSet<NodeName>,
+        _: Sealed,
+    ) -> Result<(), EngineError> {
+        self.run(|this| async move { this.promote(epoch).await }).await
+    }
+
+    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        let volume = self.inner.volume()?;
+        match volume.primary_epoch() {
+            Some(_) => Ok(own_history(&volume)),
+            None => Err(EngineError::WrongRole {
+                operation: "read the history of its log",
+                found: Role::Standby,
+                needed: Role::Primary,
+            }),
+        }
+    }
+
+    async fn follow(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<FollowOutcome, EngineError> {
+        let (upstream, history) = (upstream.clone(), history.clone());
+        self.run(|this| async move { this.follow(&upstream, &history).await }).await
+    }
+
+    async fn rejoin(
+        &self,
+        upstream: &Upstream,
+        history: &EpochHistory,
+        _progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (upstream, history) = (upstream.clone(), history.clone());
+        self.run(|this| async move { this.rejoin(&upstream, &history).await }).await
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.make_room().await }).await
+    }
+
+    async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        _: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let (upstream, progress) = (upstream.clone(), progress.clone());
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        let progress = progress.clone();
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
+    }
+
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        self.inner.volume()?.set_sync(setting);
+        Ok(())
+    }
+
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { this.barrier(epoch).await }).await
+    }
+
+    async fn prepare_stop(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn stop(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.stop().await }).await
+    }
+
+    fn kill(&self) {
+        const WHY: &str = "the node is fenced";
+        let (volume, serving) = self.inner.open_volume();
+        match &serving {
+            Some(serving) => serving.kill(WHY),
+            None => self.inner.instance.kill(),
+        }
+        if let Some(volume) = volume {
+            volume.close(WHY);
+            let this = Arc::clone(&self.inner);
+            self.inner.threads.spawn(async move { this.close_volume(&volume, serving.as_ref(), WHY).await });
+        }
+    }
+
+    fn extend_deadline(&self, deadline: Moment) {
+        self.inner.instance.extend_deadline(deadline);
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.process.subscribe()
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        self.inner.open_state().end_reason.clone()
+    }
+
+    async fn is_verification_due(&self) -> bool {
+        let Some(every) = self.inner.config.verify_every else { return false };
+        let (Some(volume), Some(_)) = self.inner.open_volume() else { return false };
+        let now = self.inner.clock.wall();
+        self.run(|_| blocking(move || verify::is_due(&volume, every, now))).await
+    }
+
+    async fn verify(&self, pace: Option<u64>, seen: &watch::Sender<Verification>) -> Result<(), EngineError> {
+        let seen = seen.clone();
+        let work = |this: Arc<EngineState>| async move {
+            let volume = this.volume()?;
+            if volume.primary_epoch().is_none() {
+                let (found, needed) = (Role::Standby, Role::Primary);
+                return Err(EngineError::WrongRole { operation: "compare the copies", found, needed });
+            }
+            verify::verify(&this.config.me, &volume, pace, this.clock.wall(), &seen).await
+        };
+        self.run(work).await
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        let volume = self.inner.volume()?;
+        // Only the primary reports the links: its data is the newest.
+        let places = if volume.primary_epoch().is_some() {
+            super::inspect::outside_links(&volume)
+        } else {
+            Vec::new()
+        };
+        let found = Finding::warning(
+            "symbolic links point to files outside the volume",
+            places,
+            "The targets of these links are not replicated. After a failover they are missing or different.",
+            "move the targets into the data directory, and change the links.",
+        );
+        Ok(found.into_iter().collect())
+    }
+
+    async fn versions(&self) -> Versions {
+        let database =
+            self.run(|this| async move { trine_description::program_fingerprint(&this.config.spec).await });
+        Versions { database: database.await, collations: None }
+    }
+
+    async fn measure(&self) -> Option<Measurements> {
+        self.inner.measure().await
+    }
+
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        let times = self.inner.volume().ok()?.take_sync_times()?;
+        Some(CommitTimes { local: Some(times.local), replication: times.replication })
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(VolumeProbe(self.inner.config.spec.health.check.clone())))
+    }
+
+    async fn connect(&self) -> std::io::Result<BoxStream> {
+        self.inner.instance.connect().await
+    }
+
+    /// Opens a stream between the agents, because the log of the volume takes the same way.
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        let neighbours = self.inner.neighbours().map_err(std::io::Error::other)?;
+        neighbours.open(&other.node, PeerRequest::Nothing).await.map(drop)
+    }
+}

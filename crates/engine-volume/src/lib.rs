@@ -1,0 +1,37 @@
+//! The engine for databases that trine knows only from a description. This crate contains the replicated
+//! volume that holds the database's files. [`trine_description`] has the description and the processes.
+//!
+//! | file | content |
+//! |---|---|
+//! | `engine.rs` | the [`trine_engine_core::Engine`]: a copy of the volume, and on the primary the database |
+//! | `config.rs` | the engine's configuration |
+//! | `state.rs` | the engine's state: opens, seals and closes the volume |
+//! | `primary.rs`, `standby.rs`, `inspect.rs` | the engine on a primary; on a standby; its inspection |
+//! | `log_receiver.rs`, `mounted_database.rs` | a standby's replication; the primary's mount and database |
+//! | `measure.rs` | the figures for the metrics |
+//! | `writer_probe.rs` | the client that checks whether a writer endpoint serves |
+//! | `verify.rs` | the primary compares the copies with each other |
+//! | `kept_data.rs` | saves what only this node's copy has, before a rewind or a rebuild |
+//! | `backup.rs`, `restore.rs` | the log and the snapshots for the store; the first copy from the store |
+//! | `replica/` | a read replica: the database on views of a copy that follows the store |
+//! | `paths.rs` | the folders of the volume |
+
+mod backup;
+mod config;
+mod engine;
+mod inspect;
+mod kept_data;
+mod log_receiver;
+mod measure;
+mod mounted_database;
+mod paths;
+mod primary;
+mod replica;
+mod restore;
+mod standby;
+mod state;
+mod verify;
+mod writer_probe;
+
+pub use config::VolumeConfig;
+pub use engine::VolumeEngine;
