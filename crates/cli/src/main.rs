@@ -26,7 +26,6 @@ mod replica;
 mod replica_link;
 mod replica_status;
 mod requests;
-mod restore_folder;
 mod settings;
 mod since;
 mod solo;

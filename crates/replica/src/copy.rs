@@ -1,14 +1,12 @@
 //! Makes the replica's copy from a base backup.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
+use std::{fs, io};
 
 use rustix::process::geteuid;
 use trine_engine_core::ReplicaDatabase;
-use trine_platform::error_chain;
-use trine_store::{Catalog, Manifest, RestoreTarget, Store};
+use trine_store::{BackupFetch, Catalog, Manifest, RestoreTarget, Store, StoreError};
 
 use crate::ReplicaError;
 
@@ -26,22 +24,14 @@ pub(crate) async fn make_copy(
     database: &dyn ReplicaDatabase,
     folder: &Path,
 ) -> Result<Manifest, ReplicaError> {
-    let mut catalog = Catalog::read(store).await?;
-    let mut backup = catalog.plan(&RestoreTarget::Latest).await?.backup;
+    let catalog = Catalog::read(store).await?;
+    let plan = catalog.plan(&RestoreTarget::Latest).await?;
     database.remove_copy().await?;
     let scratch = folder.join(SCRATCH);
     prepare_scratch(&scratch).map_err(ReplicaError::file("create", &scratch))?;
-    loop {
-        tracing::info!(backup = %backup.id, bytes = backup.size, "fetching a base backup");
-        let damage = match store.restore_files(&backup, &scratch, &[], &|_| {}).await {
-            Ok(_) => break,
-            Err(error) if error.is_damage() => error,
-            Err(error) => return Err(error.into()),
-        };
-        tracing::warn!(backup = %backup.id, error = error_chain(&damage), "trying an older base backup");
-        catalog.backups.retain(|other| other.id != backup.id);
-        backup = catalog.plan(&RestoreTarget::Latest).await.map_err(|_| damage)?.backup;
-    }
+    // The log comes later, piece by piece.
+    let fetched = BackupFetch::new(&scratch).with_fallback(catalog, plan, |_| 0).await;
+    let backup = fetched.map_err(StoreError::from)?.backup;
     database.install(&scratch).await?;
     Ok(backup)
 }

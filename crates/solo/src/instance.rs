@@ -225,7 +225,7 @@ impl SoloInstance {
             let phase = format!("it restores the database up to position {}", unit.format(point.position));
             self.folder.set_phase(Some(&phase));
             text = facts.describe_restore(point, unit, |position| planned.0.contains(position));
-            restore(&*engine()?, &config.dir, &store, *planned, epoch).await?;
+            restore(&*engine()?, &config.dir, *planned, epoch).await?;
         }
         if let Some(kept) = kept {
             text = format!("{text}; this disk's earlier data is kept in {}", kept.display());

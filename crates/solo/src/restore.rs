@@ -6,9 +6,8 @@ use std::path::Path;
 
 use trine_agent::AgentError;
 use trine_engine::{Engine, ProcessState};
-use trine_platform::error_chain;
 use trine_protocol::Epoch;
-use trine_store::{Catalog, RestorePlan, RestoreTarget, Store};
+use trine_store::{BackupFetch, Catalog, RestorePlan, StoreError};
 
 use crate::SoloError;
 
@@ -27,23 +26,14 @@ pub(crate) async fn end_database(engine: &dyn Engine) -> Result<(), SoloError> {
 pub(crate) async fn restore(
     engine: &dyn Engine,
     node_dir: &Path,
-    store: &Store,
-    (mut catalog, mut plan): (Catalog, RestorePlan),
+    (catalog, plan): (Catalog, RestorePlan),
     epoch: Epoch,
 ) -> Result<(), SoloError> {
     let source = engine.enable_backups().ok_or(SoloError::NoStore)?;
     let scratch = node_dir.join(SCRATCH);
-    loop {
-        fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(SoloError::file("create", &scratch))?;
-        let damage = match store.read_backup(&plan.backup, Some(&scratch), &|_| {}).await {
-            Ok(()) => break,
-            Err(error) if error.is_damage() => error,
-            Err(error) => return Err(error.into()),
-        };
-        tracing::warn!(backup = %plan.backup.id, error = error_chain(&damage), "trying an older base backup");
-        catalog.backups.retain(|backup| backup.id != plan.backup.id);
-        plan = catalog.plan(&RestoreTarget::Offset(plan.point.position.offset)).await.map_err(|_| damage)?;
-        fs::remove_dir_all(&scratch).map_err(SoloError::file("remove", &scratch))?;
-    }
+    fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(SoloError::file("create", &scratch))?;
+    // Nobody watches a takeover, so it is refused only if the backup alone does not fit.
+    let plan =
+        BackupFetch::new(&scratch).with_fallback(catalog, plan, |_| 0).await.map_err(StoreError::from)?;
     source.take_over(&scratch, plan.log, epoch, &|_| {}).await.map_err(SoloError::Restore)
 }

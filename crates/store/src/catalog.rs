@@ -72,6 +72,14 @@ pub struct RestorePlan {
     pub log: LogReader,
 }
 
+impl RestorePlan {
+    /// The size of the log. `None`: the log counts transactions, whose size is unknown.
+    #[must_use]
+    pub fn log_bytes(&self) -> Option<u64> {
+        self.log.transactions.is_none().then(|| self.log.to.saturating_sub(self.log.from))
+    }
+}
+
 impl Catalog {
     /// Lists the store. Reads the manifests, but no log and no blocks.
     ///

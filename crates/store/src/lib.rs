@@ -34,6 +34,7 @@ mod claims;
 mod copy;
 mod descriptor;
 mod error;
+mod fetch;
 #[doc(hidden)]
 pub mod fuzzing;
 mod inventory;
@@ -52,6 +53,7 @@ pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTar
 pub use copy::StoreCopy;
 pub use descriptor::{Descriptor, NewSeries};
 pub use error::StoreError;
+pub use fetch::{BackupFetch, BackupFetchError, FetchEvent, check_space, disk_usage, free_space};
 pub use inventory::{BackupVerification, Hold, ReplayTime};
 pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, TailRead};

@@ -6,9 +6,8 @@
 //! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
 
 use trine_engine_core::{EngineError, FetchedBackup, ReplicationStopped};
-use trine_platform::error_chain;
 use trine_protocol::Position;
-use trine_store::{BackupId, RestorePlan};
+use trine_store::RestorePlan;
 
 use crate::node::Node;
 use crate::store::{BackupFolder, FetchError, plan_latest};
@@ -38,26 +37,12 @@ pub(super) async fn catch_up(node: &Node, own: Position) -> Result<Position, Cat
     let identity = node.engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
     node.progress.send_replace(trine_engine_core::Progress::default());
     node.update_reconciler(|r| r.work = Some("copying the data from the store"));
-    let (mut damaged, mut damage): (Vec<BackupId>, _) = (Vec::new(), None);
-    let (folder, end, log) = loop {
-        let skipped = damaged.clone();
-        let planned = plan_latest(node, &store, move |backup| !skipped.contains(&backup.id)).await;
-        let RestorePlan { backup, point, log } = planned.map_err(|error| damage.take().unwrap_or(error))?;
-        if point.position <= own {
-            return Err(CatchUpError::NotFurther);
-        }
-        let log_bytes = if log.transactions.is_some() { 0 } else { log.to.saturating_sub(log.from) };
-        match BackupFolder::fetch(node, &store, &backup, log_bytes).await {
-            Ok(folder) => break (folder, point.position, log),
-            Err(FetchError::Store(error)) if error.is_damage() => {
-                let why = error_chain(&error);
-                tracing::warn!(backup = %backup.id, error = why, "trying an older base backup");
-                damaged.push(backup.id);
-                damage = Some(FetchError::Store(error));
-            }
-            Err(error) => return Err(error.into()),
-        }
-    };
+    let (catalog, plan) = plan_latest(node, &store, |_| true).await?;
+    let end = plan.point.position;
+    if end <= own {
+        return Err(CatchUpError::NotFurther);
+    }
+    let (folder, RestorePlan { log, .. }) = BackupFolder::fetch_with_fallback(node, catalog, plan).await?;
     let old = node.config.dir.join(format!("before-failover-{}", node.clock.wall_ms()));
     let fetched =
         FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: Some(old.clone()) };

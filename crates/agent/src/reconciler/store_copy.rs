@@ -182,7 +182,7 @@ async fn plan(
         Err(FetchError::Store(StoreError::NothingRestorable | StoreError::OutsideWindows)) => {
             Err(StoreCopyError::NoBackup)
         }
-        planned => Ok(planned?),
+        planned => Ok(planned?.1),
     }
 }
 

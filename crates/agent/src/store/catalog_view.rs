@@ -94,7 +94,7 @@ impl CatalogView<'_> {
             point: self.point(plan.point),
             backup: plan.backup.id.to_string(),
             backup_bytes: plan.backup.size,
-            log_bytes: plan.log.transactions.is_none().then(|| plan.log.to - plan.log.from),
+            log_bytes: plan.log_bytes(),
             log_transactions: plan.log.transactions,
         }
     }

@@ -3,14 +3,16 @@
 //! The reconciler calls these functions. Its threads have real-time priority, so the work runs on the threads
 //! for the store.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use trine_engine_core::Progress;
 use trine_platform::{Blocking, LostWork, RelayThreads};
-use trine_store::{Catalog, Manifest, RestorePlan, RestoreTarget, Store, StoreError};
+use trine_store::{
+    BackupFetch, BackupFetchError, Catalog, FetchEvent, Manifest, RestorePlan, RestoreTarget, Store,
+    StoreError,
+};
 
 use crate::node::Node;
 
@@ -27,8 +29,8 @@ pub(crate) enum FetchError {
     Store(#[from] StoreError),
     #[error("the store is not open")]
     NotOpen,
-    #[error("{} has {} MiB free, but the copy needs {} MiB", dir.display(), free >> 20, needed >> 20)]
-    NoSpace { dir: PathBuf, free: u64, needed: u64 },
+    #[error(transparent)]
+    Backup(#[from] BackupFetchError),
     #[error("can't create {}", .0.display())]
     Create(PathBuf, #[source] io::Error),
     #[error("internal error")]
@@ -44,12 +46,12 @@ pub(crate) async fn plan_latest(
     node: &Node,
     store: &Store,
     is_usable: impl Fn(&Manifest) -> bool + Send + 'static,
-) -> Result<RestorePlan, FetchError> {
+) -> Result<(Catalog, RestorePlan), FetchError> {
     let store = store.clone();
     let plan = async move {
         let mut catalog = Catalog::read(&store).await?;
         catalog.backups.retain(is_usable);
-        catalog.plan(&RestoreTarget::Latest).await
+        catalog.plan(&RestoreTarget::Latest).await.map(|plan| (catalog, plan))
     };
     Ok(store_threads(node)?.run(plan).await??)
 }
@@ -71,21 +73,40 @@ impl BackupFolder {
         backup: &Manifest,
         log_bytes: u64,
     ) -> Result<Self, FetchError> {
-        let (threads, dir) = (store_threads(node)?, node.config.dir.clone());
-        let path = dir.join(format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
-        let folder = Self { path: path.clone(), threads: threads.clone() };
-        let (store, backup, progress) = (store.clone(), backup.clone(), node.progress.clone());
-        let needed = backup.size.saturating_add(log_bytes).saturating_add(RESERVE_BYTES);
-        let phase = "fetching a base backup from the store".to_owned();
-        progress.send_replace(Progress { phase, done: 0, total: Some(backup.size) });
-        let work = async move {
-            let new = path.clone();
-            Blocking::Threads.run(move || create_folder(dir, new, needed)).await?;
-            let fetched = |bytes: u64| progress.send_modify(|progress| progress.done += bytes);
-            store.read_backup(&backup, Some(&path), &fetched).await.map_err(FetchError::from)
-        };
-        threads.run(work).await??;
+        let (folder, fetch) = Self::create(node).await?;
+        let (store, backup, spare) = (store.clone(), backup.clone(), log_bytes.saturating_add(RESERVE_BYTES));
+        folder.threads.run(async move { fetch.exactly(&store, &backup, spare).await }).await??;
         Ok(folder)
+    }
+
+    /// Like [`fetch`](Self::fetch), but takes an older backup for a damaged one, and returns its plan.
+    pub(crate) async fn fetch_with_fallback(
+        node: &Node,
+        catalog: Catalog,
+        plan: RestorePlan,
+    ) -> Result<(Self, RestorePlan), FetchError> {
+        let (folder, fetch) = Self::create(node).await?;
+        let spare = |plan: &RestorePlan| plan.log_bytes().unwrap_or(0).saturating_add(RESERVE_BYTES);
+        let plan =
+            folder.threads.run(async move { fetch.with_fallback(catalog, plan, spare).await }).await??;
+        Ok((folder, plan))
+    }
+
+    async fn create(node: &Node) -> Result<(Self, BackupFetch<'static>), FetchError> {
+        let path = node.config.dir.join(format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
+        let folder = Self { path: path.clone(), threads: store_threads(node)?.clone() };
+        let progress = node.progress.clone();
+        let report = move |event: FetchEvent<'_>| match event {
+            FetchEvent::Begun(backup) => {
+                let phase = "fetching a base backup from the store".to_owned();
+                progress.send_replace(Progress { phase, done: 0, total: Some(backup.size) });
+            }
+            FetchEvent::Bytes(bytes) => progress.send_modify(|progress| progress.done += bytes),
+            FetchEvent::FellBack(..) | FetchEvent::Complete(..) => {}
+        };
+        let fetch = BackupFetch { report: Box::new(report), ..BackupFetch::new(&path) };
+        folder.threads.run(async { Blocking::Threads.run(move || create_folder(path)).await }).await??;
+        Ok((folder, fetch))
     }
 
     /// Removes the folders that an earlier agent has left in the node's folder `dir`. Blocks the thread.
@@ -106,12 +127,7 @@ impl Drop for BackupFolder {
     }
 }
 
-fn create_folder(dir: PathBuf, path: PathBuf, needed: u64) -> Result<(), FetchError> {
-    // If the file system does not say how much is free, a write finds out.
-    let free = rustix::fs::statvfs(&dir).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    if free < needed {
-        return Err(FetchError::NoSpace { dir, free, needed });
-    }
+fn create_folder(path: PathBuf) -> Result<(), FetchError> {
     fs::DirBuilder::new().mode(0o700).create(&path).map_err(|error| FetchError::Create(path, error))
 }
 

@@ -1,22 +1,14 @@
-//! `trine store hold`, and the hold of a running restore.
-
-use std::time::Duration;
+//! `trine store hold`.
 
 use serde_json::json;
-use tokio::time::timeout;
 use trine_agent::CatalogView;
 use trine_platform::{BootClock, Clock};
-use trine_store::{Catalog, Hold, HoldScope, NewHold, RestorePlan, Store, StoreError};
+use trine_store::{Catalog, Hold, HoldScope, NewHold};
 
 use super::open::open;
 use crate::args::{AddHoldArgs, RemoveHoldArgs, StoreArgs};
 use crate::failure::{CliResult, Failure};
 use crate::{local_time, print};
-
-/// When the hold of a restore ends if its process is killed, in milliseconds: after three days.
-const RESTORE_HOLD_MS: u64 = 3 * 86_400_000;
-/// How long a restore waits for its hold. It does not need the hold.
-const RESTORE_HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `trine store hold add`.
 pub(super) async fn add(args: &AddHoldArgs) -> CliResult {
@@ -79,28 +71,4 @@ fn describe(hold: &Hold) -> String {
 
 pub(super) fn hold_json(hold: &Hold) -> serde_json::Value {
     json!(CatalogView::hold(hold))
-}
-
-/// Keeps what a running restore reads from being deleted.
-pub(super) struct RestoreHold(String);
-
-impl RestoreHold {
-    /// A restore that may not write goes on without a hold.
-    pub(super) async fn take(store: &Store, plan: &RestorePlan) -> Self {
-        let created_ms = BootClock.wall_ms();
-        let name = format!("restore-{}-{}", created_ms / 1000, std::process::id());
-        let expires_ms = Some(created_ms + RESTORE_HOLD_MS);
-        let new = NewHold { name: name.clone(), created_ms, expires_ms, scope: HoldScope::of(plan) };
-        match timeout(RESTORE_HOLD_TIMEOUT, store.add_hold(new)).await {
-            // In the second case, only another hold keeps the backup.
-            Ok(Ok(_) | Err(StoreError::NoSuchBackup(_))) => {}
-            _ => print::note("can't write a hold into the store; the restore has 12 hours to read it"),
-        }
-        Self(name)
-    }
-
-    /// A hold that can't be removed ends by itself.
-    pub(super) async fn release(self, store: &Store) {
-        let _ = timeout(RESTORE_HOLD_TIMEOUT, store.remove_hold(&self.0)).await;
-    }
 }

@@ -9,14 +9,18 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use trine_agent::{VERIFIER_VERSION, VerifyFolder};
 use trine_config::{Config, SECRETS_FILE, Secrets};
-use trine_engine::{EngineError, OffsetUnit};
+use trine_engine::EngineError;
 use trine_platform::{BootClock, Clock};
-use trine_store::{BackupVerification, Catalog, ReplayTime, RestorePlan, RestoreTarget, Store};
+use trine_restore::{RestoreEvent, RestoreJob};
+use trine_store::{
+    BackupFetch, BackupFetchError, BackupVerification, ReplayTime, RestorePlan, RestoreTarget, Store,
+    check_space,
+};
 
 use super::open::{node_config, open};
-use super::restore::{check_space, fetch_files, log_bar, log_bytes, plan};
+use super::restore::{log_bar, observer};
 use crate::args::VerifyBackupArgs;
-use crate::create::io_failure;
+use crate::create::{create_folder, io_failure};
 use crate::failure::{CliResult, Failure};
 use crate::{daemon, print};
 
@@ -59,9 +63,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let config = node_config(args.store.config.as_deref(), args.store.dir.as_deref())?
         .ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
     let store = open(&args.store).await?;
-    let plan =
-        plan(&Catalog::read(&store).await?, &RestoreTarget::Latest, OffsetUnit::of_store(store.descriptor()))
-            .await?;
+    let plan = RestoreJob::new(store.clone(), RestoreTarget::Latest, &|_| {}).await?.plan;
     let backup = plan.backup.id.clone();
     let path = VerifyFolder::path_of(&config);
     let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
@@ -107,8 +109,8 @@ async fn restore_and_check(
     folder: &Path,
 ) -> CliResult<(Vec<&'static str>, ReplayTime)> {
     // The log needs space twice: as files, and as the changes that it makes.
-    check_space(folder, plan.backup.size + 2 * log_bytes(&plan).unwrap_or(0) + RESERVED_BYTES)
-        .map_err(|failure| failure.hint(SPACE_HINT))?;
+    check_space(folder, plan.backup.size + 2 * plan.log_bytes().unwrap_or(0) + RESERVED_BYTES)
+        .map_err(|error| Failure::from(error).hint(SPACE_HINT))?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let mut config = config.clone();
     config.engine.parameters.retain(|name, _| {
@@ -122,8 +124,14 @@ async fn restore_and_check(
     let source =
         source.ok_or_else(|| Failure::wrong_use(format!("this version can't restore {}", engine.kind())))?;
     let (data, name) = (folder.join("restored"), format!("the base backup {}", plan.backup.id));
-    let fetched = fetch_files(store, &plan, &data, &[]).await?;
-    fetched.map_err(|error| Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT))?;
+    create_folder(&data, 0o700)?;
+    let show = observer();
+    let fetch =
+        BackupFetch { report: Box::new(|event| show(RestoreEvent::Fetch(event))), ..BackupFetch::new(&data) };
+    fetch.exactly(store, &plan.backup, 0).await.map_err(|error| match error {
+        BackupFetchError::Damaged(..) => Failure::from(error).hint(NEW_BACKUP_HINT),
+        _ => error.into(),
+    })?;
     let failed = |error: EngineError| match error {
         EngineError::Config(_) => Failure::with_cause(&name, &error),
         _ => Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT),

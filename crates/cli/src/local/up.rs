@@ -11,6 +11,7 @@ use trine_api::{Client, Health, Status, Uris};
 use trine_clone::CloneFolder;
 use trine_config::{CONFIG_FILE, Config};
 use trine_protocol::NodeName;
+use trine_restore::{RESTORE_FOLDER, RestoreFolder};
 
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, StartedAgent, canonical_path};
 use super::{access, down, names, ports, replica, scale};
@@ -18,7 +19,6 @@ use crate::args::{NodeSpec, UpArgs};
 use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::progress::ProgressDisplay;
-use crate::restore_folder::{RESTORE_FOLDER, RestoreFolder};
 use crate::{daemon, print, settings};
 
 /// The number of nodes of a local cluster, except a clone.

@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use rustix::fs::{Mode, OFlags, open, openat};
 
 use super::Manifest;
@@ -57,9 +58,16 @@ impl Store {
             let (frames, runs) = (part.frames.clone(), runs_by_frame(&part));
             tree = self.blocking.run(move || tree.add(&part).map(|()| tree)).await?;
             let restore = |(frame, runs)| self.restore_frame(manifest, frame, runs, local.clone());
-            let mut done =
-                stream::iter(frames.into_iter().zip(runs)).map(restore).buffer_unordered(PARALLEL_REQUESTS);
-            while let Some((bytes, is_reused)) = done.try_next().await? {
+            let mut waiting = frames.into_iter().zip(runs).map(restore);
+            let mut running: FuturesUnordered<_> = waiting.by_ref().take(PARALLEL_REQUESTS).collect();
+            while let Some(restored) = running.next().await {
+                if restored.is_err() {
+                    // A write goes on when its future is dropped, and would change the next backup that is
+                    // restored into this folder.
+                    while running.next().await.is_some() {}
+                }
+                let (bytes, is_reused) = restored?;
+                running.extend(waiting.next());
                 reused += if is_reused { bytes } else { 0 };
                 progress(bytes);
             }

@@ -2,25 +2,14 @@
 //!
 //! The store has no events, but each node has all of them in files. So this works without a running agent.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use serde::Deserialize;
+use trine_restore::LoggedEvent;
 use trine_store::RestoreTarget;
 
 use crate::args::RestoreTo;
-use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
 use crate::{local_time, print};
-
-/// The fields of an event that every version of trine writes.
-#[derive(Deserialize)]
-struct LoggedEvent {
-    number: u64,
-    at_ms: u64,
-    node: String,
-    text: String,
-}
 
 /// The target in the store. `nodes` are folders that contain a node's folder `state`.
 pub(super) fn resolve(to: &RestoreTo, nodes: &[PathBuf]) -> CliResult<RestoreTarget> {
@@ -29,7 +18,7 @@ pub(super) fn resolve(to: &RestoreTo, nodes: &[PathBuf]) -> CliResult<RestoreTar
         RestoreTo::Event(number) => *number,
     };
     for node in nodes {
-        if let Some(event) = find(&node.join("state"), number)? {
+        if let Some(event) = LoggedEvent::find(&node.join("state"), number)? {
             let (time, proposer) = (local_time::with_zone(event.at_ms), event.node.escape_debug());
             print::note(format!("event {number}, at {time} by the clock of {proposer}:"));
             print::note(format!("  {}", event.text.replace(char::is_control, " ")));
@@ -46,26 +35,10 @@ pub(super) fn resolve(to: &RestoreTo, nodes: &[PathBuf]) -> CliResult<RestoreTar
     ))
 }
 
-fn find(state: &Path, number: u64) -> CliResult<Option<LoggedEvent>> {
-    if !state.exists() {
-        return Ok(None);
-    }
-    for entry in fs::read_dir(state).map_err(|e| io_failure("read", state, &e))?.flatten() {
-        // The files `superseded-events-…` have other events with the same numbers.
-        if !entry.file_name().to_str().is_some_and(|n| n.starts_with("events-") && n.ends_with(".jsonl")) {
-            continue;
-        }
-        let text = fs::read(entry.path()).map_err(|e| io_failure("read", &entry.path(), &e))?;
-        let mut events = text.split(|b| *b == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
-        if let Some(event) = events.find(|event: &LoggedEvent| event.number == number) {
-            return Ok(Some(event));
-        }
-    }
-    Ok(None)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

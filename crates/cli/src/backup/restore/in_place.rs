@@ -1,26 +1,18 @@
 //! `trine restore --in-place`: sets a cluster back, under its own name, addresses and secrets.
-//!
-//! The restored cluster is a new incarnation. The command first makes a complete copy beside the old data.
-//! Only then does it move the old data and state aside. ADR 14 has the reasons.
 
 use serde_json::json;
-use trine_agent::{IncarnationSwitch, RestoreOrigin};
-use trine_config::{Config, StoreConfig};
-use trine_platform::{BootClock, Clock};
-use trine_protocol::Position;
-use trine_store::{Descriptor, RestoreTarget, Store};
+use trine_agent::IncarnationSwitch;
+use trine_config::StoreConfig;
+use trine_restore::{CHECK_FACTOR, Nodes, RestoreError, RestoreJob, may_lead};
+use trine_store::{Descriptor, RestoreTarget};
 
-use super::event;
-use super::job::RestoreJob;
-use super::nodes::{Nodes, may_lead};
+use super::nodes::{load, stop};
+use super::{check_engine, display, event, observer};
 use crate::args::RestoreArgs;
 use crate::backup::open::{describe, open_url};
 use crate::failure::{CliResult, Failure};
-use crate::restore_folder::RestoreFolder;
-use crate::{local, local_time, print};
-
-/// Each incarnation is a multiple of this prime, so that `--join` notices a wrong digit.
-const CHECK_FACTOR: u64 = 97;
+use crate::local::{self, LocalCluster};
+use crate::{local_time, print};
 
 /// How far a time may be after the end of the store, in milliseconds. The store is always a little behind.
 const END_TOLERANCE_MS: u64 = 10_000;
@@ -30,7 +22,7 @@ const UNCHANGED_HINT: &str = "the old data is unchanged, and can be started agai
 
 /// `trine restore --in-place`.
 pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
-    let mut nodes = Nodes::load(args)?;
+    let (mut nodes, mut local) = load(args)?;
     let name = nodes.seed.cluster.clone();
     if let Some(typed) = args.yes.as_ref().filter(|typed| **typed != name) {
         return Err(Failure::not_safe(format!("this is the cluster {name}, not {typed}"))
@@ -41,27 +33,27 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
     };
     if args.yes.is_some() && !args.dry_run {
         nodes.check()?;
-        nodes.finish_pending()?;
-        nodes = Nodes::load(args)?;
+        nodes.finish_pending(&observer())?;
+        (nodes, local) = load(args)?;
     }
     if let Some(incarnation) = args.join {
         if args.yes.is_none() {
             return Err(unconfirmed(format!("{} would put its data aside, and clone anew", nodes.seed.node)));
         }
-        return join(args, &nodes, incarnation).await;
+        return join(args, &nodes, local.as_ref(), incarnation).await;
     }
     let (job, newest) = plan(args, &nodes).await?;
     if args.dry_run {
-        job.preview(args.json).await;
+        display::preview(job, args.json).await;
         return Ok(());
     }
-    print::note(job.describe());
+    print::note(display::describe(&job));
     if args.yes.is_none() {
         return Err(unconfirmed(format!(
             "{name} would stop, and go on without all commits after this state"
         )));
     }
-    replace(args, &nodes, job, newest).await
+    replace(args, &nodes, local.as_ref(), job, newest).await
 }
 
 /// Returns the restore, and the highest incarnation that the nodes or the store know.
@@ -109,7 +101,8 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     let in_store = all.iter().filter_map(|series| seed.incarnation_of(&series.series));
     let newest = in_store.chain(nodes.all().map(|node| node.incarnation)).max().unwrap_or(0);
     all.retain(|other| other != store.descriptor() && seed.incarnation_of(&other.series).is_some());
-    let job = RestoreJob::new(store, target).await.map_err(|failure| match all.as_slice() {
+    let job = RestoreJob::new(store, target, &observer()).await.map_err(Failure::from);
+    let job = job.map_err(|failure| match all.as_slice() {
         [] => failure,
         others => {
             failure.add_hint(format!("for another history, add --cluster FOLDER/:{}", describe(others)))
@@ -131,70 +124,42 @@ fn check_time(target: &RestoreTarget, end_ms: Option<u64>) -> CliResult {
     }
 }
 
-/// Refuses a restore of the store's end if the log no longer ends at `restored`.
-async fn check_end(store: Store, restored: Position) -> CliResult {
-    if RestoreJob::new(store, RestoreTarget::Latest).await?.plan.point.position == restored {
-        return Ok(());
-    }
-    Err(Failure::not_safe("the store has got more log during the restore, and its commits would be lost")
-        .hint("stop the agents on all nodes, and run the command again: it goes on with what is fetched"))
-}
-
 /// Replaces the data of the nodes. `newest` is the highest known incarnation.
-async fn replace(args: &RestoreArgs, nodes: &Nodes, mut job: RestoreJob, newest: u64) -> CliResult {
+async fn replace(
+    args: &RestoreArgs,
+    nodes: &Nodes,
+    local: Option<&LocalCluster>,
+    mut job: RestoreJob,
+    newest: u64,
+) -> CliResult {
     let seed = &nodes.seed;
-    job.check_engine(seed)?;
-    let origin = |job: &RestoreJob| RestoreOrigin {
-        series: job.store.descriptor().series.clone(),
-        position: job.plan.point.position,
+    check_engine(&job, seed)?;
+    let folder = nodes.prepare(&job, newest)?;
+    let locks = stop(nodes, local).await?;
+    let unchanged = |error| match error {
+        RestoreError::Switch(_) => Failure::from(error),
+        _ => Failure::from(error).add_hint(UNCHANGED_HINT),
     };
-    let is_restored = |job: &RestoreJob| {
-        seed.incarnation == newest && IncarnationSwitch::waiting_origin(seed) == Some(origin(job))
-    };
-    let folder = RestoreFolder::open(&seed.restore_dir())?;
-    if !is_restored(&job) {
-        // The nodes of a local cluster share the disk.
-        job.make_room(&folder, nodes.all().count() as u64)?;
-    }
-    let locks = nodes.stop().await?;
-    let unchanged = |failure: Failure| failure.add_hint(UNCHANGED_HINT);
-    if nodes.local.is_some() {
+    if local.is_some() {
         // The cluster has shipped its log until now.
         let planned = job.plan.point;
-        job = RestoreJob::new(job.store, job.target).await.map_err(unchanged)?;
+        job = RestoreJob::new(job.store, job.target, &observer()).await.map_err(unchanged)?;
         if job.plan.point != planned {
-            print::note(job.describe());
+            print::note(display::describe(&job));
         }
     }
-    let (is_restored, origin) = (is_restored(&job), origin(&job));
-    let incarnation = if is_restored { newest } else { next_incarnation(newest, BootClock.wall_ms()) };
+    let (mut summary, series) = (display::summary(&job), job.store.descriptor().series.clone());
+    let incarnation = nodes.replace(locks, job, folder, newest, &observer()).await.map_err(unchanged)?;
     let aside = seed.before_restore_dir(incarnation);
-    let summary = job.summary(json!({"incarnation": incarnation, "old_data": aside}));
-    if is_restored {
-        folder.remove();
-        print::note(format!("{} has this state already", seed.node));
-    } else {
-        let restored = Config { incarnation, ..seed.clone() };
-        let (store, is_latest) = (job.store.clone(), job.target == RestoreTarget::Latest);
-        job.make_copy(&restored, &folder, &[seed.copy_dir()]).await.map_err(unchanged)?;
-        if is_latest {
-            // The agents of other machines may still run.
-            check_end(store, origin.position).await.map_err(unchanged)?;
-        }
-        IncarnationSwitch { incarnation, origin: Some(origin.clone()) }.run(seed)?;
-    }
-    for node in nodes.others.iter().filter(|node| node.incarnation != incarnation) {
-        IncarnationSwitch { incarnation, origin: None }.run(node)?;
-    }
-    drop(locks);
+    summary.insert("incarnation".to_owned(), json!(incarnation));
+    summary.insert("old_data".to_owned(), json!(aside));
     print::note(format!(
         "restored. Each node keeps its old data until you remove it; {} in\n  {}\n\
-         If the state is wrong, restore again with another --to, and add\n  --cluster {}/",
+         If the state is wrong, restore again with another --to, and add\n  --cluster {series}/",
         seed.node,
-        aside.display(),
-        origin.series
+        aside.display()
     ));
-    if let Some(cluster) = &nodes.local {
+    if let Some(cluster) = local {
         return local::start_restored(&cluster.dir, args.json).await;
     }
     print::note(format!(
@@ -212,7 +177,12 @@ async fn replace(args: &RestoreArgs, nodes: &Nodes, mut job: RestoreJob, newest:
 }
 
 /// `--join`: empties a node for the restore that another node has made.
-async fn join(args: &RestoreArgs, nodes: &Nodes, incarnation: u64) -> CliResult {
+async fn join(
+    args: &RestoreArgs,
+    nodes: &Nodes,
+    local: Option<&LocalCluster>,
+    incarnation: u64,
+) -> CliResult {
     let node = &nodes.seed;
     if incarnation == 0 || !incarnation.is_multiple_of(CHECK_FACTOR) {
         return Err(Failure::wrong_use(format!("{incarnation} is not the number of a restore"))
@@ -226,7 +196,7 @@ async fn join(args: &RestoreArgs, nodes: &Nodes, incarnation: u64) -> CliResult 
     }
     let aside = node.before_restore_dir(incarnation);
     if incarnation > node.incarnation {
-        let _locks = nodes.stop().await?;
+        let _locks = stop(nodes, local).await?;
         IncarnationSwitch { incarnation, origin: None }.run(node)?;
     }
     print::note(format!(
@@ -238,13 +208,6 @@ async fn join(args: &RestoreArgs, nodes: &Nodes, incarnation: u64) -> CliResult 
         print::json(&json!({"incarnation": incarnation, "old_data": aside}));
     }
     Ok(())
-}
-
-/// A number above `newest`. The time orders two restores that know nothing of each other, and the random step
-/// keeps them apart if the clocks are behind.
-fn next_incarnation(newest: u64, now_ms: u64) -> u64 {
-    let least = now_ms.max(newest.saturating_add(rand::random_range(1..100_000)));
-    least.checked_next_multiple_of(CHECK_FACTOR).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -259,13 +222,5 @@ mod tests {
         }
         let refusal = check_time(&RestoreTarget::Time(end + 60_000), Some(end)).unwrap_err();
         assert!(refusal.hint.unwrap().contains("--to latest"));
-    }
-
-    #[test]
-    fn incarnations_grow_whatever_the_clock_says() {
-        let first = next_incarnation(0, 1_800_000_000_000);
-        let second = next_incarnation(first, 5);
-        assert!(first >= 1_800_000_000_000 && second > first);
-        assert_eq!([first % CHECK_FACTOR, second % CHECK_FACTOR], [0, 0]);
     }
 }

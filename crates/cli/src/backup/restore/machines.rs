@@ -7,9 +7,9 @@ use std::fs;
 use std::path::Path;
 
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
+use trine_restore::RestoreJob;
 
-use super::job::RestoreJob;
-use super::restore_into;
+use super::{check_engine, restore_into};
 use crate::args::{NodeSpec, RestoreArgs};
 use crate::backup::volume;
 use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
@@ -47,7 +47,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
         plan = ClusterPlan::with_id(&wanted, id, dir_of)?;
         check_same_arguments(&plan, &out, password.as_deref())?;
     } else {
-        job.check_engine(&seed)?;
+        check_engine(&job, &seed)?;
         if let Some(password) = password {
             plan.secrets.app_password = password;
         }

@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use trine_store::disk_usage;
 
-use crate::create::io_failure;
-use crate::failure::CliResult;
+use crate::{RestoreError, RestoreResult};
 
 /// The name of the folder in the folder of a new local cluster.
-pub(crate) const RESTORE_FOLDER: &str = "restore";
+pub const RESTORE_FOLDER: &str = "restore";
 
 /// The file that shows that the folder is trine's own. A restore holds a lock on it.
 const LOCK_FILE: &str = "restore.lock";
@@ -38,20 +38,20 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// The folder of one restore.
 #[derive(Debug)]
-pub(crate) struct RestoreFolder {
+pub struct RestoreFolder {
     pub(crate) path: PathBuf,
     _lock: File,
 }
 
 impl RestoreFolder {
     /// Whether a restore has left its folder at `path`.
-    pub(crate) fn is_at(path: &Path) -> bool {
+    pub fn is_at(path: &Path) -> bool {
         path.join(LOCK_FILE).exists()
     }
 
     /// Creates the folder, or takes over what an interrupted restore has left.
-    pub(crate) fn open(path: &Path) -> CliResult<Self> {
-        Self::try_open(path).map_err(|e| io_failure("use the folder", path, &e))
+    pub fn open(path: &Path) -> RestoreResult<Self> {
+        Self::try_open(path).map_err(|e| RestoreError::file("use the folder", path, e))
     }
 
     fn try_open(path: &Path) -> io::Result<Self> {
@@ -102,17 +102,17 @@ impl RestoreFolder {
     }
 
     /// Removes what an interrupted replay has left.
-    pub(crate) fn remove_replay(&self) -> CliResult {
+    pub(crate) fn remove_replay(&self) -> RestoreResult {
         match fs::remove_dir_all(self.replay()) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(io_failure("remove", &self.replay(), &e)),
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(RestoreError::file("remove", &self.replay(), e)),
             _ => Ok(()),
         }
     }
 
     /// Turns the complete base backup into the folder for the replay.
-    pub(crate) fn begin_replay(&self) -> CliResult {
+    pub(crate) fn begin_replay(&self) -> RestoreResult {
         self.remove_replay()?;
-        fs::rename(self.base(), self.replay()).map_err(|e| io_failure("move", &self.base(), &e))
+        fs::rename(self.base(), self.replay()).map_err(|e| RestoreError::file("move", &self.base(), e))
     }
 
     /// Removes the folder after a restore. The next restore removes what stays after an error.
@@ -135,16 +135,10 @@ fn create_private(path: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("{} is a link, or other users can change it: remove it", path.display())))
 }
 
-fn disk_usage(folder: &Path) -> u64 {
-    let size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => disk_usage(&entry.path()),
-        found => found.map_or(0, |found| found.blocks() * 512),
-    };
-    fs::read_dir(folder).into_iter().flatten().flatten().map(size).sum()
-}
-
 #[cfg(test)]
 mod tests {
+    use trine_platform::error_chain;
+
     use super::*;
 
     #[test]
@@ -153,7 +147,7 @@ mod tests {
             let parent = tempfile::tempdir().unwrap();
             let path = parent.path().join(RESTORE_FOLDER);
             let first = RestoreFolder::open(&path).unwrap();
-            assert!(RestoreFolder::open(&path).unwrap_err().message.contains("another restore"));
+            assert!(error_chain(&RestoreFolder::open(&path).unwrap_err()).contains("another restore"));
             fs::write(first.base().join("file"), "").unwrap();
             first.begin_replay().unwrap();
             fs::rename(first.replay(), path.join(place)).unwrap();
@@ -173,8 +167,8 @@ mod tests {
         create_private(&foreign).unwrap();
         fs::write(foreign.join("dump.sql"), "").unwrap();
         std::os::unix::fs::symlink(&foreign, &link).unwrap();
-        assert!(RestoreFolder::open(&foreign).unwrap_err().message.contains("not trine's"));
-        assert!(RestoreFolder::open(&link).unwrap_err().message.contains("is a link"));
+        assert!(error_chain(&RestoreFolder::open(&foreign).unwrap_err()).contains("not trine's"));
+        assert!(error_chain(&RestoreFolder::open(&link).unwrap_err()).contains("is a link"));
         assert!(foreign.join("dump.sql").exists());
     }
 }

@@ -14,14 +14,14 @@ const MAX_EXTRAPOLATION: u64 = 100;
 /// The time in which this machine fetches, decrypts and checks the two parts of a restore. `None`: the store
 /// has delivered nothing of the part.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReadEstimate {
+pub struct ReadEstimate {
     backup: Option<Duration>,
     log: Option<Duration>,
 }
 
 impl ReadEstimate {
     /// Reads the beginning of the base backup, and the beginning of the log. Writes nothing.
-    pub(super) async fn measure(store: &Store, plan: RestorePlan) -> Self {
+    pub async fn measure(store: &Store, plan: RestorePlan) -> Self {
         let read = AtomicU64::new(0);
         let count = |amount| {
             read.fetch_add(amount, Ordering::Relaxed);
@@ -31,12 +31,13 @@ impl ReadEstimate {
         Self { backup, log: sample(read_log(plan.log, count), &read, length).await }
     }
 
-    pub(super) fn total(self) -> Option<Duration> {
+    /// The time for both parts.
+    pub fn total(self) -> Option<Duration> {
         Some(self.backup?.saturating_add(self.log?))
     }
 
     /// The lines for `--dry-run`.
-    pub(super) fn describe(self) -> String {
+    pub fn describe(self) -> String {
         let (Some(total), Some(backup), Some(log)) = (self.total(), self.backup, self.log) else {
             return "  reading      unknown: the store is slow or damaged, see `trine backup verify`"
                 .to_owned();
@@ -54,14 +55,14 @@ impl ReadEstimate {
 
 /// How long the replay of `length` bytes or transactions takes, at the rate of the last test restore. The
 /// start of the database is in this rate, so a longer log gets rather too much time.
-pub(super) fn replay_time(tested: Option<ReplayTime>, length: u64) -> Option<Duration> {
+pub fn replay_time(tested: Option<ReplayTime>, length: u64) -> Option<Duration> {
     let tested = tested.filter(|tested| length <= tested.length.saturating_mul(MAX_EXTRAPOLATION))?;
     let factor = length as f64 / tested.length.max(1) as f64;
     Duration::try_from_secs_f64(tested.duration_ms as f64 / 1000.0 * factor).ok()
 }
 
 /// The line for `--dry-run`.
-pub(super) fn describe_replay(time: Option<Duration>) -> String {
+pub fn describe_replay(time: Option<Duration>) -> String {
     match time.map(round_up) {
         Some(time) => format!("  replay       about {time} more, at the rate of the last test restore"),
         None => "  replay       unknown: no test restore has had enough log".to_owned(),
