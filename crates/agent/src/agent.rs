@@ -29,9 +29,9 @@ use crate::errors::AgentError;
 use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
-    Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, LogWitness, Node,
-    Notifier, ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, StoreClaim, StoreState,
-    TaskMetrics, Ticks,
+    Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
+    LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry,
+    Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks, Verifying,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -45,7 +45,6 @@ use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
-
 use servers::{Listeners, serve};
 
 /// After this time without running a new task, a thread for clients or for the API counts as hung. Load
@@ -198,7 +197,9 @@ pub async fn start(
         reports: ReportStore::new(config.node.clone(), clock.clone()),
         clock: clock.clone(),
         ticks: Ticks::start(clock.wall()),
-        engine,
+        engine: Observation::of(engine.clone()),
+        fencing: Fencing::of(engine.clone()),
+        connections: Connections::of(engine.clone()),
         consensus: raft,
         peers,
         voter,
@@ -269,14 +270,14 @@ pub async fn start(
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
     task("events", Box::pin(run_event_writer(node.clone())));
     task("kept", Box::pin(run_kept_data_cleanup(node.clone(), disk.clone())));
-    task("reconciler", Box::pin(run_reconciler(node.clone())));
+    task("reconciler", Box::pin(run_reconciler(node.clone(), Replication::of(engine.clone()))));
     task("looking", Box::pin(run_inspector(node.clone())));
     task("reaching", Box::pin(run_reachability_checks(node.clone())));
     task("reporting", Box::pin(run_reporter(node.clone())));
     task("controller", Box::pin(run_controller(node.clone())));
     task("alarms", Box::pin(run_trouble_monitor(node.clone())));
     task("routes", Box::pin(run_router(node.clone())));
-    task("verifying", Box::pin(run_verifier(node.clone())));
+    task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
     task("store", Box::pin(run_store(node.clone(), api.clone())));
@@ -289,7 +290,7 @@ pub async fn start(
         task("clone", Box::pin(never_ends(run_clone_monitor(node.clone(), clone))));
     }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config)));
-    task("metrics", Box::pin(run_metrics(node.clone(), api, host, status)));
+    task("metrics", Box::pin(run_metrics(node.clone(), Measuring::of(engine.clone()), api, host, status)));
     start_lease_tasks(&node, &disk, &heartbeat, &mut tasks);
     tracing::info!(node = %node.me(), version = env!("CARGO_PKG_VERSION"), "the agent runs");
 

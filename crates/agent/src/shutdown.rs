@@ -82,7 +82,7 @@ async fn prepare_stop(node: &Node) {
     if node.serving.epoch().is_none() {
         return;
     }
-    match timeout(PREPARE_STOP_TIMEOUT, node.engine.prepare_stop()).await {
+    match timeout(PREPARE_STOP_TIMEOUT, node.fencing.prepare_stop()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             tracing::info!(error = error.chain(), "can't prepare the database's stop; the stop takes longer")
@@ -112,7 +112,7 @@ async fn step_down_before_shutdown(node: &Arc<Node>) {
 /// Stops the database cleanly, and releases the lease, so that the other nodes do not wait for its end.
 async fn stop(node: &Arc<Node>) {
     let served = node.serving.epoch();
-    stop_or_kill(node, STOP_TIMEOUT, node.engine.stop()).await;
+    stop_or_kill(node, STOP_TIMEOUT, node.fencing.stop()).await;
     if timeout(KILL_TIMEOUT, wait_stopped(node)).await.is_err() {
         tracing::error!("the database's processes do not end: check them with ps");
         return;
@@ -159,7 +159,7 @@ mod tests {
     /// Starts the tasks that can start or kill the database, and shuts the agent down.
     fn start_shutdown(t: &TestNode) -> JoinHandle<()> {
         let (mut database_tasks, mut tasks) = (JoinSet::new(), JoinSet::new());
-        let (reconciler, node) = (run_reconciler(t.node.clone()), t.node.clone());
+        let (reconciler, node) = (run_reconciler(t.node.clone(), t.replication()), t.node.clone());
         let (renewal, fencing) = (run_lease_renewal(node.clone()), run_fencing(node.clone()));
         database_tasks.spawn(async move {
             reconciler.await;

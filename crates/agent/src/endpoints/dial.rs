@@ -55,7 +55,7 @@ impl Dialer for NodeDialer {
                 // PostgreSQL keeps the sessions of a standby that it promotes. They have no lease, so the
                 // endpoint must end them.
                 let permit = permit.unwrap_or_else(|| Arc::new(move || serving.lease_until().is_none()));
-                return Ok(Backend::with_permit(self.node.engine.connect().await?, permit));
+                return Ok(Backend::with_permit(self.node.connections.connect().await?, permit));
             }
             Target::Remote(node) => node,
             Target::Replica(name) => {
@@ -101,7 +101,7 @@ pub(crate) fn wire(node: &Node) -> WireProtocol {
 /// Serves a session that the endpoint of another node has forwarded to this node.
 pub(crate) async fn serve(node: &Arc<Node>, preface: SessionPreface, mut stream: BoxStream) {
     let opened = match check_permit(node, preface.endpoint, preface.epoch) {
-        Ok(permit) => node.engine.connect().await.map(|s| (permit, s)),
+        Ok(permit) => node.connections.connect().await.map(|s| (permit, s)),
         Err(why) => Err(why),
     };
     let (permit, backend) = match opened {

@@ -69,7 +69,7 @@ pub(crate) async fn run_fencing(node: Arc<Node>) {
 /// later, when no process of the database is left.
 pub(crate) fn fence(node: &Arc<Node>, epoch: Epoch, reason: FenceReason, why: &str) {
     node.serving.end();
-    node.engine.kill();
+    node.fencing.kill();
     node.task_metrics.count_fence(reason);
     tracing::warn!(%epoch, why, "fenced: this node has stopped serving as a primary");
     let why = why.to_owned();
@@ -112,7 +112,7 @@ pub(crate) async fn stop_or_kill(
         Err(_) => tracing::warn!("the database did not stop within {limit:?}; it is killed"),
     }
     node.serving.end();
-    node.engine.kill();
+    node.fencing.kill();
 }
 
 /// Waits until no process of the database is left.

@@ -116,7 +116,7 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                     tracing::trace!(left = left.map(|left| left.as_secs_f64()), "the lease is renewed");
                     // Tell the guard first: its deadline must never be earlier than that of the endpoints.
                     if node.serving.epoch() == Some(epoch) {
-                        node.engine.extend_deadline(until);
+                        node.fencing.extend_deadline(until);
                         node.serving.extend(epoch, until);
                     }
                     node.lease.send_replace(Some((epoch, until)));

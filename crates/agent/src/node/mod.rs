@@ -5,6 +5,7 @@ mod catalog_cache;
 mod cluster_view;
 mod drill_queue;
 mod drill_store;
+mod duties;
 mod event_log;
 mod investigation;
 mod log_witness;
@@ -33,7 +34,7 @@ use trine_api::DrillStatus;
 use trine_config::{Config, Secrets};
 use trine_consensus::Consensus;
 use trine_endpoint::Endpoint;
-use trine_engine_core::{Engine, Inspection, Progress, Sealed, Upstream};
+use trine_engine_core::{Inspection, Progress, Sealed, Upstream};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::Clock;
 use trine_protocol::{
@@ -49,6 +50,7 @@ pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
+pub(crate) use duties::{Connections, Fencing, Measuring, Observation, Replication, Verifying};
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
 pub(crate) use log_witness::LogWitness;
@@ -78,7 +80,9 @@ pub(crate) struct Node {
     pub(crate) clock: Arc<dyn Clock>,
     /// The timer of the periodic tasks.
     pub(crate) ticks: Ticks,
-    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) engine: Observation,
+    pub(crate) fencing: Fencing,
+    pub(crate) connections: Connections,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) voter: LocalVoter,

@@ -40,7 +40,7 @@ fn refused(why: String) -> ApiError {
 pub(crate) async fn end_own_database(node: &Arc<Node>) -> Result<(), String> {
     check_can_lose(node, node.me()).await?;
     tracing::warn!("the database is killed: an operator has requested a drill");
-    node.engine.kill();
+    node.fencing.kill();
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use trine_protocol::{
 };
 
 use super::request::submit;
-use crate::node::Node;
+use crate::node::{Node, Verifying};
 
 /// The pause between two checks of whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -105,7 +105,7 @@ impl VerifySchedule {
 }
 
 /// Compares the copies whenever this is due or an operator asks.
-pub(crate) async fn run_verifier(node: Arc<Node>) {
+pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
     let mut schedule = VerifySchedule::new(Epoch::ZERO, node.clock.now());
     loop {
         let asked = tokio::select! {
@@ -123,23 +123,23 @@ pub(crate) async fn run_verifier(node: Arc<Node>) {
         // leave the disks to the database.
         let mut pace = match &node.config.volume {
             _ if asked => None,
-            Some(volume) if node.engine.is_verification_due().await => Some(volume.verify_rate),
-            None if is_due(&node, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
+            Some(volume) if engine.is_verification_due().await => Some(volume.verify_rate),
+            None if is_due(&node, &engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
             _ => continue,
         };
-        while verify(&node, pace).await == VerifyOutcome::Restart {
+        while verify(&node, &engine, pace).await == VerifyOutcome::Restart {
             pace = None;
         }
         schedule.last_comparison = Some(node.clock.now());
     }
 }
 
-async fn is_due(node: &Node, schedule: &mut VerifySchedule) -> bool {
+async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) -> bool {
     let Some(every) = node.config.engine.verify_every else { return false };
     let now = node.clock.now();
     let differ = node.verification.borrow().as_ref().is_some_and(|v| !v.problems.is_empty());
     schedule.start_quick_check(now)
-        && (schedule.is_comparison_due(now, every, differ) || node.engine.is_verification_due().await)
+        && (schedule.is_comparison_due(now, every, differ) || engine.is_verification_due().await)
 }
 
 /// How a comparison has ended.
@@ -150,7 +150,7 @@ enum VerifyOutcome {
     Restart,
 }
 
-async fn verify(node: &Arc<Node>, pace: Option<u64>) -> VerifyOutcome {
+async fn verify(node: &Arc<Node>, engine: &Verifying, pace: Option<u64>) -> VerifyOutcome {
     let before = node.verification.borrow().clone().unwrap_or_default();
     let number = before.number + 1;
     let (sender, mut receiver) = watch::channel(Verification::default());
@@ -165,7 +165,7 @@ async fn verify(node: &Arc<Node>, pace: Option<u64>) -> VerifyOutcome {
     let mut said = 0;
     let known: BTreeSet<String> = before.differences.iter().cloned().collect();
     let ended = {
-        let mut work = std::pin::pin!(node.engine.verify(pace, &sender));
+        let mut work = std::pin::pin!(engine.verify(pace, &sender));
         loop {
             tokio::select! {
                 ended = &mut work => break ended,

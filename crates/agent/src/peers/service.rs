@@ -95,7 +95,7 @@ impl Service for NodeService {
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream) {
         if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
             if self.node.config.member(&from).is_some() {
-                self.node.engine.serve(&from, ask, stream).await;
+                self.node.connections.serve(&from, ask, stream).await;
             }
             return;
         }
@@ -132,7 +132,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             if let Some(why) = switchover_blocker(node).await {
                 return response_body(&Err::<(), String>(why));
             }
-            if let Err(error) = node.engine.prepare_stop().await {
+            if let Err(error) = node.fencing.prepare_stop().await {
                 tracing::info!(
                     error = error.chain(),
                     "can't prepare the database's stop; the stop takes a little longer"
@@ -193,7 +193,7 @@ async fn history(node: &Node, epoch: Epoch) -> Option<HistoryResponse> {
     // A replication slot that has lost its log protects nothing. From PostgreSQL 18 on, no standby can
     // connect to it. Replace such slots before the other node follows.
     let members: BTreeSet<NodeName> = node.state().members.keys().cloned().collect();
-    if let Err(error) = node.engine.set_members(&members).await {
+    if let Err(error) = node.connections.set_members(&members).await {
         tracing::debug!(
             error = error.chain(),
             "can't renew the members' replication slots now; the next request tries again"

@@ -5,11 +5,11 @@
 //! would prefer it to the old copy, and it has each acknowledged commit of the old copy. The old copy stays
 //! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
 
-use trine_engine_core::{EngineError, FetchedBackup, ReplicationStopped};
+use trine_engine_core::{EngineError, FetchedBackup};
 use trine_protocol::Position;
 use trine_store::RestorePlan;
 
-use crate::node::Node;
+use crate::node::{Node, Replication};
 use crate::store::{BackupFolder, FetchError, plan_latest};
 
 /// Why a survivor can't take the store's log.
@@ -29,12 +29,16 @@ pub(super) enum CatchUpError {
 
 /// Replaces the copy, which is sealed at the position `own`, if the store reaches further. Returns the
 /// position that the copy has reached.
-pub(super) async fn catch_up(node: &Node, own: Position) -> Result<Position, CatchUpError> {
+pub(super) async fn catch_up(
+    node: &Node,
+    engine: &Replication,
+    own: Position,
+) -> Result<Position, CatchUpError> {
     let store = node.store.open.borrow().clone().ok_or(FetchError::NotOpen)?.store;
     if store.end_beyond(own).await.map_err(FetchError::from)?.is_none() {
         return Ok(own);
     }
-    let identity = node.engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
+    let identity = engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
     node.progress.send_replace(trine_engine_core::Progress::default());
     node.update_reconciler(|r| r.work = Some("copying the data from the store"));
     let (catalog, plan) = plan_latest(node, &store, |_| true).await?;
@@ -46,10 +50,10 @@ pub(super) async fn catch_up(node: &Node, own: Position) -> Result<Position, Cat
     let old = node.config.dir.join(format!("before-failover-{}", node.clock.wall_ms()));
     let fetched =
         FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: Some(old.clone()) };
-    let cut_off = ReplicationStopped::of(&*node.engine).await;
+    let cut_off = engine.cut_off().await;
     // Nobody may have acknowledged the end of the store's log, so readers must not see it yet.
     node.last_streaming.send_replace(None);
-    node.engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;
+    engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;
     tracing::warn!(from = %own, to = %end, old_copy = %old.display(), "caught up with the store");
     Ok(end)
 }

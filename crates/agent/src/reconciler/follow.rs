@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::{
-    EngineError, EpochHistory, FollowOutcome, ProcessState, ReplicationStopped, Role, Upstream,
-};
+use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, ProcessState, Role, Upstream};
 use trine_protocol::{
     Change, ClusterState, CopyState, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Repair,
 };
@@ -14,7 +12,7 @@ use super::redundancy::is_redundant;
 use super::store_copy::try_store_copy;
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node};
+use crate::node::{FenceReason, Node, Replication};
 use crate::peers::HistoryResponse;
 
 /// How long a primary may take to return the history of its log.
@@ -25,6 +23,7 @@ const MAX_START_FAILURES: u32 = 5;
 
 pub(super) async fn follow(
     node: &Arc<Node>,
+    engine: &Replication,
     epoch: Epoch,
     primary: &NodeName,
     repair: Option<Repair>,
@@ -47,7 +46,7 @@ pub(super) async fn follow(
     let seen = node.inspect().await;
     let missing = seen.copy != CopyState::Complete;
     if !missing && seen.role == Some(Role::Primary) {
-        node.engine.kill();
+        node.fencing.kill();
         wait_stopped(node).await;
     }
     let upstream = node
@@ -66,15 +65,15 @@ pub(super) async fn follow(
     let up = !matches!(*node.engine.process().borrow(), ProcessState::Stopped | ProcessState::Starting);
     if !missing && !up && repair != Some(Repair::Rebuild) {
         node.update_reconciler(|r| r.work = Some("starting the database"));
-        check_identity(node, &history).await?;
-        start(node).await?;
+        check_identity(node, engine, &history).await?;
+        start(node, engine).await?;
     }
     // From here on, the copy may follow, be rewound or be replaced. It does not count as sealed any more.
     node.set_sealed_copy(None);
     match repair {
         Some(Repair::Rebuild) => {
             if is_redundant(&node.state(), node.me())
-                && node.engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
+                && engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
             {
                 let text = format!(
                     "{} has deleted its old copy: its disk has no space for a second copy",
@@ -83,7 +82,7 @@ pub(super) async fn follow(
                 node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
                 node.inspect().await;
             }
-            return rebuild(node, primary, &upstream, &history).await;
+            return rebuild(node, engine, primary, &upstream, &history).await;
         }
         Some(Repair::Rewind) if !rewind_ready => {
             node.update_reconciler(|r| {
@@ -91,7 +90,7 @@ pub(super) async fn follow(
             });
             return Ok(Outcome::RetrySoon);
         }
-        Some(Repair::Rewind) => return rewind(node, &upstream, &history).await,
+        Some(Repair::Rewind) => return rewind(node, engine, &upstream, &history).await,
         None if missing => {
             return Ok(Outcome::Reached(Some("its copy is unusable, and automatic repair is paused")));
         }
@@ -102,7 +101,7 @@ pub(super) async fn follow(
         return Ok(Outcome::Reached(Some("waiting until its copy may be repaired")));
     }
     let followed =
-        node.engine.follow(&upstream, &history).await.map_err(engine_error("can't follow the primary"))?;
+        engine.follow(&upstream, &history).await.map_err(engine_error("can't follow the primary"))?;
     let seen = node.inspect().await;
     let follows = matches!(followed, FollowOutcome::Streaming | FollowOutcome::Connecting);
     if follows && node.reconciler.borrow().following != Some(epoch) {
@@ -140,8 +139,12 @@ pub(super) async fn follow(
 }
 
 /// Refuses a copy that belongs to another cluster. Such data must be neither started nor replaced.
-async fn check_identity(node: &Node, history: &EpochHistory) -> Result<(), ReconcileError> {
-    let found = match node.engine.identity().await {
+async fn check_identity(
+    node: &Node,
+    engine: &Replication,
+    history: &EpochHistory,
+) -> Result<(), ReconcileError> {
+    let found = match engine.identity().await {
         // The copy is too damaged to show its identity. It can't start either, and the error of the start
         // says why.
         Err(EngineError::StartFailed { .. }) => None,
@@ -163,8 +166,8 @@ async fn check_identity(node: &Node, history: &EpochHistory) -> Result<(), Recon
 /// Starts the standby. After [`MAX_START_FAILURES`] failures in a row, the copy is rebuilt, once. This is
 /// safe because another node leads. If the new copy does not start either, the copy is not the cause, and a
 /// person has to look.
-async fn start(node: &Arc<Node>) -> Result<(), ReconcileError> {
-    match node.engine.start().await {
+async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileError> {
+    match engine.start().await {
         Ok(()) => {
             node.update_reconciler(|r| r.start_failures = 0);
             Ok(())
@@ -191,11 +194,12 @@ async fn start(node: &Arc<Node>) -> Result<(), ReconcileError> {
 
 async fn rewind(
     node: &Arc<Node>,
+    engine: &Replication,
     upstream: &Upstream,
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {
     node.update_reconciler(|r| r.work = Some("rewinding: removing changes that the primary does not have"));
-    match node.engine.rejoin(upstream, history, &node.progress).await {
+    match engine.rejoin(upstream, history, &node.progress).await {
         Ok(()) => {
             let text = format!("{} was rewound to the log of {}", node.me(), upstream.node);
             node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
@@ -215,6 +219,7 @@ async fn rewind(
 
 async fn rebuild(
     node: &Arc<Node>,
+    engine: &Replication,
     primary: &NodeName,
     upstream: &Upstream,
     history: &EpochHistory,
@@ -228,17 +233,17 @@ async fn rebuild(
     });
     // The old copy must not acknowledge any more commits: the new copy may lack them, and they would be lost
     // with the old one.
-    let cut_off = ReplicationStopped::of(&*node.engine).await;
+    let cut_off = engine.cut_off().await;
     node.update_reconciler(|r| r.following = None);
     // A person who asks for a rebuild doubts the data, and the store may have the same damage.
     let is_requested = rebuild_request(&node.state(), node.me()).is_some();
-    let backup = if is_requested { None } else { try_store_copy(node, primary, history).await };
+    let backup = if is_requested { None } else { try_store_copy(node, engine, primary, history).await };
     let text = if let Some(backup) = backup {
         format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
     } else {
         node.progress.send_replace(trine_engine_core::Progress::default());
         node.update_reconciler(|r| r.work = Some("copying the primary's data"));
-        node.engine
+        engine
             .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
             .await
             .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;

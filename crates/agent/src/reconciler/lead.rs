@@ -10,7 +10,7 @@ use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, SyncRule, SyncSet
 
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
-use crate::node::{FenceReason, Node};
+use crate::node::{FenceReason, Node, Replication};
 use crate::operator::{take_over_differences, wait_drained, wait_for_successor};
 
 /// How long a promotion may take. It normally takes about 0.1 s. After this time it counts as hung, and
@@ -30,12 +30,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 /// Sets the sync rule, and passes the barrier if `barrier` is set.
 pub(super) async fn lead(
     node: &Arc<Node>,
+    engine: &Replication,
     epoch: Epoch,
     sync: &SyncSetting,
     rule: &SyncRule,
     barrier: bool,
 ) -> Result<Outcome, ReconcileError> {
-    node.engine.set_sync(sync).await.map_err(engine_error("can't set the sync rule"))?;
+    engine.set_sync(sync).await.map_err(engine_error("can't set the sync rule"))?;
     if !barrier {
         return Ok(Outcome::Reached(None));
     }
@@ -46,7 +47,7 @@ pub(super) async fn lead(
         return Ok(Outcome::Reached(None));
     }
     node.update_reconciler(|r| r.work = Some("waiting until the first commit passes the sync rule"));
-    node.engine.barrier(epoch).await.map_err(engine_error("the first commit did not pass the sync rule"))?;
+    engine.barrier(epoch).await.map_err(engine_error("the first commit did not pass the sync rule"))?;
     report_sync_rule(node, epoch, rule, true).await;
     node.inspect().await;
     Ok(Outcome::RetrySoon)
@@ -66,11 +67,16 @@ async fn report_sync_rule(node: &Node, epoch: Epoch, rule: &SyncRule, passed: bo
 
 /// Promotes the database to the primary of `epoch`. Returns whether this succeeded. The reason for a failure
 /// is in the reconciler's state.
-pub(super) async fn promote(node: &Arc<Node>, epoch: Epoch, sync: &SyncSetting) -> bool {
+pub(super) async fn promote(
+    node: &Arc<Node>,
+    engine: &Replication,
+    epoch: Epoch,
+    sync: &SyncSetting,
+) -> bool {
     node.update_reconciler(|r| r.work = Some("being promoted"));
     let members: BTreeSet<NodeName> = node.state().members.keys().cloned().collect();
     // Set the rule while the database is still a standby, so that no commit happens without a rule.
-    if let Err(error) = node.engine.set_sync(sync).await {
+    if let Err(error) = engine.set_sync(sync).await {
         give_up(node, epoch, &format!("the sync rule can't be set: {}", error.chain()));
         return false;
     }
@@ -98,11 +104,11 @@ pub(super) async fn promote(node: &Arc<Node>, epoch: Epoch, sync: &SyncSetting) 
         give_up(node, epoch, "this node has not sealed its copy in this epoch");
         return false;
     };
-    node.engine.extend_deadline(until);
+    node.fencing.extend_deadline(until);
     node.serving.begin(epoch, until);
     node.last_streaming.send_replace(None);
     node.update_reconciler(|r| r.sealed = None);
-    let promoted = timeout(PROMOTE_TIMEOUT, node.engine.promote(epoch, &members, sealed)).await;
+    let promoted = timeout(PROMOTE_TIMEOUT, engine.promote(epoch, &members, sealed)).await;
     let why = match promoted {
         Ok(Ok(())) => {
             take_over_differences(node);
@@ -119,7 +125,7 @@ pub(super) async fn promote(node: &Arc<Node>, epoch: Epoch, sync: &SyncSetting) 
 
 pub(super) fn give_up(node: &Arc<Node>, epoch: Epoch, why: &str) {
     tracing::warn!(%epoch, why, "this node can't lead the epoch");
-    node.engine.kill();
+    node.fencing.kill();
     let why = why.to_owned();
     node.update_reconciler(|r| r.failed = Some((epoch, why)));
 }
@@ -158,7 +164,7 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
         r.leading = None;
     });
     let started = Instant::now();
-    stop_or_kill(node, STOP_TIMEOUT, node.engine.hand_over()).await;
+    stop_or_kill(node, STOP_TIMEOUT, node.fencing.hand_over()).await;
     // The node does not serve any more, so no later run comes back here.
     let released = release_when_stopped(node, epoch);
     wait_stopped(node).await;

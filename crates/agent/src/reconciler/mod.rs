@@ -24,7 +24,7 @@ use trine_platform::error_chain;
 use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, leader_step};
 use trine_transport::CallError;
 
-use crate::node::Node;
+use crate::node::{Node, Replication};
 use backoff::{Backoff, CostlyStep, RetryContext};
 pub(crate) use create::create;
 pub(crate) use lead::step_down;
@@ -77,20 +77,20 @@ fn costly_error(costly: CostlyStep, what: &'static str) -> impl FnOnce(EngineErr
 }
 
 /// Brings the database to the node's goal, again and again.
-pub(crate) async fn run_reconciler(node: Arc<Node>) {
+pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
     restore_promise(&node).await;
     let mut changes = ChangeWatcher::new(&node);
     let mut backoff = Backoff::default();
     loop {
         changes.mark_seen();
         if survivor::present_task(&node).is_some() {
-            survivor::run_tasks(&node).await;
+            survivor::run_tasks(&node, &engine).await;
             continue;
         }
         survivor::forget_results(&node);
         let goal = node.goal();
         let outcome = tokio::select! {
-            outcome = reconcile(&node, &goal) => outcome,
+            outcome = reconcile(&node, &engine, &goal) => outcome,
             () = changes.wait_other_goal(&node, &goal) => {
                 tracing::debug!(?goal, "dropped: there is another goal");
                 continue;
@@ -156,7 +156,7 @@ async fn restore_promise(node: &Node) {
     }
 }
 
-async fn reconcile(node: &Arc<Node>, goal: &Goal) -> Result<Outcome, ReconcileError> {
+async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Result<Outcome, ReconcileError> {
     match goal {
         Goal::Idle(why) => Ok(Outcome::Reached(Some(why))),
         Goal::Bootstrap => {
@@ -173,11 +173,11 @@ async fn reconcile(node: &Arc<Node>, goal: &Goal) -> Result<Outcome, ReconcileEr
                 return Ok(Outcome::RetrySoon);
             }
             node.update_reconciler(|r| r.work = Some("creating the first copy"));
-            node.engine.bootstrap().await.map_err(engine_error("can't create the first copy"))?;
+            engine.bootstrap().await.map_err(engine_error("can't create the first copy"))?;
             node.inspect().await;
             Ok(Outcome::RetrySoon)
         }
-        Goal::Seal { epoch } => seal::seal(node, *epoch).await,
+        Goal::Seal { epoch } => seal::seal(node, engine, *epoch).await,
         Goal::Lead { epoch, sync, rule, barrier, hand_over, required } => {
             match leader_step(*epoch, *required, *hand_over, leader_progress(node, *epoch)) {
                 // The next epoch brings a new goal.
@@ -188,9 +188,11 @@ async fn reconcile(node: &Arc<Node>, goal: &Goal) -> Result<Outcome, ReconcileEr
                     }
                     Ok(Outcome::Reached(None))
                 }
-                LeaderStep::Promote if !lead::promote(node, *epoch, sync).await => Ok(Outcome::RetrySoon),
+                LeaderStep::Promote if !lead::promote(node, engine, *epoch, sync).await => {
+                    Ok(Outcome::RetrySoon)
+                }
                 LeaderStep::Promote | LeaderStep::Lead => {
-                    lead::lead(node, *epoch, sync, rule, *barrier).await
+                    lead::lead(node, engine, *epoch, sync, rule, *barrier).await
                 }
                 LeaderStep::HandOver => lead::hand_over(node, *epoch).await,
                 LeaderStep::GiveUp(why) => {
@@ -199,7 +201,9 @@ async fn reconcile(node: &Arc<Node>, goal: &Goal) -> Result<Outcome, ReconcileEr
                 }
             }
         }
-        Goal::Follow { epoch, primary, repair } => follow::follow(node, *epoch, primary, *repair).await,
+        Goal::Follow { epoch, primary, repair } => {
+            follow::follow(node, engine, *epoch, primary, *repair).await
+        }
     }
 }
 

@@ -7,9 +7,13 @@ use trine_protocol::{CopyState, Epoch};
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node};
+use crate::node::{FenceReason, Node, Replication};
 
-pub(super) async fn seal(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome, ReconcileError> {
+pub(super) async fn seal(
+    node: &Arc<Node>,
+    engine: &Replication,
+    epoch: Epoch,
+) -> Result<Outcome, ReconcileError> {
     node.voter.promise(epoch).await?;
     if let Some(serving) = node.serving.epoch() {
         fence(node, serving, FenceReason::Epoch, "a newer epoch is promised");
@@ -35,11 +39,11 @@ pub(super) async fn seal(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome, Reco
     }
     if seen.role == Some(Role::Primary) {
         // A former primary can't become a standby while it runs. Kill it, then start it as a standby.
-        node.engine.kill();
+        node.fencing.kill();
         wait_stopped(node).await;
     }
-    node.engine.start().await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
-    let sealed = node.engine.seal().await.map_err(engine_error("can't seal the database"))?;
+    engine.start().await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
+    let sealed = engine.seal().await.map_err(engine_error("can't seal the database"))?;
     let (position, log_reset) = (sealed.position(), sealed.is_log_reset());
     node.set_sealed_copy(Some((epoch, sealed)));
     tracing::info!(%epoch, ?position, log_reset, "sealed");

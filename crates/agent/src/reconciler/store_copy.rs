@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine_core::{EngineError, EpochHistory, FetchedBackup, OffsetUnit, ReplicationStopped};
+use trine_engine_core::{EngineError, EpochHistory, FetchedBackup, OffsetUnit};
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
 use trine_store::{BackupId, LogHistory, Manifest, RestorePlan, Store, StoreError};
 
 use super::redundancy::is_redundant;
-use crate::node::{Node, ShipOrder};
+use crate::node::{Node, Replication, ShipOrder};
 use crate::peers::HistoryResponse;
 use crate::store::{BackupFolder, FetchError, plan_latest};
 
@@ -71,6 +71,7 @@ enum StoreCopyError {
 /// that the copy is made of. `None`: the caller clones `primary`, whose log has this `history`.
 pub(super) async fn try_store_copy(
     node: &Arc<Node>,
+    engine: &Replication,
     primary: &NodeName,
     history: &EpochHistory,
 ) -> Option<BackupId> {
@@ -83,7 +84,7 @@ pub(super) async fn try_store_copy(
     let record_attempt = || node.update_reconciler(|r| r.store_copy_at = Some(node.clock.now()));
     record_attempt();
     node.update_reconciler(|r| r.work = Some("copying the data from the store"));
-    let made = make_copy(node, primary, history, 3 * interval + SHIPPING_TIMEOUT).await;
+    let made = make_copy(node, engine, primary, history, 3 * interval + SHIPPING_TIMEOUT).await;
     record_attempt();
     let error = match made {
         Ok(backup) => return Some(backup),
@@ -113,11 +114,12 @@ async fn wait_redundant(node: &Node) -> bool {
 
 async fn make_copy(
     node: &Node,
+    engine: &Replication,
     primary: &NodeName,
     history: &EpochHistory,
     shipping_timeout: Duration,
 ) -> Result<BackupId, StoreCopyError> {
-    let cut_off = ReplicationStopped::of(&*node.engine).await;
+    let cut_off = engine.cut_off().await;
     let store = wait_stored(node, history, shipping_timeout).await?;
     let me = node.me().to_string();
     let first = plan(node, &store, move |backup| backup.node != me && backup.damage.is_none()).await?;
@@ -146,7 +148,7 @@ async fn make_copy(
     }
     let fetched =
         FetchedBackup { folder: folder.path.clone(), log, identity: history.identity, keep_old_as: None };
-    let replay = node.engine.rebuild_from_backup(fetched, cut_off, &node.progress);
+    let replay = engine.rebuild_from_backup(fetched, cut_off, &node.progress);
     let limit = REPLAY_TIMEOUT + Duration::from_secs(backup.size / MIN_BYTES_PER_S);
     timeout(limit, replay).await.map_err(|_| StoreCopyError::SlowReplay)??;
     Ok(backup.id)

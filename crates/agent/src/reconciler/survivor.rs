@@ -19,18 +19,18 @@ use trine_protocol::Goal;
 use super::RETRY_DELAY;
 use super::catch_up::{CatchUpError, catch_up};
 use crate::lease::wait_stopped;
-use crate::node::{Node, SurvivorTask};
+use crate::node::{Node, Replication, SurvivorTask};
 
 /// How often a survivor tries to start and to seal. The first try may meet a database that is being killed.
 const SEAL_ATTEMPTS: u32 = 3;
 
 /// Does the survivor's tasks. Returns when there is none.
-pub(super) async fn run_tasks(node: &Arc<Node>) {
+pub(super) async fn run_tasks(node: &Arc<Node>, engine: &Replication) {
     while let Some(task) = present_task(node) {
         let work = async {
             match task {
-                SurvivorTask::ReadPosition => read_position(node).await,
-                SurvivorTask::CatchUp => take_store_log(node).await,
+                SurvivorTask::ReadPosition => read_position(node, engine).await,
+                SurvivorTask::CatchUp => take_store_log(node, engine).await,
             }
         };
         tokio::select! {
@@ -80,8 +80,8 @@ async fn wait_cancelled(node: &Node, task: SurvivorTask) {
 }
 
 /// Reads the position, and keeps the copy sealed. Returns only after a failure.
-async fn read_position(node: &Node) {
-    match start_and_seal(node).await {
+async fn read_position(node: &Node, engine: &Replication) {
+    match start_and_seal(node, engine).await {
         Ok(sealed) => {
             node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
             std::future::pending().await
@@ -95,21 +95,21 @@ async fn read_position(node: &Node) {
 }
 
 /// Catches up with the store, and records the result.
-async fn take_store_log(node: &Node) {
+async fn take_store_log(node: &Node, engine: &Replication) {
     withdraw_seal(node);
     let work = async {
-        let sealed = start_and_seal(node).await?;
+        let sealed = start_and_seal(node, engine).await?;
         node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
         if sealed.is_log_reset() {
             return Err(CatchUpError::LogReset);
         }
         let own = sealed.position();
         let end = tokio::select! {
-            end = catch_up(node, own) => end,
+            end = catch_up(node, engine, own) => end,
             never = stand_for_elections(node, sealed) => match never {},
         };
         withdraw_seal(node);
-        Ok((end?, start_and_seal(node).await?.position()))
+        Ok((end?, start_and_seal(node, engine).await?.position()))
     };
     let done = work.await.map_err(|error| strip_os_error_codes(&error_chain(&error)));
     if let Err(why) = &done {
@@ -163,16 +163,16 @@ async fn stand_for_elections(node: &Node, sealed: Sealed) -> Infallible {
     }
 }
 
-async fn start_and_seal(node: &Node) -> Result<Sealed, EngineError> {
+async fn start_and_seal(node: &Node, engine: &Replication) -> Result<Sealed, EngineError> {
     node.update_reconciler(|r| r.work = Some("starting the database, to read its position"));
     let mut attempts = 1;
     loop {
         if node.inspect().await.role == Some(Role::Primary) {
-            node.engine.kill();
+            node.fencing.kill();
             wait_stopped(node).await;
         }
-        let sealed = match node.engine.start().await {
-            Ok(()) => node.engine.seal().await,
+        let sealed = match engine.start().await {
+            Ok(()) => engine.seal().await,
             Err(error) => Err(error),
         };
         if sealed.is_ok() || attempts == SEAL_ATTEMPTS {

@@ -145,7 +145,7 @@ async fn wait_restorable(node: &Node, end: Position) -> bool {
 
 async fn ship_up_to_barrier(node: &Node, epoch: Epoch) -> Position {
     // The barrier also makes the commits durable that have not waited for the disk.
-    while let Err(error) = node.engine.barrier(epoch).await {
+    while let Err(error) = node.fencing.barrier(epoch).await {
         tracing::warn!(error = error.chain(), "can't make the last commit before the stop");
         sleep(RETRY_PAUSE).await;
     }

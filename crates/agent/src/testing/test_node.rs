@@ -17,8 +17,9 @@ use trine_transport::{Authority, Identity, Peers};
 use super::fake_primary::FakePrimary;
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
 use crate::node::{
-    Availability, ClusterView, DrillQueue, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
+    Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
+    LocalVoter, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry, Replication,
+    ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 
 const CLUSTER: &str = "test";
@@ -66,7 +67,9 @@ impl TestNode {
             reports: ReportStore::new(config.node.clone(), clock.clone()),
             clock: clock.clone(),
             ticks: Ticks::start(std::time::Duration::ZERO),
-            engine: engine.clone(),
+            engine: Observation::of(engine.clone()),
+            fencing: Fencing::of(engine.clone()),
+            connections: Connections::of(engine.clone()),
             consensus: consensus.clone(),
             peers: Arc::new(peers(&config, primary)),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
@@ -117,6 +120,14 @@ impl TestNode {
         });
         node.inspect().await;
         Self { node, engine, consensus, disk, _folder: folder }
+    }
+
+    pub(crate) fn replication(&self) -> Replication {
+        Replication::of(self.engine.clone())
+    }
+
+    pub(crate) fn measuring(&self) -> Measuring {
+        Measuring::of(self.engine.clone())
     }
 
     /// Makes this node the open primary of `epoch`, with a lease of one minute.

@@ -6,17 +6,17 @@ use tokio::time::{sleep, timeout};
 use trine_metrics::{Histogram, Instrument, Reading};
 
 use super::MEASURE_TIMEOUT;
-use crate::node::Node;
+use crate::node::{Measuring, Node};
 
 /// The pause between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Measures commits again and again while this node is the primary and clients can write.
-pub(super) async fn measure_commits(node: &Node) {
+pub(super) async fn measure_commits(node: &Node, engine: &Measuring) {
     let mut writes = RecentAverage::new(node.task_metrics.disk_probes.clone());
     loop {
         let measured = if serves_writes(node) {
-            timeout(MEASURE_TIMEOUT, node.engine.commit_times()).await.ok().flatten()
+            timeout(MEASURE_TIMEOUT, engine.commit_times()).await.ok().flatten()
         } else {
             None
         };

@@ -12,7 +12,8 @@ mod endpoints;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ use trine_metrics::HostReader;
 use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::Moment;
 
-use crate::node::Node;
+use crate::node::{Measuring, Node};
 
 /// The time between two updates.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,12 +45,14 @@ type StatusFn = fn(&Node) -> Status;
 /// the updates begin again.
 pub(crate) async fn run_metrics(
     node: Arc<Node>,
+    engine: Measuring,
     threads: RelayThreads,
     host: Option<HostReader>,
     status: StatusFn,
 ) {
     loop {
-        if let Err(error) = threads.run(update_all(node.clone(), host.clone(), status)).await {
+        if let Err(error) = threads.run(update_all(node.clone(), engine.clone(), host.clone(), status)).await
+        {
             tracing::warn!(%error, "the metrics are not updated because of an internal error: trying again");
         }
         sleep(RESTART_DELAY).await;
@@ -80,7 +83,7 @@ impl ReadTime {
     }
 }
 
-async fn update_all(node: Arc<Node>, host: Option<HostReader>, status: StatusFn) {
+async fn update_all(node: Arc<Node>, engine: Measuring, host: Option<HostReader>, status: StatusFn) {
     let expiry = node.peers.identity().expiry();
     node.metrics.certificate_expiry_time_seconds.set(["node"], expiry as f64);
     let collected = Collected {
@@ -91,8 +94,8 @@ async fn update_all(node: Arc<Node>, host: Option<HostReader>, status: StatusFn)
     tokio::join!(
         update(&node, &collected, status),
         changes::count_changes(&node),
-        measure_database(&node, &collected),
-        commits::measure_commits(&node),
+        measure_database(&node, &engine, &collected),
+        commits::measure_commits(&node, &engine),
         read_host(&node, &collected, host),
     );
 }
@@ -113,10 +116,10 @@ async fn update(node: &Arc<Node>, collected: &Collected, status: StatusFn) {
 
 /// Measures the database again and again. If the database does not answer, its last figures stay, and their
 /// age shows it.
-async fn measure_database(node: &Arc<Node>, collected: &Collected) {
+async fn measure_database(node: &Arc<Node>, engine: &Measuring, collected: &Collected) {
     loop {
         let at_ms = node.clock.wall_ms();
-        if let Ok(Some(measured)) = timeout(MEASURE_TIMEOUT, node.engine.measure()).await {
+        if let Ok(Some(measured)) = timeout(MEASURE_TIMEOUT, engine.measure()).await {
             database::update_counters(node, &measured, at_ms);
             collected.database.send_replace(Some(measured));
             collected.database_at.update(node);

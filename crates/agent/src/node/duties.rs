@@ -1,0 +1,136 @@
+//! The parts of the [`Engine`] that the tasks get, one for each duty.
+//!
+//! Only the start of the agent has the whole engine. So the compiler checks that, for example, no task but
+//! the reconciler can promote the database.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use trine_engine_core::{
+    CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup, Finding, FollowOutcome,
+    Inspection, Measurements, OffsetUnit, PeerRequest, ProcessState, Progress, ReplicationStopped, Sealed,
+    SyncSetting, Upstream, Verification, Versions, WriterProbe,
+};
+use trine_platform::BoxStream;
+use trine_protocol::{Epoch, Moment, NodeName};
+
+/// Declares a handle that has only the listed methods of the engine: first the plain ones, then the `async`.
+macro_rules! duty {
+    (
+        $(#[$doc:meta])* $duty:ident:
+        $(fn $plain:ident($($p:ident: $p_type:ty),*) $(-> $p_result:ty)?;)*
+        $(async fn $waiting:ident($($w:ident: $w_type:ty),* $(,)?) $(-> $w_result:ty)?;)*
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone)]
+        pub(crate) struct $duty(Arc<dyn Engine>);
+
+        impl $duty {
+            pub(crate) fn of(engine: Arc<dyn Engine>) -> Self {
+                Self(engine)
+            }
+
+            $(pub(crate) fn $plain(&self, $($p: $p_type),*) $(-> $p_result)? {
+                self.0.$plain($($p),*)
+            })*
+
+            $(pub(crate) async fn $waiting(&self, $($w: $w_type),*) $(-> $w_result)? {
+                self.0.$waiting($($w),*).await
+            })*
+        }
+    };
+}
+
+duty! {
+    /// Looks at the database, and changes nothing. For all tasks.
+    Observation:
+    fn kind() -> &'static str;
+    fn offset_unit() -> OffsetUnit;
+    fn has_atomic_rewind() -> bool;
+    fn process() -> watch::Receiver<ProcessState>;
+    fn exit_reason() -> Option<String>;
+    fn request_progress();
+    fn writer_probe() -> Option<Arc<dyn WriterProbe>>;
+    async fn inspect() -> Inspection;
+    async fn history() -> Result<EpochHistory, EngineError>;
+    async fn check_reachable(other: &Upstream) -> io::Result<()>;
+    async fn switchover_blocker() -> Result<Option<String>, EngineError>;
+    async fn diagnose() -> Result<Vec<Finding>, EngineError>;
+    async fn versions() -> Versions;
+    async fn client_login_error() -> Option<String>;
+}
+
+duty! {
+    /// Ends the database, at once or after a last commit. Several tasks have a reason to.
+    Fencing:
+    fn extend_deadline(deadline: Moment);
+    fn kill();
+    async fn barrier(epoch: Epoch) -> Result<(), EngineError>;
+    async fn prepare_stop() -> Result<(), EngineError>;
+    async fn stop() -> Result<(), EngineError>;
+    async fn hand_over() -> Result<(), EngineError>;
+}
+
+duty! {
+    /// Lets clients and other nodes use the database. For the endpoints and the calls of peers.
+    Connections:
+    async fn connect() -> io::Result<BoxStream>;
+    async fn serve(from: &NodeName, request: PeerRequest, stream: BoxStream);
+    async fn set_members(members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
+}
+
+duty! {
+    /// Makes, starts and replaces the copy, and changes its role. Only the reconciler has it.
+    Replication:
+    async fn identity() -> Result<Option<CopyId>, EngineError>;
+    async fn bootstrap() -> Result<CopyId, EngineError>;
+    async fn start() -> Result<(), EngineError>;
+    async fn seal() -> Result<Sealed, EngineError>;
+    async fn promote(epoch: Epoch, members: &BTreeSet<NodeName>, sealed: Sealed) -> Result<(), EngineError>;
+    async fn set_sync(setting: &SyncSetting) -> Result<(), EngineError>;
+    async fn barrier(epoch: Epoch) -> Result<(), EngineError>;
+    async fn follow(upstream: &Upstream, history: &EpochHistory) -> Result<FollowOutcome, EngineError>;
+    async fn rejoin(
+        upstream: &Upstream,
+        history: &EpochHistory,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError>;
+    async fn make_room() -> Result<bool, EngineError>;
+    async fn rebuild_from(
+        upstream: &Upstream,
+        stopped: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError>;
+    async fn rebuild_from_backup(
+        backup: FetchedBackup,
+        stopped: ReplicationStopped,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError>;
+}
+
+impl Replication {
+    /// See [`ReplicationStopped::of`].
+    pub(crate) async fn cut_off(&self) -> ReplicationStopped {
+        ReplicationStopped::of(&*self.0).await
+    }
+}
+
+duty! {
+    /// Compares the copies. Only the verifier has it.
+    Verifying:
+    async fn is_verification_due() -> bool;
+    async fn verify(
+        max_bytes_per_s: Option<u64>,
+        progress: &watch::Sender<Verification>,
+    ) -> Result<(), EngineError>;
+}
+
+duty! {
+    /// Measures the database. Only the task for the metrics has it.
+    Measuring:
+    async fn measure() -> Option<Measurements>;
+    async fn commit_times() -> Option<CommitTimes>;
+}
