@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Names the missing programs, and installs them from the distribution's packages.
-# Usage: install.sh postgres|mariadb|mysql|redis|tests|bench|fuzz|console …
+# Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint …
 #
+# `tests` is what `make test` needs, and `ci` is what the other tiers need. No service is started.
 # For mysql, the script installs only the C compiler. mysql-for-tests.sh provides MySQL itself.
 set -euo pipefail
 
@@ -64,6 +65,7 @@ package() {
             apk=openjdk17-jre-headless pacman=jre-openjdk-headless ;;
         node)      apt="nodejs npm" dnf=nodejs     apk="nodejs npm" pacman="nodejs npm" ;;
         chromium)  apt=chromium   dnf=chromium     apk=chromium   pacman=chromium ;;
+        shellcheck) apt=shellcheck dnf=ShellCheck  apk=shellcheck pacman=shellcheck ;;
         cc)        apt=gcc        dnf=gcc          apk="gcc musl-dev" pacman=gcc ;;
         c++)       apt=g++        dnf=gcc-c++      apk=g++        pacman=gcc ;;
         *) die "no package is known for $1" ;;
@@ -87,12 +89,13 @@ for what in "$@"; do
         have c++ || need c++
         continue
     fi
-    if [ "$what" = console ]; then
+    if [ "$what" = console ] || [ "$what" = lint ]; then
         if ! have node || ! have npm; then need node; fi
-        have chromium || need chromium
+        [ "$what" != console ] || have chromium || need chromium
+        [ "$what" != lint ] || have shellcheck || need shellcheck
         continue
     fi
-    case "$what" in mariadb|tests|bench)
+    case "$what" in mariadb|tests|ci|bench)
         for program in mariadbd mariadb mariadb-install-db mariadb-binlog mariadb-backup mbstream; do
             have "$program" || { need mariadb; break; }
         done ;;
@@ -105,42 +108,45 @@ for what in "$@"; do
     fi
     case "$what" in
         postgres|mariadb|mysql) ;;
-        redis|tests|bench)
+        redis|tests|ci|bench)
             have redis-server || need redis
             # Users other than root need fusermount3 to mount a volume.
             [ "$(id -u)" -eq 0 ] || have fusermount3 || need fuse
             ;;&
         redis) ;;
-        tests|bench)
+        tests|ci|bench)
             have ip || need ip
             have iptables || need iptables
             if ! have nsenter || ! have setpriv || ! have unshare || ! have fsfreeze; then need util; fi
             have mkfs.ext4 || need ext4
-            if [ "$what" = tests ]; then
+            if [ "$what" != bench ]; then
                 have sqlite3 || need sqlite
                 have python3 || need python
+            fi
+            if [ "$what" = ci ]; then
+                have fusermount3 || need fuse
+                if ! have node || ! have npm; then need node; fi
                 if ! have named || ! have dig; then need bind; fi
                 have unbound || need unbound
                 if ! have prometheus || ! have promtool; then need prometheus; fi
                 have dnsmasq || need dnsmasq
                 have musl-gcc || need musl
-                # 190 MB for one look-up.
-                [ "${NEXTEST_PROFILE:-}" != soak ] || have keytool || need java
+                have keytool || need java
                 if [ "$manager" = apt ]; then
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
                     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime
                 fi
             fi
             # If no Docker daemon runs, the tests start one. Only root can do this.
-            if [ "$what" = tests ] && [ "$(id -u)" -eq 0 ]; then
+            if [ "$what" = ci ] && [ "$(id -u)" -eq 0 ]; then
                 if ! have dockerd || ! have docker; then need docker; fi
                 have socat || need socat
             fi
-            have haproxy || need haproxy
+            [ "$what" = tests ] || have haproxy || need haproxy
             [ "$what" != bench ] || have pgbackrest || need pgbackrest
             [ "$what" != bench ] || have curl || need curl
             ;;
-        *) die "install.sh knows postgres, mariadb, mysql, redis, tests, bench, fuzz, console, not $what" ;;
+        *) die "install.sh does not know $what: see its first lines" ;;
     esac
 done
 if [ ${#missing[@]} -eq 0 ]; then exit 0; fi
@@ -176,7 +182,15 @@ apt() {
 case "$manager" in
     apt)
         apt update
-        # Some releases do not have this Firebird. Its tests then print NOT TRIED.
+        # Packages ask this program before they start a service, with every init system.
+        policy=/usr/sbin/policy-rc.d
+        if [ ! -e "$policy" ]; then
+            trap '"${as_root[@]}" rm -f "$policy"' EXIT
+            printf '#!/bin/sh
+exit 101
+' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
+        fi
+        # Some releases do not have this Firebird. Its tests then fail, and the others can run.
         if ! apt-cache show firebird3.0-server >/dev/null 2>&1; then
             for i in "${!packages[@]}"; do
                 case "${packages[i]}" in firebird*) unset "packages[i]" ;; esac
@@ -194,22 +208,19 @@ case "$manager" in
             fi
         fi
         # Debian would also start Redis on port 6379, Firebird on port 3050, BIND and unbound on port 53,
-        # Prometheus on port 9090, HAProxy and Docker, now and at each boot.
+        # Prometheus on port 9090, MariaDB on port 3306, HAProxy and Docker, at each boot.
         quiet=()
         chosen() { printf '%s\n' "${packages[@]}" | grep -qxF "$1"; }
         if have systemctl; then
             for service in redis-server:redis-server docker.io:docker.service docker.io:docker.socket \
                 firebird3.0-server:firebird3.0.service haproxy:haproxy.service bind9:named.service \
-                unbound:unbound.service prometheus:prometheus.service; do
+                unbound:unbound.service prometheus:prometheus.service mariadb-server:mariadb.service \
+                docker.io:containerd.service; do
                 if chosen "${service%%:*}"; then quiet+=("${service#*:}"); fi
             done
         fi
-        for service in "${quiet[@]}"; do
-            "${as_root[@]}" systemctl mask "$service" >/dev/null 2>&1 || true
-        done
         apt install --no-install-recommends "${packages[@]}"
         for service in "${quiet[@]}"; do
-            "${as_root[@]}" systemctl unmask "$service" >/dev/null 2>&1 || true
             "${as_root[@]}" systemctl disable "$service" >/dev/null 2>&1 || true
         done
         if [ -n "$changed" ]; then "${as_root[@]}" mv "$config.before-trine" "$config"; fi
