@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
-# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh.
+# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, and `scenarios` runs only
+# bench/scenarios.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
@@ -12,6 +13,10 @@ if [ "${1:-store}" = store ]; then
     bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/release/trine"
     bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/release/trine"
     bash scripts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/release/trine"
+    [ $# -eq 0 ] || exit 0
+fi
+if [ "${1:-scenarios}" = scenarios ]; then
+    bash bench/scenarios.sh "$CARGO_TARGET_DIR/release/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ $# -eq 0 ]; then

@@ -21,7 +21,7 @@ fi
 
 [ "$(id -u)" -eq 0 ] || die "only root can start dockerd; this is $(id -un)"
 for program in docker dockerd redis-server redis-cli /usr/bin/python3 ldd; do
-    command -v "$program" >/dev/null || die "$program is not installed (scripts/install.sh tests)"
+    command -v "$program" >/dev/null || die "$program is not installed (scripts/install.sh ci)"
 done
 mkdir -p "$own"
 # Only one test at a time starts the daemon and makes images.

@@ -3,7 +3,7 @@
 # which is not installed. Prints the file's path.
 # Usage: patroni-for-tests.sh [FOLDER]    (default: /var/cache/trine-patroni)
 #
-# Exit code 3: the package is not available. The test then prints NOT TRIED and passes.
+# Exit code 3: the package is not available.
 set -euo pipefail
 unavailable() { printf 'unavailable: Patroni'\''s haproxy.cfg: %s\n' "$*" >&2; exit 3; }
 

@@ -8,7 +8,7 @@
 #   s3rver       S3; it ignores all conditions
 #   azurite      Azure Blob Storage
 #
-# Exit code 3: the server is not available. Its test then prints NOT TRIED and passes.
+# Exit code 3: the server is not available.
 set -euo pipefail
 server=${1:-moto}
 dir=/var/cache/trine-$server

@@ -93,6 +93,10 @@ impl Cluster {
     /// Something is missing on this machine, or the cluster does not become healthy. The error contains the
     /// cluster's logs.
     pub fn up(name: &str, options: &Options) -> Result<Self> {
+        crate::figures::set_up(|| Self::found(name, options))
+    }
+
+    fn found(name: &str, options: &Options) -> Result<Self> {
         let cluster = Self::create(name, options)?;
         let brought_up = match options.topology {
             Topology::Local => cluster.local_up(options),

@@ -18,6 +18,7 @@ pub mod dns;
 pub mod docker;
 pub mod dsn;
 pub mod faulty_proxy;
+pub mod figures;
 pub mod haproxy;
 pub mod health_poller;
 pub mod machine_lock;

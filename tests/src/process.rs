@@ -91,12 +91,24 @@ pub fn tree(root: u32) -> Vec<Process> {
 /// # Errors
 /// The process is gone.
 pub fn processor_seconds(pid: u32) -> Result<f64> {
+    stat_seconds(pid, 14)
+}
+
+/// The processor time of all children that a process has reaped, in seconds.
+///
+/// # Errors
+/// The process is gone.
+pub fn reaped_seconds(pid: u32) -> Result<f64> {
+    stat_seconds(pid, 16)
+}
+
+/// The sum of a user time, which is this field of /proc/PID/stat, and the system time after it.
+fn stat_seconds(pid: u32, field: usize) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let after_name = stat.rsplit_once(')').context("/proc/PID/stat")?.1;
-    // Fields 14 and 15 of the line, in ticks of 10 ms (USER_HZ). The state, which follows the name, is field
-    // 3.
+    // The times are in ticks of 10 ms (USER_HZ). The state, which follows the name, is field 3.
     let ticks: u32 =
-        after_name.split_whitespace().skip(11).take(2).filter_map(|t| t.parse::<u32>().ok()).sum();
+        after_name.split_whitespace().skip(field - 3).take(2).filter_map(|t| t.parse::<u32>().ok()).sum();
     Ok(f64::from(ticks) / 100.0)
 }
 

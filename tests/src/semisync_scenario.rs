@@ -3,39 +3,33 @@
 use anyhow::{Result, ensure};
 
 use crate::cluster::{Options, TestDatabase};
-use crate::mariadb::{check_mariadb, check_mysql};
 use crate::scenario::{Scenario, scenario};
 
 /// Creates two tests of each function, one on MariaDB and one on MySQL. Each function takes the database as
-/// its argument.
+/// its argument. The label before the functions is the tier of their tests on MySQL:
+/// `on_both!(ci: a, b; soak: c)`.
 #[macro_export]
 macro_rules! on_both {
-    ($($name:ident),+ $(,)?) => {
+    ($($tier:ident: $($name:ident),+ $(,)?);+) => {
         mod mariadb {
-            $(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mariadb); })+
+            $($(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mariadb); })+)+
         }
         mod mysql {
-            $(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mysql); })+
+            $(mod $tier {
+                $(#[test] fn $name() { super::super::$name($crate::cluster::TestDatabase::Mysql); })+
+            })+
         }
     };
 }
 
-/// Runs a scenario on one of the two databases. If the database is not installed, prints a note and runs
-/// nothing.
+/// Runs a scenario on one of the two databases.
 pub fn scenario_on(
     database: TestDatabase,
     name: &str,
     options: Options,
     body: impl FnOnce(&Scenario) -> Result<()>,
 ) {
-    let (known, letter) = match database {
-        TestDatabase::Mysql => (check_mysql(), 'y'),
-        _ => (check_mariadb(), 'm'),
-    };
-    if let Err(e) = known {
-        eprintln!("NOT TRIED: {e:#}");
-        return;
-    }
+    let letter = if database == TestDatabase::Mysql { 'y' } else { 'm' };
     scenario(&format!("{letter}-{name}"), &options.with(database), |s| {
         s.cluster.wait_healthy()?;
         first_copies_came_at_once(s)?;

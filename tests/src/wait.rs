@@ -6,8 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use trine_platform::{BootClock, Clock};
 
-/// The pause between two checks of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The pause between two checks of a state. It grows with the wait, because checks take the processor from
+/// what is waited for.
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 16).clamp(Duration::from_millis(25), Duration::from_millis(200))
+}
 
 /// Returns the nanoseconds since this machine's boot. The test, its clients and every namespace have the same
 /// clock.
@@ -36,13 +39,14 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Resu
             Ok(None) => None,
             Err(e) => Some(e),
         };
-        if clock.now().since(start) > within {
+        let waited = clock.now().since(start);
+        if waited > within {
             match last {
                 Some(e) => bail!("waited {within:?} in vain for: {what}; the last look failed: {e:#}"),
                 None => bail!("waited {within:?} in vain for: {what}"),
             }
         }
-        thread::sleep(POLL_INTERVAL);
+        thread::sleep(pause_after(waited));
     }
 }
 

@@ -116,9 +116,8 @@ mod tests {
             let rank = move || (set_thread_priority(priority), stat(37).parse::<i32>().unwrap());
             std::thread::spawn(rank).join().unwrap()
         });
-        if heartbeat.0 == GrantedPriority::RealTime {
-            assert!(heartbeat.1 > control.1, "{heartbeat:?}, {control:?}");
-        }
+        assert_eq!(heartbeat.0, GrantedPriority::RealTime, "this needs the right to real-time priorities");
+        assert!(heartbeat.1 > control.1, "{heartbeat:?}, {control:?}");
     }
 
     #[test]

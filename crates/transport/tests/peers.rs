@@ -578,6 +578,7 @@ async fn a_stream_belongs_to_the_runtime_that_uses_it() {
 
 /// Prints the time that a call takes. The test does not check the time.
 #[tokio::test]
+#[ignore = "a measurement"]
 async fn cost_of_a_call() {
     let ca = Authority::create("c1").unwrap();
     let server = TestServer::start(identity(&ca, "n1"), on(1)).await;

@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use trine_api::Client;
 
-use super::{Cluster, HEALTHY_WITHIN, Topology};
+use super::{Cluster, HEALTHY_WITHIN, Topology, hosts_file};
 use crate::process::Process;
 use crate::sql::SecretsFile;
 use crate::status::{EndpointsOutput, StatusOutput};
@@ -33,20 +34,40 @@ impl Cluster {
     pub fn trine(&self, arguments: &[&str]) -> Result<Output> {
         let mut c = self.command();
         c.args(arguments);
-        // A copy: the lock must not keep a second thread from running a command.
-        let api_nodes = self.api_nodes.lock().unwrap().clone();
-        if self.topology == Topology::Local && api_nodes.is_empty() {
+        if self.topology == Topology::Local && self.api_nodes.lock().unwrap().is_empty() {
             c.arg("--dir").arg(&self.dir);
         } else {
-            let scheme = if self.topology == Topology::Local { "http" } else { "https" };
-            for n in self.nodes.iter().filter(|n| api_nodes.is_empty() || api_nodes.contains(&n.name)) {
-                c.arg("--api").arg(format!("{scheme}://{}:6400", n.address));
+            for url in self.api_urls() {
+                c.arg("--api").arg(url);
             }
-            let token = self.nodes.iter().find_map(|n| SecretsFile::read(&n.dir).ok()).map(|s| s.api_token);
-            c.env("TRINE_TOKEN", token.context("no node has a secrets.toml")?);
+            c.env("TRINE_TOKEN", self.api_token()?);
             c.arg("--ca").arg(self.dir.join("ca/ca.pem"));
         }
         c.stdin(Stdio::null()).output().with_context(|| format!("running {c:?}"))
+    }
+
+    fn api_urls(&self) -> Vec<String> {
+        let scheme = if self.topology == Topology::Local { "http" } else { "https" };
+        let chosen = self.api_nodes.lock().unwrap();
+        let nodes = self.nodes.iter().filter(|n| chosen.is_empty() || chosen.contains(&n.name));
+        nodes.map(|n| format!("{scheme}://{}:6400", n.address)).collect()
+    }
+
+    fn api_token(&self) -> Result<String> {
+        let secrets = self.nodes.iter().find_map(|n| SecretsFile::read(&n.dir).ok());
+        Ok(secrets.context("no node has a secrets.toml")?.api_token)
+    }
+
+    /// Returns what `trine status --json` prints. Tests ask many times a second, so this starts no program
+    /// where the API's client can do the same.
+    fn status_json(&self) -> Result<String> {
+        // Only a program sees the cluster's host names, and another version is asked as its users would.
+        if hosts_file(&self.dir).exists() || !self.versions.lock().unwrap().is_empty() {
+            return self.trine_ok(&["status", "--json"]);
+        }
+        let client =
+            Client::new(&self.api_urls(), Some(self.api_token()?), Some(&self.dir.join("ca/ca.pem")))?;
+        self.client_namespace().block_on(async move || Ok(serde_json::to_string(&client.status().await?)?))
     }
 
     /// Like [`Self::trine`], but the command must succeed. Returns its standard output.
@@ -72,7 +93,7 @@ impl Cluster {
     /// No node answers, or the node that answers does not know the newest epoch: its agent has just been
     /// started, or the node is cut off.
     pub fn status(&self) -> Result<StatusOutput> {
-        let text = self.trine_ok(&["status", "--json"])?;
+        let text = self.status_json()?;
         let status: StatusOutput = serde_json::from_str(&text).with_context(|| format!("status: {text}"))?;
         let newest = self.newest_epoch.fetch_max(status.epoch, Ordering::Relaxed);
         if status.epoch < newest {

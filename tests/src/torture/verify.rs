@@ -151,10 +151,6 @@ mod tests {
 
     #[test]
     fn mariadb_sees_a_damaged_page() {
-        if !namespace::on_path("mariadbd") {
-            eprintln!("NOT TRIED: there is no MariaDB here (package mariadb-server)");
-            return;
-        }
         let dir = folder("mariadb");
         namespace::run(Command::new("chown").arg("mysql:mysql").arg(&dir)).unwrap();
         let mut install = Command::new("mariadb-install-db");

@@ -152,19 +152,11 @@ fn mysql_family(options: Options) -> Result<()> {
 
 #[test]
 fn mariadb() -> Result<()> {
-    if let Err(why) = check_mariadb() {
-        eprintln!("NOT TRIED: {why:#}");
-        return Ok(());
-    }
     mysql_family(Options::local().with(TestDatabase::Mariadb))
 }
 
 #[test]
 fn mysql() -> Result<()> {
-    if let Err(why) = check_mysql() {
-        eprintln!("NOT TRIED: {why:#}");
-        return Ok(());
-    }
     let programs = format!("engine.bin_dir={:?}", mysql_folder().join("quick"));
     mysql_family(Options::local().with(TestDatabase::Mysql).set(&programs))
 }

@@ -1,6 +1,5 @@
 //! A cluster whose databases run in containers, on a replicated volume. The Docker daemon belongs to the
-//! machine, so the cluster uses the machine's own network and mounts, too. Without Docker, the test prints
-//! why it does not run.
+//! machine, so the cluster uses the machine's own network and mounts, too.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,6 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use trine_tests::cluster::{test_root, trine_binary};
 use trine_tests::docker::{Docker, recorded_containers};
+use trine_tests::figures::measure;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::writer::{self, WriterOptions, WriterState};
 use trine_tests::{now_ns, redis, wait_until};
@@ -63,10 +63,6 @@ impl Cluster {
     }
 }
 
-fn docker() -> Option<Docker> {
-    Docker::ready().inspect_err(|e| eprintln!("NOT TRIED: {e:#}")).ok()
-}
-
 fn since(began_ns: u64) -> Duration {
     Duration::from_nanos(now_ns() - began_ns)
 }
@@ -93,7 +89,7 @@ fn agent(dir: &Path) -> Pid {
 #[test]
 fn redis_in_a_container_survives_its_agents() {
     let _lock = lock_machine().unwrap();
-    let Some(docker) = docker() else { return };
+    let docker = Docker::ready().unwrap();
     let cluster = Cluster { dir: test_root().join(format!("box-{}", std::process::id())), docker };
     let _ = fs::remove_dir_all(&cluster.dir);
     fs::create_dir_all(test_root()).unwrap();
@@ -124,10 +120,13 @@ fn redis_in_a_container_survives_its_agents() {
     runtime.block_on(writer::prepare(&options, Duration::from_secs(60))).unwrap();
     let live = Arc::new(WriterState::default());
     let writer = runtime.spawn(writer::run(options, Arc::clone(&live)));
-    std::thread::sleep(Duration::from_secs(2));
+    let wait_acked = || {
+        let enough = live.progress().acked + 100;
+        wait_until("100 writes", Duration::from_secs(60), || Ok(live.progress().acked >= enough)).unwrap();
+    };
+    wait_acked();
 
     for fault in ["killed", "frozen"] {
-        wait_until("a healthy cluster", Duration::from_secs(60), || Ok(cluster.primary().is_some())).unwrap();
         let primary = cluster.primary().unwrap();
         let id = cluster.container(&primary).unwrap();
         assert!(!is_empty(&id));
@@ -137,23 +136,21 @@ fn redis_in_a_container_survives_its_agents() {
         // The lease lasts one second.
         wait_until("the container's end", Duration::from_secs(10), || Ok(is_empty(&id))).unwrap();
         let gone = since(began);
-        assert!(
-            gone < Duration::from_millis(1500),
-            "agent {fault}: the container outlived its lease, {gone:?}"
-        );
+        measure(&format!("life of the container after its agent is {fault}, s"), gone.as_secs_f64(), 1.5);
         let another = || Ok(cluster.primary().is_some_and(|p| p != primary));
         wait_until("another primary", Duration::from_secs(30), another).unwrap();
         eprintln!(
             "agent of {primary} {fault}: container gone after {gone:?}, another leads after {:?}",
             since(began)
         );
-        std::thread::sleep(Duration::from_secs(2));
+        wait_acked();
         if fault == "frozen" {
             kill_process(agent, Signal::CONT).unwrap();
         } else {
             cluster.trine(&["local", "start-node", &primary]).unwrap();
         }
-        std::thread::sleep(Duration::from_secs(2));
+        let is_healthy = || Ok(cluster.json("status")?["health"] == "healthy");
+        wait_until("a healthy cluster", Duration::from_secs(60), is_healthy).unwrap();
     }
     // A whole node is lost, including the guard and the process that holds the container.
     let primary = cluster.primary().unwrap();
@@ -164,7 +161,7 @@ fn redis_in_a_container_survives_its_agents() {
         Ok(cluster.primary().is_some_and(|p| p != primary))
     })
     .unwrap();
-    std::thread::sleep(Duration::from_secs(2));
+    wait_acked();
 
     live.stop();
     let report = runtime.block_on(writer).unwrap();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::test_root;
 use trine_tests::dns::{DNS_PORT, DnsPoller, NameServer, ask, build_musl_lookup, command_with_resolver};
+use trine_tests::figures::measure;
 use trine_tests::namespace::{on_path, run};
 use trine_tests::process::own_id;
 use trine_tests::scenario::{time_ms, wait_event};
@@ -22,7 +23,7 @@ const WRITER: &str = "test.db.example.org";
 const SOON: Duration = Duration::from_secs(30);
 
 /// The time to live of the answers, and 0.1 s.
-const MAX_DELAY_MS: i64 = 1100;
+const MAX_DELAY_MS: f64 = 1100.0;
 
 /// BIND gets the updates on the clients' own address, which the nodes reach.
 const UPDATED: &str = "10.77.0.10";
@@ -150,10 +151,6 @@ fn check_libraries(cluster: &Cluster, dir: &Path, node: &str) -> Result<()> {
     let mut psql = command(&postgres::bin_dir()?.join("psql"));
     let selected = run(psql.args(["-XAtc", "select 1", &conninfo]).env("PGPASSWORD", password))?;
     ensure!(selected.trim() == "1", "psql: {selected}");
-    if !on_path("keytool") {
-        println!("NOT TRIED: a JVM (no keytool; `make soak` installs it)");
-        return Ok(());
-    }
     // A tool of the JVM that resolves a name, connects, and prints the certificate of the node that answers.
     let api = format!("{WRITER}:6400");
     let certificate = run(command("keytool".as_ref()).args(["-printcert", "-sslserver", &api]))?;
@@ -204,9 +201,8 @@ fn names_lead_to_the_primary_through_every_resolver() {
             ensure!(answers.iter().all(|a| !a.addresses.is_empty()), "{node} had no address: {answers:?}");
             let last = answers.last().with_context(|| format!("{node} has not answered"))?;
             ensure!(last.addresses == [address], "{node}: {answers:?}");
-            let delay = last.at_ms - opened;
-            println!("{node} has answered {new} for {WRITER} {delay} ms after {new} was open");
-            ensure!(delay <= MAX_DELAY_MS, "{node} has answered too late: {answers:?}");
+            let delay = f64::from(i32::try_from(last.at_ms - opened)?);
+            measure("from the opening of an epoch to its address in DNS, ms", delay, MAX_DELAY_MS);
         }
         Ok(())
     });

@@ -51,11 +51,6 @@ fn show(s: &Scenario) -> Result<()> {
 }
 
 fn tables_and_settings(database: TestDatabase) {
-    let known = if database == TestDatabase::Mysql { check_mysql() } else { check_mariadb() };
-    if let Err(e) = known {
-        eprintln!("NOT TRIED: {e:#}");
-        return;
-    }
     let name = if database == TestDatabase::Mysql { "y-doctor" } else { "m-doctor" };
     scenario(name, &Options::local().with(database), |s| {
         let status = s.cluster.wait_healthy()?;

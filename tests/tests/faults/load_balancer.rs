@@ -64,13 +64,7 @@ fn failovers() -> usize {
 
 #[test]
 fn haproxy_with_patronis_configuration_leads_to_the_primary() {
-    let configuration = match patronis_configuration() {
-        Ok(configuration) => configuration,
-        Err(e) => {
-            println!("NOT TRIED: {e:#}");
-            return;
-        }
-    };
+    let configuration = patronis_configuration().unwrap();
     scenario("haproxy", &Options::local(), |s| {
         let path = s.cluster.dir().join("haproxy.cfg");
         fs::write(&path, with_servers(&configuration, s.cluster.nodes())?)?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
+use trine_tests::figures::measure;
 use trine_tests::{
     Options, Scenario, StatusOutput, WriterOptions, now_ns, postgres, process, scenario, wait_for, wait_until,
 };
@@ -200,7 +201,7 @@ fn primary_and_a_standby_lost_is_refused_until_a_person_accepts_it() {
         println!("two-lost: {:?}", told.alarms);
         let elapsed = Duration::from_nanos(now_ns() - began).as_secs_f64();
         let busy = (process::processor_seconds(n3)? - used) / elapsed;
-        ensure!(busy < 0.4, "n3 only waits, and its agent used {:.0} % of a core", busy * 100.0);
+        measure("agent that waits for an election, cores", busy, 0.4);
         let refused = s.cluster.trine(&["failover", "--to", "n3", "--timeout", "10"])?;
         ensure!(!refused.status.success(), "a failover without proof was carried out");
         ensure!(

@@ -234,7 +234,7 @@ fn preset_firebird() -> Result<()> {
 
 #[test]
 fn preset_redis_in_a_container() -> Result<()> {
-    let Ok(docker) = Docker::ready().inspect_err(|e| println!("NOT TRIED: {e:#}")) else { return Ok(()) };
+    let docker = Docker::ready()?;
     let _lock = lock_machine()?;
     let store = TestStore::create("v-box")?;
     let options = Options::local().volume("redis").set("database.user=\"999:999\"");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
+use trine_tests::figures::measure;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::process::Process;
 use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, on_both, scenario_on, wait_until};
@@ -353,8 +354,7 @@ fn standbys_restarted_one_after_the_other(database: TestDatabase) {
         let now = s.cluster.status()?;
         ensure!(now.epoch == status.epoch, "a standby's restart ended epoch {}", status.epoch);
         let pause = writer.stop()?.summary().longest_gap_s;
-        println!("the longest pause of writes {pause:.2} s");
-        ensure!(pause < 5.0, "commits stalled for {pause} s because a standby restarted");
+        measure(&format!("pause when a standby of {database:?} restarts, s"), pause, 5.0);
         Ok(())
     });
 }

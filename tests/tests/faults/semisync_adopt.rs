@@ -83,11 +83,7 @@ fn end(mut child: Child, signal: Signal) -> Result<()> {
 }
 
 fn an_existing_directory_becomes_the_first_copy(database: TestDatabase) {
-    let known = if database == TestDatabase::Mysql { check_mysql() } else { check_mariadb() };
-    match known {
-        Ok(()) => adopts(database).unwrap(),
-        Err(e) => eprintln!("NOT TRIED: {e:#}"),
-    }
+    adopts(database).unwrap();
 }
 
 fn adopts(database: TestDatabase) -> Result<()> {

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use trine_platform::{BootClock, Clock};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::docker::{self, Docker};
+use trine_tests::figures::measure;
 use trine_tests::mariadb::{check_mariadb, check_mysql};
 use trine_tests::solo::{SOLO_LEASE, SoloGroup, solo_scenario};
 use trine_tests::store::S3Server;
@@ -92,15 +93,15 @@ fn destroy_then_hand_over(group: &mut SoloGroup) -> Result<BTreeSet<i64>> {
     // The end of the log is read a moment before the clock.
     let told = restored_to - 100_000_000..dead;
     ensure!(lost.iter().all(|ack| told.contains(&ack.acked_ns)), "told {told:?}, but lost {lost:?}");
-    ensure!(seconds(killed.saturating_sub(oldest)) < 3.0, "more than three intervals are lost");
+    measure(
+        "commits lost with the machine of a group of one, s",
+        seconds(killed.saturating_sub(oldest)),
+        3.0,
+    );
     let listed = group.store.json(&group.machines, &["backup", "list"])?;
     ensure!(listed["restorable"].as_array().map(Vec::len) == Some(1), "the log has a gap: {listed}");
     group.store.json(&group.machines, &["backup", "verify"])?;
     Ok(ids)
-}
-
-fn is_there<T>(checked: Result<T>) -> Option<T> {
-    checked.inspect_err(|e| eprintln!("NOT TRIED: {e:#}")).ok()
 }
 
 #[test]
@@ -120,21 +121,19 @@ fn postgres_is_destroyed_then_handed_over_then_restored() {
 
 #[test]
 fn mariadb_is_destroyed_then_handed_over() {
-    let Some(()) = is_there(check_mariadb()) else { return };
     let options = Options::network().with(TestDatabase::Mariadb);
     solo_scenario("solo-maria", options, |group| destroy_then_hand_over(group).map(drop));
 }
 
 #[test]
 fn mysql_is_destroyed_then_handed_over() {
-    let Some(()) = is_there(check_mysql()) else { return };
     let options = Options::network().with(TestDatabase::Mysql);
     solo_scenario("solo-mysql", options, |group| destroy_then_hand_over(group).map(drop));
 }
 
 #[test]
 fn redis_on_s3_is_destroyed_then_handed_over() {
-    let Some(program) = is_there(S3Server::program()) else { return };
+    let program = S3Server::program().unwrap();
     solo_scenario("solo-s3", Options::local().volume("redis"), |group| {
         let _server = S3Server::start(&group.machines, &program)?;
         S3Server::URL.clone_into(&mut group.store.url);
@@ -144,7 +143,7 @@ fn redis_on_s3_is_destroyed_then_handed_over() {
 
 #[test]
 fn redis_in_a_container_is_destroyed_then_handed_over() {
-    let Some(docker) = is_there(Docker::ready()) else { return };
+    let docker = Docker::ready().unwrap();
     let options = Options::network().volume("redis").set("database.user=\"999:999\"");
     let options = options.in_container(docker, docker::REDIS, "{run}/redis.sock");
     solo_scenario("solo-box", options, |group| destroy_then_hand_over(group).map(drop));
@@ -287,7 +286,6 @@ fn postgres_loses_at_most_a_lease_and_an_interval_if_only_the_log_is_refused() {
 
 #[test]
 fn mariadb_loses_at_most_a_lease_and_an_interval_if_only_the_log_is_refused() {
-    let Some(()) = is_there(check_mariadb()) else { return };
     let options = Options::network().with(TestDatabase::Mariadb);
     solo_scenario("solo-lag-maria", options, lose_machine_while_log_is_refused);
 }

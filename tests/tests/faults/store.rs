@@ -179,9 +179,7 @@ fn log_that_no_node_has_any_more_is_a_declared_gap() -> Result<()> {
 
 #[test]
 fn no_commit_waits_for_s3_and_the_log_has_no_gap_afterwards() -> Result<()> {
-    let Ok(program) = S3Server::program().inspect_err(|e| println!("NOT TRIED: {e:#}")) else {
-        return Ok(());
-    };
+    let program = S3Server::program()?;
     let _lock = lock_machine()?;
     let mut store = TestStore::create("s3")?;
     store.url = S3Server::URL.to_owned();

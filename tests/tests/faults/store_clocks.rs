@@ -20,12 +20,7 @@ const STEPS: &str = "select string_agg(step, '' order by step) from steps";
 
 fn library() -> Option<PathBuf> {
     let mut folders = fs::read_dir("/usr/lib").into_iter().flatten().flatten();
-    let found =
-        folders.find_map(|folder| folder.path().join("faketime/libfaketimeMT.so.1").canonicalize().ok());
-    if found.is_none() {
-        eprintln!("NOT TRIED: there is no libfaketime here");
-    }
-    found
+    folders.find_map(|folder| folder.path().join("faketime/libfaketimeMT.so.1").canonicalize().ok())
 }
 
 /// Writes a script that runs `program` with a shifted clock. The file `clock` has the shift, such as `+1h`,
@@ -38,7 +33,7 @@ fn with_clock(program: &Path, clock: &Path) -> Result<PathBuf> {
          export FAKETIME_FORCE_MONOTONIC_FIX=0\n\
          FAKETIME_TIMESTAMP_FILE={} LD_PRELOAD={} exec {} \"$@\"\n",
         clock.display(),
-        library().context("no library")?.display(),
+        library().context("libfaketime is not installed")?.display(),
         program.display()
     );
     fs::write(&script, text)?;
@@ -63,9 +58,6 @@ fn store_step(cluster: &Cluster, store: &TestStore, step: &'static str) -> Resul
 
 #[test]
 fn clocks_that_are_an_hour_off_raise_an_alarm_and_lose_nothing() -> Result<()> {
-    if library().is_none() {
-        return Ok(());
-    }
     with_cluster("store-clocks", Options::network(), |cluster, store| {
         let (right, standbys) = (cluster.primary()?, cluster.status()?.standbys());
         let mut expected = vec![(store_step(cluster, store, "a")?, "a")];
@@ -119,8 +111,7 @@ fn after_days_without_the_right_to_delete_a_person_deletes_old_objects() -> Resu
 
 /// The clocks of the agents and of S3 jump two days ahead, again and again. The key changes on the first day.
 fn days_pass(may_delete: bool) -> Result<()> {
-    let moto = S3Server::program().inspect_err(|e| eprintln!("NOT TRIED: {e:#}"));
-    let (Ok(moto), Some(_)) = (moto, library()) else { return Ok(()) };
+    let moto = S3Server::program()?;
     let _lock = lock_machine()?;
     let mut store = TestStore::create(&format!("days-{may_delete}"))?;
     store.url = FaultyProxy::URL.to_owned();

@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::faulty_proxy::{FaultyProxy, SLOW_WRITE, StoreFault};
+use trine_tests::figures::measure;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::replica::TestReplica;
 use trine_tests::replica_reads::{ReplicaReads, count_rows};
@@ -141,11 +142,6 @@ fn check_no_gap(cluster: &Cluster, store: &TestStore) -> Result<()> {
     store.json(cluster, &["backup", "verify"]).map(drop)
 }
 
-fn is_missing(database: TestDatabase) -> bool {
-    database == TestDatabase::Mariadb
-        && mariadb::check_mariadb().inspect_err(|e| println!("NOT TRIED: {e:#}")).is_err()
-}
-
 /// The memory of some processes: at the beginning, and the most since then, in MiB.
 struct Memory(Vec<(u32, f64, f64)>);
 
@@ -234,9 +230,7 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
     const FAULTS: [StoreFault; 6] = [Conflicts, Storm, Slow, LostReplies, Full, Down];
     /// Writes 256 KiB of log. So a backlog in memory would show.
     const BULK: &str = "select pg_logical_emit_message(true, 'test', repeat('x', 262144))";
-    let Ok(program) = S3Server::program().inspect_err(|e| println!("NOT TRIED: {e:#}")) else {
-        return Ok(());
-    };
+    let program = S3Server::program()?;
     let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 90)?);
     let outage = parameter("TRINE_TEST_OUTAGE_SECONDS", seconds / 6)?;
     let mut store = TestStore::create("faulty")?;
@@ -343,9 +337,6 @@ fn change_primaries(cluster: &Cluster, seconds: f64) -> Result<Vec<f64>> {
 }
 
 fn quick_changes_of_the_primary_leave_no_gap(database: TestDatabase) -> Result<()> {
-    if is_missing(database) {
-        return Ok(());
-    }
     let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 20)?);
     let (store, options) = (TestStore::create("quick")?, Options::local().with(database));
     let report = explained(&mut Cluster::up("quick", &store.options(options.clone()))?, |cluster| {
@@ -379,9 +370,6 @@ fn quick_changes_of_the_primary_leave_no_gap(database: TestDatabase) -> Result<(
 
 /// Each restored cluster ships to a new store, and is the next one to be destroyed.
 fn the_loss_of_all_machines_costs_seconds(database: TestDatabase) -> Result<()> {
-    if is_missing(database) {
-        return Ok(());
-    }
     let (_lock, rounds) = (lock_machine()?, parameter("TRINE_TEST_ROUNDS", 2)?);
     let options = Options::local().with(database);
     let mut store = TestStore::create("lost0")?;
@@ -411,6 +399,6 @@ fn the_loss_of_all_machines_costs_seconds(database: TestDatabase) -> Result<()> 
     }
     print_figures("until the new cluster runs", restores);
     let greatest = print_figures(&format!("{database:?}, lost"), losses);
-    ensure!(greatest <= 2.0, "{greatest} s are lost");
+    measure("commits lost with all machines, s", greatest, 2.0);
     Ok(())
 }

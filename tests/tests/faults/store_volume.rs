@@ -152,10 +152,6 @@ fn a_restored_cluster_fails_over_and_ships_into_its_own_folder() -> Result<()> {
 
 #[test]
 fn a_database_with_the_password_in_its_data_is_restored_with_this_password() -> Result<()> {
-    if !on_path("isql-fb") {
-        eprintln!("NOT TRIED: there is no Firebird here (package firebird3.0-server)");
-        return Ok(());
-    }
     let _lock = lock_machine()?;
     let store = TestStore::create("v-password")?;
     let old = Cluster::up("v-store-password", &store.options(Options::local().volume("firebird")))?;

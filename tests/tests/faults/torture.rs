@@ -68,32 +68,16 @@ fn redis_on_a_volume_loses_nothing() {
 
 #[test]
 fn redis_in_containers_loses_nothing() {
-    if let Err(e) = Docker::ready() {
-        eprintln!("NOT TRIED: {e:#}");
-        return;
-    }
     torture(TestedEngine::RedisDocker, 189, 8, 7);
 }
 
 #[test]
 fn firebird_on_a_volume_loses_nothing() {
-    if !on_path("isql-fb") {
-        eprintln!("NOT TRIED: there is no Firebird here (package firebird3.0-server)");
-        return;
-    }
     torture(TestedEngine::Firebird, 290, 8, 7);
 }
 
 #[test]
 fn firebird_in_containers_loses_nothing() {
-    if !on_path("isql-fb") {
-        eprintln!("NOT TRIED: there is no Firebird here (package firebird3.0-server)");
-        return;
-    }
-    if let Err(e) = Docker::ready() {
-        eprintln!("NOT TRIED: {e:#}");
-        return;
-    }
     torture(TestedEngine::FirebirdDocker, 189, 8, 7);
 }
 
@@ -104,19 +88,11 @@ fn sqlite_on_a_volume_loses_nothing() {
 
 #[test]
 fn mariadb_on_a_volume_loses_nothing() {
-    if !on_path("mariadbd") {
-        eprintln!("NOT TRIED: there is no MariaDB here (package mariadb-server)");
-        return;
-    }
     torture(TestedEngine::MariadbVolume, 108, 8, 7);
 }
 
 #[test]
 fn sqlite_in_containers_loses_nothing() {
-    if let Err(e) = Docker::ready() {
-        eprintln!("NOT TRIED: {e:#}");
-        return;
-    }
     torture(TestedEngine::SqliteDocker, 189, 8, 7);
 }
 

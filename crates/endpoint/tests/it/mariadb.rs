@@ -33,14 +33,6 @@ fn command(name: &str) -> Command {
     c
 }
 
-fn is_installed() -> bool {
-    let found = Command::new("mariadbd").arg("--version").output().is_ok_and(|o| o.status.success());
-    if !found {
-        eprintln!("skipped: there is no mariadbd");
-    }
-    found
-}
-
 struct MariaDb {
     dir: tempfile::TempDir,
     server: Child,
@@ -183,9 +175,6 @@ impl MariaDbEnv {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
-    if !is_installed() {
-        return;
-    }
     let env = MariaDbEnv::start(None).await;
     // The connection waits until the database is up.
     let mut cli = Cli::start(env.port);
@@ -268,9 +257,6 @@ async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
 /// several round trips.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
-    if !is_installed() {
-        return;
-    }
     let (tls, _) = certificate();
     let env = MariaDbEnv::start(Some(tls)).await;
     let mut plain = Cli::start(env.port);
@@ -306,9 +292,6 @@ async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_asks_for_compression_continues_without_it() {
-    if !is_installed() {
-        return;
-    }
     for (tls, option) in [(None, "--skip-ssl"), (Some(certificate().0), "--ssl")] {
         let env = MariaDbEnv::start(tls).await;
         let mut cli = Cli::with(env.port, &[option, "--compress", "-uroot"]);
@@ -328,9 +311,6 @@ async fn a_client_that_asks_for_compression_continues_without_it() {
 /// the endpoint could follow it to the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_are_followed_with_all_that_can_be_agreed_on() {
-    if !is_installed() {
-        return;
-    }
     let env = MariaDbEnv::start(None).await;
     for (round, (deprecate_eof, extended)) in
         [(false, 0), (true, 0), (false, 0x14), (true, 0x14)].into_iter().enumerate()

@@ -2,7 +2,7 @@
 //! are installed, and shell scripts that behave as a test needs.
 
 use std::fs::{self, Permissions};
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,14 +31,14 @@ pub(crate) fn guard_command() -> GuardCommand {
 }
 
 fn placeholders(dir: &Path) -> Placeholders {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = crate::ports::free_port();
     fs::create_dir_all(dir.join("run")).unwrap();
     fs::create_dir_all(dir.join("log")).unwrap();
     Placeholders::new(dir, IpAddr::V4(Ipv4Addr::LOCALHOST), port, PASSWORD)
 }
 
-/// Resolves a table on top of a preset. `None`: the preset's program is not installed here.
-fn node(base: Option<&str>, table: &str) -> Option<Node> {
+/// Resolves a table on top of a preset.
+fn node(base: Option<&str>, table: &str) -> Node {
     let dir = tempfile::Builder::new().prefix("trine-any").tempdir_in("/var/tmp").unwrap();
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     let own = toml::from_str::<DatabaseTable>(table).unwrap().check().unwrap();
@@ -48,11 +48,7 @@ fn node(base: Option<&str>, table: &str) -> Option<Node> {
     };
     let database: DatabaseDescription = part.complete().unwrap();
     match database.resolve(placeholders(dir.path())) {
-        Ok(spec) => Some(Node { dir, spec }),
-        Err(e @ (EngineError::NoBinaries(_) | EngineError::Config(_))) if base.is_some() => {
-            eprintln!("not tried: {e}");
-            None
-        }
+        Ok(spec) => Node { dir, spec },
         Err(e) => panic!("{}", e.chain()),
     }
 }
@@ -103,7 +99,7 @@ fn row_statements(name: &str) -> (&'static [&'static str], &'static str) {
 
 /// Tests a database from its initial data to a restart after a kill.
 async fn check_lifecycle(name: &str) {
-    let Some(node) = node(Some(name), "") else { return };
+    let node = node(Some(name), "");
     let spec = &node.spec;
     bootstrap(spec).await;
     let instance = Instance::new(spec.clone(), guard_command());
@@ -159,11 +155,7 @@ async fn check_lifecycle(name: &str) {
 /// `postgres --single` ends with exit code 0 even if statements fail.
 #[tokio::test]
 async fn first_statements_that_fail_are_an_error() {
-    let Some(node) =
-        node(Some("postgres"), "files = { 'init.sql' = \"\"\"create role app logout;\n\n\"\"\" }")
-    else {
-        return;
-    };
+    let node = node(Some("postgres"), "files = { 'init.sql' = \"\"\"create role app logout;\n\n\"\"\" }");
     let e = node.spec.initialise().await.unwrap_err().to_string();
     assert!(e.contains("syntax error") || e.contains("unrecognized role option"), "{e}");
     assert_eq!(fs::read_dir(&node.spec.placeholders.data).unwrap().count(), 0);
@@ -196,7 +188,7 @@ async fn sqlite() {
 
 #[tokio::test]
 async fn redis_keeps_what_it_acknowledged_and_wants_its_password() {
-    let Some(node) = node(Some("redis"), "") else { return };
+    let node = node(Some("redis"), "");
     bootstrap(&node.spec).await;
     let instance = Instance::new(node.spec.clone(), guard_command());
     let say = async |text: String| {
@@ -241,7 +233,7 @@ async fn a_database_that_is_full_or_busy_lives() {
     for (name, args, full) in
         [("redis", redis, "max number of clients"), ("mariadb", mariadb, "Too many connections")]
     {
-        let Some(node) = node(Some(name), args) else { continue };
+        let node = node(Some(name), args);
         bootstrap(&node.spec).await;
         let instance = Instance::new(node.spec.clone(), guard_command());
         instance.start().await.map_err(|e| panic!("{}", e.chain())).unwrap();
@@ -271,7 +263,7 @@ fn user() -> &'static str {
 pub(crate) fn shell(script: &str, rest: &str) -> Node {
     let table =
         format!("command = \"sh\"\nargs = ['-c', '''{script}''', 'sh', '{{run}}']\n{}\n{rest}", user());
-    let node = node(None, &table).unwrap();
+    let node = node(None, &table);
     fs::create_dir(&node.spec.placeholders.data).unwrap();
     node
 }
@@ -319,18 +311,23 @@ async fn one_that_hangs_is_noticed_after_so_many_failures() {
 /// inherit that protection, because the database uses the memory.
 #[tokio::test]
 async fn the_database_has_an_oom_score_of_its_own() {
+    check_oom_scores(&[("300", "0"), ("1000", "1000")]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs CAP_SYS_RESOURCE, which even root lacks in most containers"]
+async fn the_database_of_a_protected_agent_is_not_protected() {
+    check_oom_scores(&[("-900", "0")]).await;
+}
+
+/// Each pair is the agent's score, and the score that the database must have.
+async fn check_oom_scores(scores: &[(&str, &str)]) {
     let score =
         |pid: u32| fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap().trim().to_owned();
     let node = shell("sleep 60", "ready = { command = ['true'] }");
     // The guard inherits the score from its parent: a shell that changes its own score.
     let script = "echo \"$0\" >/proc/self/oom_score_adj; exec \"$@\"";
-    for (of_agent, expected) in [("-900", "0"), ("300", "0"), ("1000", "1000")] {
-        let may =
-            Command::new("sh").args(["-ec", script, of_agent, "true"]).output().unwrap().status.success();
-        if !may {
-            eprintln!("not tried: {of_agent} is refused here");
-            continue;
-        }
+    for &(of_agent, expected) in scores {
         let args = ["-ec", script, of_agent, env!("CARGO_BIN_EXE_guard_for_tests")].map(Into::into).to_vec();
         let instance = Instance::new(node.spec.clone(), GuardCommand { program: "sh".into(), args });
         instance.start().await.unwrap();

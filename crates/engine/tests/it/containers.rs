@@ -1,5 +1,4 @@
-//! Tests databases in containers, on a plain directory. The tests need Docker, and print a message if there
-//! is none.
+//! Tests databases in containers, on a plain directory. The tests need Docker.
 
 use std::fs::{self, Permissions};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -31,15 +30,12 @@ struct Docker {
 }
 
 impl Docker {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/docker-for-tests.sh");
         let output = Command::new("bash").arg(script).output().unwrap();
         let said = String::from_utf8_lossy(&output.stdout);
-        if !output.status.success() {
-            eprintln!("NOT TRIED, there is no Docker here: {}", String::from_utf8_lossy(&output.stderr));
-            return None;
-        }
-        Some(Self { socket: said.trim().into() })
+        assert!(output.status.success(), "there is no Docker: {}", String::from_utf8_lossy(&output.stderr));
+        Self { socket: said.trim().into() }
     }
 
     fn command(&self, args: &[&str]) -> String {
@@ -49,15 +45,15 @@ impl Docker {
     }
 }
 
-fn node(base: Option<&str>, table: &str) -> Option<Node> {
-    let docker = Docker::start()?;
+fn node(base: Option<&str>, table: &str) -> Node {
+    let docker = Docker::start();
     let dir = tempfile::Builder::new().prefix("trine-box").tempdir_in("/var/tmp").unwrap();
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     for folder in ["run", "log", "data"] {
         fs::create_dir_all(dir.path().join(folder)).unwrap();
     }
     fs::set_permissions(dir.path().join("data"), Permissions::from_mode(0o777)).unwrap();
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = crate::ports::free_port();
     let table = if table.contains("socket =") {
         table.to_owned()
     } else {
@@ -69,7 +65,7 @@ fn node(base: Option<&str>, table: &str) -> Option<Node> {
         Placeholders::new(dir.path(), IpAddr::V4(Ipv4Addr::LOCALHOST), port, "abcDEF123abcDEF123")
             .with_names("tests", "n1");
     let spec = part.complete().unwrap().resolve(placeholders).map_err(|e| panic!("{}", e.chain())).unwrap();
-    Some(Node { _dir: dir, spec, docker })
+    Node { _dir: dir, spec, docker }
 }
 
 const REDIS: &str = "image = 'trine-tests/redis:1'\nuser = '999:999'\npull = 'never'";
@@ -109,7 +105,7 @@ impl Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_whole_life() {
-    let Some(node) = node(Some("redis"), REDIS) else { return };
+    let node = node(Some("redis"), REDIS);
     let began = BootClock.now();
     let instance = start_instance(&node).await;
     eprintln!("ready after {:?}", BootClock.now().since(began));
@@ -152,7 +148,7 @@ async fn a_whole_life() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_can_be_wrong_is_named() {
-    let Some(bad) = node(None, "image = 'trine-tests/none:1'\nport = 1\npull = 'never'") else { return };
+    let bad = node(None, "image = 'trine-tests/none:1'\nport = 1\npull = 'never'");
     let e = start_error(&bad).await;
     assert!(e.contains("trine-tests/none:1 is not on this machine") && e.contains("database.pull"), "{e}");
     let bad = node(None, "image = 'localhost:1/none:1'\nport = 1").unwrap();
@@ -182,7 +178,7 @@ async fn what_can_be_wrong_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_has_no_privileges_that_no_database_needs() {
-    let Some(node) = node(Some("redis"), REDIS) else { return };
+    let node = node(Some("redis"), REDIS);
     let instance = start_instance(&node).await;
     let format = "{{.HostConfig.SecurityOpt}} {{.HostConfig.CapDrop}} {{.HostConfig.ReadonlyRootfs}}";
     let said = node.docker.command(&["inspect", "-f", format, &node.id()]);
@@ -201,7 +197,7 @@ async fn limits_the_host_network_mounts_and_a_check_inside() {
          read_only = true\nready = {{ command = ['test', '-e', '/machine/hosts'] }}\n\
          env = {{ HERE = '{{data}}' }}"
     );
-    let Some(node) = node(Some("redis"), &table) else { return };
+    let node = node(Some("redis"), &table);
     let instance = start_instance(&node).await;
     node.spec.run_check(&node.spec.health.check).await.unwrap();
     let format = "{{.HostConfig.Memory}} {{.HostConfig.NanoCpus}} {{.HostConfig.RestartPolicy.Name}} \
@@ -258,7 +254,7 @@ fn slow_daemon_proxy(real: PathBuf, at: &Path) -> (Arc<AtomicBool>, Arc<AtomicBo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_that_the_daemon_gets_to_after_the_end_comes_to_nothing() {
-    let Some(docker) = Docker::start() else { return };
+    let docker = Docker::start();
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().join("sleepy.sock");
     let (asked, go_on) = slow_daemon_proxy(docker.socket.clone(), &at);
@@ -297,7 +293,7 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_ends_whoever_dies_or_is_frozen() {
     use rustix::process::Signal;
-    let Some(node) = node(Some("redis"), REDIS) else { return };
+    let node = node(Some("redis"), REDIS);
     for case in ["guard killed", "guard frozen", "holder frozen", "paused", "all killed"] {
         let instance = start_instance(&node).await;
         let (guard_pid, holder) = instance.pids().unwrap();
@@ -328,7 +324,7 @@ async fn it_ends_whoever_dies_or_is_frozen() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_dead_agent_left_is_found_and_others_are_not_touched() {
     use rustix::process::Signal;
-    let Some(node) = node(Some("redis"), REDIS) else { return };
+    let node = node(Some("redis"), REDIS);
     let other = self::node(Some("redis"), REDIS).unwrap();
     let (instance, neighbour) = (start_instance(&node).await, start_instance(&other).await);
     let id = node.id();

@@ -11,6 +11,7 @@ mod containers;
 mod logs;
 mod mysql;
 mod planted_links;
+mod ports;
 mod postgres;
 mod volume_copies;
 mod wait;

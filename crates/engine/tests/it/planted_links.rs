@@ -227,7 +227,7 @@ async fn postgres_agent_follows_no_planted_link() {
 }
 
 async fn check_mysql(dialect: Dialect) {
-    let Some(cluster) = mysql::node::Cluster::new(dialect) else { return };
+    let cluster = mysql::node::Cluster::new(dialect);
     let n1 = cluster.primary(cluster.config("n1")).await;
     let n2 = cluster.standby("n2", &n1).await;
     let history = n1.engine.history().await.unwrap();

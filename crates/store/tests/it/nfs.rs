@@ -38,9 +38,6 @@ fn files_at(step: u64) -> Files {
 
 #[tokio::test]
 async fn no_fault_of_nfs_loses_an_object_or_restores_a_wrong_state() {
-    if !FaultyFilesystem::can_mount() {
-        return println!("NOT TRIED: a mount needs /dev/fuse and root");
-    }
     let (filesystem, folder) = (FaultyFilesystem::default(), tempfile::tempdir().unwrap());
     let _mount = fuser::spawn_mount(filesystem.clone(), folder.path(), &fuser::Config::default()).unwrap();
     let bucket = folder.path().to_str().unwrap().parse::<StoreUrl>().unwrap().bucket().unwrap();

@@ -119,11 +119,7 @@ fn with_server(name: &str, url: &str) -> Option<StoreUrl> {
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/s3-for-tests.sh");
     let installed = Command::new("bash").arg(script).arg(name).output().unwrap();
-    if !installed.status.success() {
-        assert_eq!(installed.status.code(), Some(3), "{installed:?}");
-        println!("NOT TRIED: {}", String::from_utf8_lossy(&installed.stderr));
-        return None;
-    }
+    assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
     let dir = tempfile::tempdir().unwrap();
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
     let program = String::from_utf8(installed.stdout).unwrap();

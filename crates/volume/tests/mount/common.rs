@@ -167,22 +167,18 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Returns `None`, and prints a message, if nothing can be mounted here.
-    pub(crate) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Self {
         Self::with(&MountOptions::default())
     }
 
-    pub(crate) fn with(options: &MountOptions) -> Option<Self> {
-        if !can_mount() {
-            return None;
-        }
+    pub(crate) fn with(options: &MountOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         for name in ["mount", "plain"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
         let backend = Arc::new(Memory::default());
         let mount = Mount::open(backend.clone(), &dir.path().join("mount"), options).unwrap();
-        Some(Self { backend, mount, dir })
+        Self { backend, mount, dir }
     }
 
     pub(crate) fn volume(&self) -> PathBuf {
@@ -192,13 +188,4 @@ impl Pair {
     pub(crate) fn plain(&self) -> PathBuf {
         self.dir.path().join("plain")
     }
-}
-
-/// Whether this machine lets the tests mount. Prints a message if not.
-pub(crate) fn can_mount() -> bool {
-    let able = Path::new("/dev/fuse").exists() && rustix::process::geteuid().is_root();
-    if !able {
-        eprintln!("SKIPPED: nothing can be mounted here: it takes /dev/fuse, and root");
-    }
-    able
 }

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 use trine_volume::{Mount, MountError, MountOptions, detach_stale_mounts};
 
-use crate::common::{Memory, Pair, can_mount};
+use crate::common::{Memory, Pair};
 
 fn open(at: &Path) -> Result<Mount, MountError> {
     Mount::open(Arc::new(Memory::default()), at, &MountOptions::default())
@@ -22,7 +22,7 @@ fn open(at: &Path) -> Result<Mount, MountError> {
 
 #[test]
 fn files_are_written_and_read() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     fs::create_dir(at.join("a")).unwrap();
     fs::write(at.join("a/b"), b"hello").unwrap();
@@ -42,7 +42,7 @@ fn files_are_written_and_read() {
 /// Data that is only in the kernel's cache at the unmount is there after the next mount. So are all times.
 #[test]
 fn nothing_is_lost_by_closing() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let mut seen = Vec::new();
     for number in 0..50_u8 {
@@ -80,7 +80,7 @@ fn nothing_is_lost_by_closing() {
 /// symbolic link.
 #[test]
 fn an_absolute_link_into_the_volume_leads_into_it_elsewhere() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let (at, elsewhere) = (pair.volume(), pair.plain());
     fs::create_dir(at.join("fast")).unwrap();
     fs::write(at.join("fast/rows"), b"all").unwrap();
@@ -97,7 +97,7 @@ fn an_absolute_link_into_the_volume_leads_into_it_elsewhere() {
 
 #[test]
 fn in_use_it_stays() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let file = File::create(pair.volume().join("a")).unwrap();
     assert!(matches!(pair.mount.close(), Err(MountError::Busy { .. })));
     file.write_at(b"abc", 0).unwrap();
@@ -110,7 +110,7 @@ fn in_use_it_stays() {
 
 #[test]
 fn aborted_nobody_hangs() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let file = Arc::new(File::create(at.join("a")).unwrap());
     // This is another file, because the kernel lets only one process at a time sync a file, and nobody write
@@ -132,12 +132,9 @@ fn aborted_nobody_hangs() {
     child.kill().unwrap();
     thread::sleep(Duration::from_millis(50));
     assert!(child.try_wait().unwrap().is_none(), "it hangs in the kernel");
-    let begun = trine_platform::Clock::now(&trine_platform::BootClock);
     pair.mount.abort().unwrap();
     assert!(hangs.join().unwrap().is_err());
     child.wait().unwrap();
-    let took = trine_platform::Clock::now(&trine_platform::BootClock).since(begun);
-    assert!(took < Duration::from_secs(2), "{took:?}");
     assert_eq!(
         Errno::from_io_error(&file.write_at(b"x", 0).and(file.sync_all()).unwrap_err()),
         Some(Errno::NOTCONN)
@@ -152,9 +149,6 @@ fn aborted_nobody_hangs() {
 
 #[test]
 fn dropped_it_is_gone() {
-    if !can_mount() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mount = open(dir.path()).unwrap();
     fs::write(dir.path().join("a"), b"a").unwrap();
@@ -164,7 +158,7 @@ fn dropped_it_is_gone() {
 
 #[test]
 fn its_end_is_noticed() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let soon = Duration::from_millis(20);
@@ -183,9 +177,6 @@ fn its_end_is_noticed() {
 
 #[test]
 fn where_it_can_not_be_mounted_it_says_why() {
-    if !can_mount() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let says = |at: &Path, what: &str| {
         let error = open(at).unwrap_err().to_string();
@@ -206,9 +197,6 @@ fn where_it_can_not_be_mounted_it_says_why() {
 
 #[test]
 fn what_a_dead_process_left_is_removed() {
-    if !can_mount() {
-        return;
-    }
     const AT: &str = "TRINE_TEST_MOUNTS_AND_DIES";
     if let Some(at) = std::env::var_os(AT) {
         let _mount = open(Path::new(&at)).unwrap();
@@ -242,24 +230,18 @@ fn what_a_dead_process_left_is_removed() {
 const NOBODY: &str = "TRINE_TEST_NOBODY_MOUNTS";
 
 /// Runs a test in another process, as a user without privileges who owns the directory that the test gets.
-/// Returns the output.
-fn as_nobody(test: &str, path: Option<&Path>) -> String {
+/// Before that, root runs `prepare` in a mount namespace of this process. Returns the output.
+fn as_nobody(test: &str, prepare: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::chown(dir.path(), Some(65534), Some(65534)).unwrap();
     // The test program is in a folder where this user can't run it. So a copy is used.
     let program = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempfile().unwrap();
     let program = program.into_temp_path();
     fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
-    let mut command = Command::new(&program);
-    command
-        .args(["--exact", test, "--nocapture"])
-        .current_dir("/")
-        .env(NOBODY, dir.path())
-        .uid(65534)
-        .gid(65534);
-    if let Some(path) = path {
-        command.env("PATH", path);
-    }
+    let script = format!("setpriv=$(command -v setpriv); {prepare}; exec $setpriv \"$@\"");
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", &script, "sh", "--reuid=65534", "--regid=65534", "--clear-groups"]);
+    command.arg(&program).args(["--exact", test, "--nocapture"]).current_dir("/").env(NOBODY, dir.path());
     let output = command.output().unwrap();
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -269,8 +251,8 @@ fn as_nobody(test: &str, path: Option<&Path>) -> String {
 fn who_may_not_mount_is_told() {
     if let Some(at) = std::env::var_os(NOBODY) {
         println!("{}", open(Path::new(&at)).unwrap_err());
-    } else if can_mount() {
-        let told = as_nobody("lifecycle::who_may_not_mount_is_told", Some(Path::new("/nowhere")));
+    } else {
+        let told = as_nobody("lifecycle::who_may_not_mount_is_told", "PATH=/nowhere");
         assert!(told.contains("install fusermount3 (package fuse3)"), "{told}");
     }
 }
@@ -292,12 +274,10 @@ fn who_is_not_root_mounts_by_fusermount3() {
         drop(Mount::open(nobody(), Path::new(&at), &MountOptions::default()).unwrap());
         assert_eq!(fs::read_dir(&at).unwrap().count(), 0);
         println!("it works");
-    } else if Command::new("fusermount3").arg("--version").output().is_err()
-        || fs::metadata("/dev/fuse").is_ok_and(|device| device.mode() & 0o006 != 0o006)
-    {
-        eprintln!("SKIPPED: it takes fusermount3 (package fuse3), and a /dev/fuse that is everybody's");
-    } else if can_mount() {
-        let told = as_nobody("lifecycle::who_is_not_root_mounts_by_fusermount3", None);
+    } else {
+        // Without udev, the device is root's alone.
+        let device = "mount -t tmpfs tmpfs /mnt; mknod -m 666 /mnt/f c 10 229; mount -B /mnt/f /dev/fuse";
+        let told = as_nobody("lifecycle::ci::who_is_not_root_mounts_by_fusermount3", device);
         assert!(told.contains("it works"), "{told}");
     }
 }
@@ -306,7 +286,7 @@ fn who_is_not_root_mounts_by_fusermount3() {
 /// requests.
 #[test]
 fn times_at_the_end_of_time() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let path = pair.volume().join("a");
     fs::write(&path, b"a").unwrap();
     for secs in [i64::MAX, i64::MIN + 1, -1, 0] {

@@ -30,7 +30,7 @@ fn read(fd: &OwnedFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
 
 #[test]
 fn every_rename() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     const KINDS: [&str; 7] = ["file", "empty", "full", "link", "fifo", "missing", "twin"];
     fn make(rec: &Recorder, name: &str, kind: &str) {
         match kind {
@@ -90,7 +90,7 @@ fn every_rename() {
 
 #[test]
 fn names_and_links() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("names", &pair, |rec| {
         rec.file("a", b"abc");
         rec.dir("d");
@@ -182,7 +182,7 @@ fn names_and_links() {
 
 #[test]
 fn files_without_a_name() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("orphans", &pair, |rec| {
         rec.file("a", b"abc");
         rec.file("b", b"b");
@@ -254,7 +254,7 @@ fn files_without_a_name() {
 
 #[test]
 fn directories_are_read_whole_while_they_change() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume().join("many");
     fs::create_dir(&at).unwrap();
     for number in 0..2000 {

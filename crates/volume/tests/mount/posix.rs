@@ -33,7 +33,7 @@ fn read(fd: &OwnedFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
 
 #[test]
 fn opening() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("opening", &pair, |rec| {
         let fd = rec.open("a", NEW | OFlags::EXCL, 0o640).unwrap();
         rec.record("write", write(&fd, 0, b"hello"));
@@ -77,7 +77,7 @@ fn opening() {
 
 #[test]
 fn permissions_and_owners() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("permissions", &pair, |rec| {
         rec.file("a", b"abc");
         rec.dir("d");
@@ -138,7 +138,7 @@ fn permissions_and_owners() {
 
 #[test]
 fn other_users() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("others", &pair, |rec| {
         rec.file("secret", b"secret");
         fs::set_permissions(rec.path("secret"), fs::Permissions::from_mode(0o600)).unwrap();
@@ -198,7 +198,7 @@ fn other_users() {
 
 #[test]
 fn times() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("times", &pair, |rec| {
         const OMIT: i64 = 0x3fff_fffe;
         rec.file("a", b"abc");
@@ -262,7 +262,7 @@ fn times() {
 
 #[test]
 fn content() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("content", &pair, |rec| {
         let fd = rec.open("a", NEW, 0o600).unwrap();
         rec.record("write", write(&fd, 100_000, b"end"));
@@ -325,7 +325,7 @@ fn content() {
 
 #[test]
 fn extended_attributes() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("xattrs", &pair, |rec| {
         rec.file("a", b"a");
         rec.dir("d");
@@ -374,7 +374,7 @@ fn extended_attributes() {
 
 #[test]
 fn locks_and_programs() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     compare("locks", &pair, |rec| {
         rec.file("a", b"abc");
         let [one, two] = [(); 2].map(|()| rec.open("a", OFlags::RDWR, 0).unwrap());
@@ -401,7 +401,7 @@ fn locks_and_programs() {
 
 #[test]
 fn what_it_can_not_do_it_says() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let unnamed = rustix::fs::open(&at, OFlags::TMPFILE | OFlags::RDWR, mode(0o600));
     assert_eq!(unnamed.unwrap_err(), Errno::OPNOTSUPP);

@@ -73,7 +73,7 @@ fn step(rec: &mut Recorder, random: &mut ChaCha8Rng, open: &mut Vec<File>) {
 
 #[test]
 fn names() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     for seed in seeds(30) {
         compare(&format!("seed-{seed}"), &pair, |rec| {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -218,7 +218,7 @@ fn content() {
         let dirs = ["mount", "plain"].map(|name| Path::new(&top).join(name));
         return seeds(12).for_each(|seed| twins(&dirs, seed));
     }
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "random::content", "--nocapture"])
         .env(TWIN, pair.plain().parent().unwrap())

@@ -23,7 +23,7 @@ fn syncs<T>(backend: &Memory, call: impl FnOnce() -> T) -> u64 {
 
 #[test]
 fn each_way_to_sync_reaches_the_store() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let (at, backend) = (pair.volume(), &pair.backend);
     let path = at.join("a");
     let file = File::options().create_new(true).read(true).write(true).open(&path).unwrap();
@@ -70,7 +70,7 @@ fn each_way_to_sync_reaches_the_store() {
 /// and of block devices. So `syncfs` does not make data durable here.
 #[test]
 fn syncfs_only_hands_over() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let file = File::create(pair.volume().join("a")).unwrap();
     file.write_at(b"abc", 0).unwrap();
     pair.backend.ops();
@@ -82,7 +82,7 @@ fn syncfs_only_hands_over() {
 /// The kernel may still write back the times of a file that was just closed and removed.
 #[test]
 fn a_file_that_is_gone_fails_no_syncfs() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let top = File::open(&at).unwrap();
     for hold in [false, true] {
@@ -103,7 +103,7 @@ fn a_file_that_is_gone_fails_no_syncfs() {
 
 #[test]
 fn what_can_not_be_synced_is_an_error() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let file = File::create(at.join("a")).unwrap();
     file.write_at(b"abc", 0).unwrap();
@@ -120,7 +120,7 @@ fn what_can_not_be_synced_is_an_error() {
 /// space gets the error from the next sync.
 #[test]
 fn a_full_disk_is_reported() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     let file = File::create(at.join("a")).unwrap();
     rustix::fs::mkdir(at.join("d"), Mode::RWXU).unwrap();
@@ -148,7 +148,7 @@ fn a_full_disk_is_reported() {
 
 #[test]
 fn a_sync_that_hangs_holds_nothing_up() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     fs::write(at.join("read"), vec![1; 100_000]).unwrap();
     pair.backend.holds.store(true, Ordering::SeqCst);
@@ -179,7 +179,7 @@ fn a_sync_that_hangs_holds_nothing_up() {
 
 #[test]
 fn reads_that_hang_hold_nothing_up() {
-    let Some(pair) = Pair::new() else { return };
+    let pair = Pair::new();
     let at = pair.volume();
     for number in 0..8 {
         // Nothing of this file is in the kernel's cache.

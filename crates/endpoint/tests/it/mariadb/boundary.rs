@@ -1,6 +1,6 @@
 //! Tests what a real MariaDB makes of the packets of a hostile client.
 
-use super::{Cli, MariaDbEnv, command, is_installed};
+use super::{Cli, MariaDbEnv, command};
 use crate::common::{show, within};
 use crate::mysql::raw_client::Client;
 
@@ -13,9 +13,6 @@ async fn semi_sync_status(cli: &mut Cli, name: &str) -> String {
 /// The database takes the position in the request of a semi-synchronous replica as an acknowledgement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_for_the_log_acknowledges_no_commit() {
-    if !is_installed() {
-        return;
-    }
     let options =
         &["--log-bin=log", "--rpl-semi-sync-master-enabled", "--rpl-semi-sync-master-timeout=3600000"];
     let env = MariaDbEnv::with(None, options).await;
@@ -46,9 +43,6 @@ async fn a_request_for_the_log_acknowledges_no_commit() {
 /// With an expired password, the database prepares some statements, and answers long data with an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_error_for_long_data_is_not_the_answer_to_the_next_command() {
-    if !is_installed() {
-        return;
-    }
     let env = MariaDbEnv::start(None).await;
     let mut root = Client::login(env.port, false, 0).await;
     root.query("create user old@localhost password expire").await;
@@ -68,9 +62,6 @@ async fn an_error_for_long_data_is_not_the_answer_to_the_next_command() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_character_set_hides_an_account_of_the_cluster() {
     const ARMSCII8: u8 = 32;
-    if !is_installed() {
-        return;
-    }
     let env = MariaDbEnv::start(None).await;
     Client::login(env.port, false, 0).await.query("create user trine@localhost").await;
     let (_, answer) = Client::respond(env.port, 0, 0, ARMSCII8, b"\xfftrine\xff").await.packet().await;

@@ -63,7 +63,7 @@ async fn a_restored_backup_is_not_replaced(cluster: Cluster) {
 /// `innodb_directories`, a setting that is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_has_no_tables_elsewhere() {
-    let Some(cluster) = Cluster::new(Dialect::MySql) else { return };
+    let cluster = Cluster::new(Dialect::MySql);
     let primary = cluster.primary(cluster.config("n1")).await;
     let far = primary.config.dir.join("far");
     fs::create_dir(&far).unwrap();
@@ -79,7 +79,7 @@ async fn mysql_has_no_tables_elsewhere() {
 /// `lost+found` is a folder in the root directory of a file system. Only root can read it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folders_that_are_no_databases_and_tables_elsewhere() {
-    let Some(cluster) = Cluster::new(Dialect::MariaDb) else { return };
+    let cluster = Cluster::new(Dialect::MariaDb);
     let primary = cluster.primary(cluster.config("n1")).await;
     let data = primary.config.dir.join("data");
     let for_root = |name: &str| fs::DirBuilder::new().mode(0o700).create(data.join(name)).unwrap();

@@ -15,27 +15,21 @@ mod readers;
 mod settings;
 mod unreadable_logs;
 
-/// Makes two tests of each function: one on MariaDB and one on MySQL. Each test gets a cluster. If the
-/// database is not installed, the test prints a message and does nothing.
+/// Makes two tests of each function: one on MariaDB and one on MySQL. Each test gets a cluster. The label
+/// before the functions is the tier of their tests on MySQL: `on_both!(ci: a, b; soak: c)`.
 macro_rules! on_both {
-    ($($name:ident),+ $(,)?) => {
+    ($($tier:ident: $($name:ident),+ $(,)?);+) => {
         mod mariadb {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                if let Some(cluster) =
-                    $crate::mysql::node::Cluster::new(trine_engine::mysql::Dialect::MariaDb) {
-                    super::$name(cluster).await;
-                }
-            })+
+            $($($crate::mysql::on_both!(@test $name, super::$name, MariaDb);)+)+
         }
         mod mysql {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                if let Some(cluster) = $crate::mysql::node::Cluster::new(trine_engine::mysql::Dialect::MySql)
-                    {
-                    super::$name(cluster).await;
-                }
-            })+
+            $(mod $tier { $($crate::mysql::on_both!(@test $name, super::super::$name, MySql);)+ })+
+        }
+    };
+    (@test $name:ident, $body:path, $dialect:ident) => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $name() {
+            $body($crate::mysql::node::Cluster::new(trine_engine::mysql::Dialect::$dialect)).await;
         }
     };
 }

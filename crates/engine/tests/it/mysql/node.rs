@@ -81,20 +81,11 @@ pub(crate) struct Node {
 }
 
 impl Cluster {
-    /// `None`: the database is not installed here.
-    pub(crate) fn new(dialect: Dialect) -> Option<Self> {
+    pub(crate) fn new(dialect: Dialect) -> Self {
         crate::logs::start();
-        let server = match dialect {
-            Dialect::MariaDb => PathBuf::from("/usr/sbin/mariadbd"),
-            Dialect::MySql => mysql_folder().join("mysqld"),
-        };
-        if !server.is_file() {
-            eprintln!("NOT TRIED: there is no {}", server.display());
-            return None;
-        }
         let dir = tempfile::Builder::new().prefix("trine-e-").tempdir_in("/tmp").unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
-        Some(Self { dir, dialect, engines: Arc::default() })
+        Self { dir, dialect, engines: Arc::default() }
     }
 
     pub(crate) fn config(&self, name: &str) -> MysqlConfig {

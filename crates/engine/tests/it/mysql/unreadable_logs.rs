@@ -11,7 +11,7 @@ const UNREADABLE: &[u8] = b"not a log at all, but long enough for a header";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_log_stops_the_start_and_stays() {
-    let Some(cluster) = Cluster::new(Dialect::MariaDb) else { return };
+    let cluster = Cluster::new(Dialect::MariaDb);
     let node = cluster.primary(cluster.config("n1")).await;
     let data = node.config.dir.join("data");
     node.kill_and_wait().await;

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -20,6 +19,7 @@ use trine_engine::{
 use trine_platform::{BootClock, Clock};
 use trine_protocol::{Epoch, NodeName};
 
+use crate::ports::free_port;
 pub(crate) use crate::wait::wait_until;
 
 /// A certificate authority, and a folder for the nodes.
@@ -43,8 +43,6 @@ pub(crate) fn bin_dir() -> PathBuf {
     numbered.filter(|(_, bin)| bin.join("postgres").is_file()).max().expect("PostgreSQL is not installed").1
 }
 
-static PORT: AtomicU16 = AtomicU16::new(0);
-
 /// A bootstrapped copy with which all tests begin. It is kept in the target folder until the test program is
 /// built again.
 static TEMPLATE: tokio::sync::OnceCell<PathBuf> = tokio::sync::OnceCell::const_new();
@@ -56,6 +54,9 @@ async fn first_copy() -> PathBuf {
     let name = program.file_stem().unwrap().to_str().unwrap().split('-').next().unwrap().to_owned();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("first-copy-{name}"));
     let data = folder.join(built.to_string());
+    // Tests that begin at the same time wait for the one that makes the copy.
+    let lock = std::fs::File::create(folder.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
     if !data.exists() {
         let cluster = Cluster::new();
         let node = cluster.node("n0");
@@ -78,17 +79,6 @@ pub(crate) fn run(program: &str, args: &[&str]) -> String {
         "{program} {args:?}: {said} (these tests need root, for users and mounts)"
     );
     String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn free_port() -> u16 {
-    loop {
-        // Other test processes may run at the same time. Each process begins with another port.
-        let base = 26500 + u16::try_from(std::process::id() % 250).unwrap() * 16;
-        let port = base + PORT.fetch_add(1, Ordering::Relaxed);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 impl Cluster {

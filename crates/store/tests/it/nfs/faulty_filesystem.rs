@@ -72,10 +72,6 @@ impl Default for FaultyFilesystem {
 }
 
 impl FaultyFilesystem {
-    pub(super) fn can_mount() -> bool {
-        std::path::Path::new("/dev/fuse").exists() && std::fs::metadata("/proc/self").unwrap().uid() == 0
-    }
-
     pub(super) fn set_faulty(&self, is_faulty: bool) {
         self.state().random = is_faulty.then(|| StdRng::seed_from_u64(1));
     }

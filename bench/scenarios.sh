@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Runs the fault scenarios that measure something, one at a time, and prints each figure beside its aim.
+# Usage: scenarios.sh PROGRAM
+set -euo pipefail
+TRINE_BIN=$(realpath -e "$1")
+export TRINE_BIN
+cd "$(dirname "$0")/.."
+scenarios=(
+    disk_faults:: standby_lost_and_back consensus_leader_lost standby_database_restarted
+    standbys_restarted_one_after names_lead_to_the_primary redis_in_a_container_survives
+    primary_and_a_standby_lost_is_refused postgres_is_destroyed the_loss_of_all_machines
+)
+printf '| figure | measured | aim |\n|---|---:|---:|\n'
+TRINE_TEST_DIR=${TRINE_TEST_DIR:-/var/tmp/trine-tests} \
+    bash scripts/test.sh --tier soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'
