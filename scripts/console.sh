@@ -45,7 +45,7 @@ case "${1:-}" in
     bash scripts/install.sh console postgres
     if [ -z "${TRINE_BIN:-}" ]; then
         # The same build as in test.sh.
-        cargo build --workspace --all-targets
+        cargo build --workspace --bins --tests
         TRINE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/trine")
     fi
     ;;

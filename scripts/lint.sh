@@ -29,7 +29,8 @@ if select_new '*.py'; then
     "$venv/bin/pip" install --quiet --disable-pip-version-check -r scripts/lint/requirements.txt
     "$venv/bin/ruff" check --quiet --no-cache "${files[@]}" || failed=1
     [ ${#sources[@]} -eq 0 ] ||
-        "$venv/bin/mypy" --strict --follow-imports=silent --cache-dir="$venv/cache" "${sources[@]}" || failed=1
+        "$venv/bin/mypy" --strict --follow-imports=silent --cache-dir="$venv/cache" "${sources[@]}" ||
+        failed=1
 fi
 
 if select_new '*.'{js,mjs,cjs,jsx,ts,mts,cts,tsx} ':!crates/console/dist'; then

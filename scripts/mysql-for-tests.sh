@@ -3,30 +3,40 @@
 # the version and the folder. engine.bin_dir is the folder's bin/. The machine's own packages and apt's lists
 # stay unchanged.
 # Usage: mysql-for-tests.sh [FOLDER]    (default: /var/cache/trine-mysql)
+#        mysql-for-tests.sh --mariadb   (MariaDB 11 of Debian 13, in /var/cache/trine-mariadb-11)
 #
 # If the folder exists, the script only prints the two lines. To get a newer MySQL, remove the folder.
 #
-# Exit code 3: the suite can't be reached, or its packages do not work together at the moment. The tests on
-# MySQL then print NOT TRIED and pass.
+# Exit code 3: the suite can't be reached, or its packages do not work together at the moment.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
-unavailable() { printf 'unavailable: installing the MySQL of Debian sid has failed: %s\n' "$*" >&2; exit 3; }
+unavailable() { printf 'unavailable: %s of Debian %s: %s\n' "$server" "$suite" "$*" >&2; exit 3; }
 
-dir=$(realpath -m "${1:-/var/cache/trine-mysql}")
-programs=(mysqld mysql mysqladmin mysqldump mysqlbinlog)
-plugins=(semisync_source.so semisync_replica.so mysql_clone.so)
+if [ "${1:-}" = --mariadb ]; then
+    dir=/var/cache/trine-mariadb-11 suite=trixie
+    wanted=(mariadb-server mariadb-backup)
+    programs=(mariadbd mariadb mariadb-binlog mariadb-backup mbstream my_print_defaults resolveip)
+    plugins=()
+else
+    dir=$(realpath -m "${1:-/var/cache/trine-mysql}") suite=sid
+    wanted=(mysql-server-core mysql-client-core)
+    programs=(mysqld mysql mysqladmin mysqldump mysqlbinlog)
+    plugins=(semisync_source.so semisync_replica.so mysql_clone.so)
+fi
+server=${programs[0]}
 keys=/usr/share/keyrings/debian-archive-keyring.gpg
 
 present() {
     [ -f "$dir/version" ] || return 1
+    printf '%s\n%s\n' "$(cat "$dir/version")" "$dir"
+    [ "$server" = mysqld ] || return 0
     # quick/ has the same programs, but its mysqld creates empty data faster (mysqld-for-tests.sh).
     mkdir -p "$dir/quick" "$dir/made"
     chmod 1777 "$dir/made"
     ln -sf "$dir"/bin/* "$dir/quick/"
     rm "$dir/quick/mysqld"
     install -m 755 "$here/mysqld-for-tests.sh" "$dir/quick/mysqld"
-    printf '%s\n%s\n' "$(cat "$dir/version")" "$dir"
 }
 if present; then exit 0; fi
 for program in apt-get dpkg-deb flock; do
@@ -48,7 +58,7 @@ chmod 755 "$new"
 apt=$new/apt
 mkdir -p "$apt"/{lists,archives}/partial "$apt/none"
 : >"$apt/status"
-printf 'deb [signed-by=%s] http://deb.debian.org/debian sid main\n' "$keys" >"$apt/sources"
+printf 'deb [signed-by=%s] http://deb.debian.org/debian %s main\n' "$keys" "$suite" >"$apt/sources"
 # Signatures are checked, but not their expiry (Check-Valid-Until): some mirrors are out of date at times. For
 # a test, an old version is good enough.
 cat >"$apt/conf" <<END
@@ -76,7 +86,7 @@ run() { "$@" >"$new/log" 2>&1; }
 why() { grep -aE '^(E|W|dpkg-deb: error):' "$new/log" | sort | head -n 1 || true; }
 
 run timeout 300 apt-get -q update -o APT::Update::Error-Mode=any || unavailable "$(why)"
-run apt-get -q -s install mysql-server-core mysql-client-core patchelf ||
+run apt-get -q -s install "${wanted[@]}" patchelf ||
     unavailable "the dependencies of its packages are not available: $(why)"
 # Only scripts that no test runs need Perl.
 mapfile -t packages < <(awk '$1 == "Inst" && $2 !~ /^(perl|libperl|libgdbm|libdb5)/ { print $2 }' "$new/log")
@@ -102,10 +112,16 @@ for program in "${programs[@]}"; do
         --set-rpath "$dir/$libraries" --output "$new/bin/$program" "$new/$found" ||
         unavailable "patchelf: $(tail -n 1 "$new/log")"
 done
+if [ "$server" = mariadbd ]; then
+    ln -s bin "$new/sbin"
+    # This script would otherwise run the machine's own server.
+    sed "s,^basedir=.*,basedir=$dir," "$new/usr/bin/mariadb-install-db" |
+        install -m 755 /dev/stdin "$new/bin/mariadb-install-db"
+fi
 for plugin in "${plugins[@]}"; do
     [ -f "$new/usr/lib/mysql/plugin/$plugin" ] || unavailable "its packages have no $plugin"
 done
-version=$(with_loader "$new/bin/mysqld" --no-defaults --version 2>"$new/log") ||
+version=$(with_loader "$new/bin/$server" --no-defaults --version 2>"$new/log") ||
     unavailable "the server does not run: $(tail -n 1 "$new/log")"
 version=${version##*Ver }
 printf '%s\n' "${version%% *}" >"$new/version"

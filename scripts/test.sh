@@ -1,66 +1,54 @@
 #!/usr/bin/env bash
-# Runs all checks and tests: formatting, clippy, the crates' own tests, then faults on real processes.
-# The arguments select fault tests by name.
+# Installs what the tests of a tier need, runs them, and names the most expensive ones.
+# Usage: test.sh [--tier ci|soak] [ARGUMENTS OF NEXTEST, such as parts of the tests' names]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
+tier=default
+if [ "${1:-}" = --tier ]; then
+    tier=${2:-}
+    shift
+    [[ $tier =~ ^(ci|soak)$ ]] || { echo "error: --tier is ci or soak" >&2; exit 2; }
+    shift
+fi
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 bash scripts/install.sh tests
-# Only Debian's unstable suite has MySQL. The suite changes, and some networks can't reach it.
-if ! mysql=$(bash scripts/mysql-for-tests.sh); then
-    say "NO MYSQL HERE: the tests on MySQL print NOT TRIED"
-else
-    printf 'MySQL for the tests: %s\n' "$(head -n 1 <<<"$mysql")"
-fi
-
-if ! bash scripts/patroni-for-tests.sh; then
-    say "NO HAPROXY.CFG OF PATRONI HERE: the test with HAProxy prints NOT TRIED"
-fi
-
-if ! bash scripts/s3-for-tests.sh; then
-    say "NO S3 SERVER HERE: the test with S3 prints NOT TRIED"
-fi
-
-for server in localbucket s3rver azurite; do
-    bash scripts/s3-for-tests.sh "$server" ||
-        say "NO ${server^^} HERE: the store's tests with it print NOT TRIED"
-done
-
-if [ "${NEXTEST_PROFILE:-}" = soak ]; then
-    # The upgrade test starts with this version.
-    bash scripts/previous-version.sh --build
-    # The number of simulated clusters for each kind of database.
-    export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}
-fi
-
-say "Formatting, names and dependencies"
-cargo fmt --all --check
-bash scripts/check-style.sh
-bash scripts/check-dependencies.sh
-say "Clippy"
-cargo clippy --workspace --all-targets -- -D warnings
+cargo nextest --version >/dev/null 2>&1 || cargo install --locked --debug cargo-nextest@0.9.143
 say "Building"
-# With `--bins`, cargo leaves out the features that only tests use, and the tests compile everything again.
-cargo build --workspace --all-targets
+# Always name the whole workspace: with `-p`, cargo chooses other features and builds dependencies again.
+cargo build --workspace --bins --tests
 
-# Always name the whole workspace, and select tests by expressions: with `-p`, cargo chooses other features
-# and builds dependencies again. After a failure, the other tests still run.
-failed=0
-if cargo nextest --version >/dev/null 2>&1; then
-    # Tests with databases mostly wait, so three of them fit on two processors.
-    at_once=${TRINE_TESTS_AT_ONCE:-3}
-    say "The crates' own tests"
-    cargo nextest run --workspace -E 'not package(trine-tests)' "-j$(($(nproc) + 1))" --no-fail-fast ||
-        failed=1
-    say "Faults on real processes, $at_once at a time"
-    bash scripts/as-root.sh cargo nextest run --workspace -E 'package(trine-tests)' "-j$at_once" \
-        --no-fail-fast "$@" || failed=1
-else
-    say "The crates' own tests"
-    cargo test --workspace --exclude trine-tests --no-fail-fast || failed=1
-    say "Faults on real processes, one after the other"
-    bash scripts/as-root.sh cargo test -p trine-tests --no-fail-fast "$@" -- --test-threads=1 || failed=1
+if [ "$tier" != default ]; then
+    say "Installing other servers and versions"
+    bash scripts/install.sh ci
+    bash scripts/mysql-for-tests.sh
+    bash scripts/mysql-for-tests.sh --mariadb
+    for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
+    bash scripts/patroni-for-tests.sh
+    for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
+    bash scripts/previous-version.sh --build
+    trap 'bash scripts/docker-for-tests.sh down' EXIT
 fi
-# Stop the Docker daemon, if the tests have started one.
-bash scripts/docker-for-tests.sh down || true
+# The number of simulated clusters for each kind of database.
+if [ "$tier" = soak ]; then export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}; fi
+
+# A test fails if the machine lacks something. Only a person's `make test` leaves such tests out instead,
+# and nextest counts them as skipped.
+if [ "$tier" = default ] && [ -z "${CI:-}" ] && [ ! -w /dev/fuse ]; then
+    say "SKIPPED: the tests that mount a volume, because this user can't open /dev/fuse"
+    set -- -E 'not (binary(mount) or (kind(test) and test(/^volume/)))' "$@"
+fi
+
+export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
+printf 'wall\tcpu\tset-up\tpackage\ttest\n' >"$TRINE_TEST_TIMES"
+host=$(rustc -vV | sed -n 's/^host: //p')
+say "Testing"
+failed=0
+NEXTEST_TEST_THREADS=${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 2))} \
+    bash scripts/as-root.sh cargo nextest run --workspace --profile "$tier" \
+    --config "target.$host.runner=['$target/debug/trine-timed']" "$@" || failed=1
+say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"
+head -n 1 "$TRINE_TEST_TIMES"
+tail -n +2 "$TRINE_TEST_TIMES" | sort -rnk 2 | sed -n 1,10p
 exit "$failed"

@@ -24,26 +24,25 @@ macro_rules! searches {
         $(
             #[test]
             fn $test() {
-                finds_nothing($name);
+                crate::finds_nothing($name);
             }
         )*
 
-        #[test]
-        fn every_search_is_a_test() {
-            let tested = [$($name),*];
-            for Scope { name, .. } in SCOPES {
-                assert!(tested.contains(name), "{name:?} is not tested");
-            }
-        }
+        pub(crate) const TESTED: &[&str] = &[$($name),*];
     };
+}
+
+#[test]
+fn every_search_is_a_test() {
+    for Scope { name, .. } in SCOPES {
+        assert!([TESTED, soak::TESTED].concat().contains(name), "{name:?} is not tested");
+    }
 }
 
 searches! {
     failovers: "failovers";
-    left_out: "left out";
     crash: "crash";
     processes: "processes";
-    rule: "rule";
     loss: "loss";
     torn: "torn";
     wiped: "wiped";
@@ -51,7 +50,6 @@ searches! {
     rebuild: "rebuild";
     atomic_rewind: "atomic rewind";
     switchover: "switchover";
-    gamble: "gamble";
     choice: "choice";
     available: "available";
     five: "five";
@@ -59,7 +57,15 @@ searches! {
     lease_fast_holder: "lease, fast holder";
     lease_one_fast_voter: "lease, one fast voter";
     lease_one_node: "lease, one node";
-    recovery_after_a_crash: "recovery, crash";
     recovery_after_a_loss: "recovery, loss";
     recovery_on_a_volume: "recovery, volume";
+}
+
+mod soak {
+    searches! {
+        left_out: "left out";
+        rule: "rule";
+        gamble: "gamble";
+        recovery_after_a_crash: "recovery, crash";
+    }
 }

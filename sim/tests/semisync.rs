@@ -58,18 +58,6 @@ fn acknowledgements_of_whom_the_rule_does_not_name_are_noticed() {
     }
 }
 
-/// The standbys come back first, and one of them leads. Applied records are on a standby's disk, so the
-/// standbys must apply slowly.
-#[test]
-fn standbys_that_acknowledge_what_is_not_on_disk_are_noticed() {
-    let steps = [
-        step(300, 4000, Fault::SlowReplay(TargetNode::Node(1))),
-        step(300, 4000, Fault::SlowReplay(TargetNode::Node(2))),
-        step(1500, 200, Fault::AllOff(TargetNode::Primary, 6000)),
-    ];
-    assert_both_notice(InjectedBug::ConfirmsUnsynced, &steps);
-}
-
 /// The primary serves until its lease runs out, and a sealed standby still receives its log.
 #[test]
 fn a_seal_whose_receiver_goes_on_is_noticed() {
@@ -202,5 +190,21 @@ fn a_copy_does_not_wait_for_commits_that_wait_for_it() {
                 );
             }
         }
+    }
+}
+
+mod soak {
+    use super::*;
+
+    /// The standbys come back first, and one of them leads. Applied records are on a standby's disk, so the
+    /// standbys must apply slowly.
+    #[test]
+    fn standbys_that_acknowledge_what_is_not_on_disk_are_noticed() {
+        let steps = [
+            step(300, 4000, Fault::SlowReplay(TargetNode::Node(1))),
+            step(300, 4000, Fault::SlowReplay(TargetNode::Node(2))),
+            step(1500, 200, Fault::AllOff(TargetNode::Primary, 6000)),
+        ];
+        assert_both_notice(InjectedBug::ConfirmsUnsynced, &steps);
     }
 }

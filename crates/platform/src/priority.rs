@@ -110,14 +110,22 @@ mod tests {
         (stat(38), stat(16))
     }
 
-    #[test]
-    fn a_heartbeat_comes_before_decisions() {
-        let [heartbeat, control] = [ThreadPriority::Heartbeat, ThreadPriority::Control].map(|priority| {
-            let rank = move || (set_thread_priority(priority), stat(37).parse::<i32>().unwrap());
-            std::thread::spawn(rank).join().unwrap()
-        });
-        assert_eq!(heartbeat.0, GrantedPriority::RealTime, "this needs the right to real-time priorities");
-        assert!(heartbeat.1 > control.1, "{heartbeat:?}, {control:?}");
+    mod ci {
+        use super::*;
+
+        #[test]
+        fn a_heartbeat_comes_before_decisions() {
+            let [heartbeat, control] = [ThreadPriority::Heartbeat, ThreadPriority::Control].map(|priority| {
+                let rank = move || (set_thread_priority(priority), stat(37).parse::<i32>().unwrap());
+                std::thread::spawn(rank).join().unwrap()
+            });
+            assert_eq!(
+                heartbeat.0,
+                GrantedPriority::RealTime,
+                "this needs the right to real-time priorities"
+            );
+            assert!(heartbeat.1 > control.1, "{heartbeat:?}, {control:?}");
+        }
     }
 
     #[test]

@@ -14,17 +14,19 @@ use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, on_bot
 const SOON: Duration = Duration::from_secs(30);
 
 on_both!(
-    database_killed_under_load,
-    node_lost_under_load,
-    database_and_agent_frozen_and_thawed_after_the_failover,
-    primary_isolated_acknowledges_nothing,
-    writes_go_on_with_one_standby_and_wait_without,
-    a_candidate_that_lags_applies_what_it_has_first,
-    what_was_received_and_not_applied_survives_the_end_of_every_database,
-    switchover_to_each_node_in_turn,
-    switchover_with_a_transaction_left_open,
-    primary_and_a_standby_lost_together_is_refused,
-    standbys_restarted_one_after_the_other,
+    ci:
+        node_lost_under_load;
+    soak:
+        database_killed_under_load,
+        database_and_agent_frozen_and_thawed_after_the_failover,
+        primary_isolated_acknowledges_nothing,
+        writes_go_on_with_one_standby_and_wait_without,
+        a_candidate_that_lags_applies_what_it_has_first,
+        what_was_received_and_not_applied_survives_the_end_of_every_database,
+        switchover_to_each_node_in_turn,
+        switchover_with_a_transaction_left_open,
+        primary_and_a_standby_lost_together_is_refused,
+        standbys_restarted_one_after_the_other,
 );
 
 fn primary(s: &Scenario) -> Result<(String, StatusOutput)> {

@@ -177,11 +177,6 @@ async fn mariadb() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn firebird() {
-    check_lifecycle("firebird").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sqlite() {
     check_lifecycle("sqlite").await;
 }
@@ -428,4 +423,13 @@ async fn what_must_not_outlive_a_process_is_removed_before_each_start() {
     assert_eq!(text, format!("p={}", node.spec.placeholders.port));
     instance.kill();
     wait_stopped(&instance).await;
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn firebird() {
+        check_lifecycle("firebird").await;
+    }
 }

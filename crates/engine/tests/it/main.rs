@@ -7,10 +7,8 @@
 )]
 
 mod any_database;
-mod containers;
+mod ci;
 mod logs;
-mod mysql;
-mod planted_links;
 mod ports;
 mod postgres;
 mod volume_copies;

@@ -4,6 +4,7 @@
 
 mod access;
 mod backups;
+mod ci;
 mod copies;
 mod damage;
 mod fixture;
@@ -11,10 +12,8 @@ mod holds;
 mod joining;
 mod log;
 mod memory_bucket;
-mod nfs;
 mod opening;
 mod resuming;
 mod retention;
-mod servers;
 mod simulation;
 mod transactions;

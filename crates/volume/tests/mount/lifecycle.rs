@@ -257,31 +257,6 @@ fn who_may_not_mount_is_told() {
     }
 }
 
-#[test]
-fn who_is_not_root_mounts_by_fusermount3() {
-    if let Some(at) = std::env::var_os(NOBODY) {
-        let path = Path::new(&at).join("a");
-        let nobody = || Arc::new(Memory::of(65534));
-        let mount = Mount::open(nobody(), Path::new(&at), &MountOptions::default()).unwrap();
-        let file = File::create(&path).unwrap();
-        file.write_at(b"abc", 0).unwrap();
-        file.sync_all().unwrap();
-        assert!(matches!(mount.close(), Err(MountError::Busy { .. })));
-        drop(file);
-        assert_eq!(fs::read(&path).unwrap(), b"abc");
-        mount.close().unwrap();
-        assert!(!path.exists());
-        drop(Mount::open(nobody(), Path::new(&at), &MountOptions::default()).unwrap());
-        assert_eq!(fs::read_dir(&at).unwrap().count(), 0);
-        println!("it works");
-    } else {
-        // Without udev, the device is root's alone.
-        let device = "mount -t tmpfs tmpfs /mnt; mknod -m 666 /mnt/f c 10 229; mount -B /mnt/f /dev/fuse";
-        let told = as_nobody("lifecycle::ci::who_is_not_root_mounts_by_fusermount3", device);
-        assert!(told.contains("it works"), "{told}");
-    }
-}
-
 /// fuser 0.18 panics on the latest time that a file can have. This panic ends one of the threads that take
 /// requests.
 #[test]
@@ -294,5 +269,34 @@ fn times_at_the_end_of_time() {
         let times = Timestamps { last_access: time, last_modification: time };
         rustix::fs::utimensat(CWD, &path, &times, AtFlags::empty()).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().mtime(), secs);
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn who_is_not_root_mounts_by_fusermount3() {
+        if let Some(at) = std::env::var_os(NOBODY) {
+            let path = Path::new(&at).join("a");
+            let nobody = || Arc::new(Memory::of(65534));
+            let mount = Mount::open(nobody(), Path::new(&at), &MountOptions::default()).unwrap();
+            let file = File::create(&path).unwrap();
+            file.write_at(b"abc", 0).unwrap();
+            file.sync_all().unwrap();
+            assert!(matches!(mount.close(), Err(MountError::Busy { .. })));
+            drop(file);
+            assert_eq!(fs::read(&path).unwrap(), b"abc");
+            mount.close().unwrap();
+            assert!(!path.exists());
+            drop(Mount::open(nobody(), Path::new(&at), &MountOptions::default()).unwrap());
+            assert_eq!(fs::read_dir(&at).unwrap().count(), 0);
+            println!("it works");
+        } else {
+            // Without udev, the device is root's alone.
+            let device = "mount -t tmpfs tmpfs /mnt; mknod -m 666 /mnt/f c 10 229; mount -B /mnt/f /dev/fuse";
+            let told = as_nobody("lifecycle::ci::who_is_not_root_mounts_by_fusermount3", device);
+            assert!(told.contains("it works"), "{told}");
+        }
     }
 }

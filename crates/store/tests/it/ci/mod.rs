@@ -1,0 +1,4 @@
+//! The tests that `.ci/run` adds to `make test`.
+
+mod nfs;
+mod servers;

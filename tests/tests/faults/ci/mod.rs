@@ -1,0 +1,36 @@
+//! The tests that `.ci/run` adds to `make test`.
+
+mod addresses;
+mod adopt;
+mod alarms;
+mod availability;
+mod bad_input;
+mod clone;
+mod containers;
+mod copies;
+mod database_versions;
+mod disk_faults;
+mod dns;
+mod doctor;
+mod drill;
+mod instance;
+mod load_balancer;
+mod monitoring;
+mod notifications;
+mod replica;
+mod replica_routing;
+mod replica_volume;
+pub(crate) mod restore;
+mod semisync_adopt;
+mod semisync_repairs;
+mod service;
+mod solo;
+mod store_backups;
+mod store_copies;
+mod store_mysql;
+mod store_verification;
+mod store_volume;
+mod survivor;
+mod torture;
+mod volume_disks;
+mod volume_verify;

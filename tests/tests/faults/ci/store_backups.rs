@@ -1,0 +1,98 @@
+//! Base backups of PostgreSQL that meet a switchover, or a damaged page.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use rustix::process::Signal;
+use serde_json::Value;
+use trine_tests::machine_lock::lock_machine;
+use trine_tests::scenario::wait_event;
+use trine_tests::store::{TestStore, wait_restorable};
+use trine_tests::{Cluster, Options, process, wait_for, wait_until};
+
+const SOON: Duration = Duration::from_secs(60);
+
+fn backups(store: &TestStore, cluster: &Cluster) -> Result<Vec<Value>> {
+    store.json(cluster, &["backup", "list"])?["backups"].as_array().cloned().context("no backups")
+}
+
+#[test]
+fn a_damaged_page_is_an_alarm_and_restores_avoid_its_backup() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("pages")?;
+    let cluster = Cluster::up("store-pages", &store.options(Options::local()))?;
+    wait_restorable(&cluster).with_context(|| cluster.describe())?;
+    let (primary, node) = (cluster.primary()?, cluster.status()?.standbys().pop().context("no standby")?);
+    let sql = cluster.sql(&primary, "app")?;
+    sql.value("create table t with (autovacuum_enabled = off) as select generate_series(1, 1000) as n")?;
+    let path = sql.value("select pg_relation_filepath('t')")?;
+    let written = sql.value("checkpoint; select pg_current_wal_flush_lsn()")?;
+    let standby = cluster.sql(&node, "app")?;
+    let has_applied = format!("select pg_last_wal_replay_lsn() >= '{written}'");
+    wait_until("the standby to apply the checkpoint", SOON, || Ok(standby.value(&has_applied)? == "t"))?;
+    standby.value("checkpoint")?;
+
+    let file = File::options().read(true).write(true).open(cluster.node(&node).data().join(&path))?;
+    let (mut intact, at) = ([0; 100], 3 * 8192 - 100);
+    file.read_exact_at(&mut intact, at)?;
+    file.write_all_at(&[0xAB; 100], at)?;
+    let damage = format!("block 2 of {path} has a wrong checksum");
+    let refused = cluster.trine(&["backup", "--node", &node])?;
+    let said = String::from_utf8_lossy(&refused.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(!refused.status.success() && said.contains(&damage), "{said}");
+    let all = backups(&store, &cluster)?;
+    ensure!(all.iter().map(|backup| backup["damage"].as_str()).eq([None, Some(damage.as_str())]), "{all:?}");
+    wait_event(&cluster, &[&damage], SOON)?;
+    cluster.wait_status("the damage to be a problem", SOON, |status| status.health == "degraded")?;
+    ensure!(store.restored_value(&cluster, "latest", "select sum(n) from t")? == "500500");
+
+    file.write_all_at(&intact, at)?;
+    cluster.trine_ok(&["backup", "--node", &node])?;
+    cluster.wait_healthy().map(drop)
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn a_base_backup_resumes_after_a_switchover() -> Result<()> {
+        let _lock = lock_machine()?;
+        let store = TestStore::create("switch")?;
+        let cluster =
+            Cluster::up("store-switch", &store.options(Options::local()).set("store.backup_mb_s=12"))?;
+        wait_restorable(&cluster).with_context(|| cluster.describe())?;
+        let before = cluster.status()?;
+        let [node, successor] = &before.standbys()[..] else { return Err(anyhow!("no two standbys")) };
+
+        std::thread::scope(|scope| {
+            let backup = scope.spawn(|| cluster.trine_ok(&["backup", "--name", "resumed", "--node", node]));
+            // While its session is stopped, the backup reads the files, but can't end.
+            let reading = "select max(pid) from pg_stat_activity \
+                where state = 'idle' and query like '%segment_size%data_checksums%'";
+            let sql = cluster.sql(node, "postgres")?;
+            let session =
+                wait_for("the session of the backup", SOON, || Ok(sql.value(reading)?.parse().ok()))?;
+            process::signal(session, Signal::STOP)?;
+            let switched = cluster.trine_ok(&["switchover", "--to", successor]).and_then(|_| {
+                cluster
+                    .sql(successor, "app")?
+                    .value("create table later as select 'after the switchover' as note")
+            });
+            // The session is gone if the database has restarted.
+            let _ = process::signal(session, Signal::CONT);
+            switched.and(backup.join().map_err(|_| anyhow!("the thread has panicked"))?)
+        })?;
+
+        ensure!(cluster.node(node).agent_log().contains("waits to resume"), "the backup was not interrupted");
+        let all = backups(&store, &cluster)?;
+        let stored =
+            |backup: Option<&Value>| backup.and_then(|b| b["stored_bytes"].as_u64()).context("no backup");
+        let (first, resumed) = (stored(all.first())?, stored(all.iter().find(|b| b["name"] == "resumed"))?);
+        ensure!(resumed < first * 3 / 2, "the blocks were stored twice: {resumed} bytes, not {first}");
+        store.json(&cluster, &["backup", "verify"])?;
+        ensure!(store.restored_value(&cluster, "name:resumed", "table later")? == "after the switchover");
+        Ok(())
+    }
+}

@@ -1,0 +1,178 @@
+//! Backups and restores of real clusters of MariaDB and MySQL.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::scenario::wait_event;
+use trine_tests::store::{TestStore, store_status, verify_deep, wait_restorable};
+use trine_tests::{Cluster, Options, WriterOptions, checks, on_both, scenario_on, wait_until};
+
+const SOON: Duration = Duration::from_secs(60);
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const STEPS: &str = "select group_concat(step order by step) from app.steps";
+const LARGE: &str = "select concat(count(*), ' ', sum(crc32(bytes))) from app.large";
+
+on_both!(soak: each_time_is_restored_and_the_new_cluster_goes_on);
+
+fn on_primary(cluster: &Cluster, statements: &[&str]) -> Result<String> {
+    let session = NodeSession::of(cluster, &cluster.primary()?)?;
+    statements.iter().try_fold(String::new(), |_, statement| session.value(statement))
+}
+
+fn add_step(cluster: &Cluster, step: &str) -> Result<()> {
+    let create = "create table if not exists app.steps (step char(1) primary key)";
+    on_primary(cluster, &[create, &format!("insert into app.steps (step) values ('{step}')")]).map(drop)
+}
+
+fn shipper(cluster: &Cluster) -> Result<String> {
+    Ok(store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned())
+}
+
+fn windows(store: &TestStore, cluster: &Cluster) -> Result<Vec<Value>> {
+    store.json(cluster, &["backup", "list"])?["restorable"].as_array().cloned().context("no list")
+}
+
+/// Restores `target` into the first node of a new cluster, and starts this node.
+fn restore(
+    store: &TestStore,
+    old: &Cluster,
+    target: &str,
+    options: &Options,
+) -> Result<(Cluster, NodeSession)> {
+    let new = Cluster::create("restored", options)?;
+    new.init(options)?;
+    store.json(old, &["restore", "--to", target, "--config", &new.config("n1").to_string_lossy()])?;
+    NODES.iter().try_for_each(|node| new.start_node(node))?;
+    new.wait_healthy().with_context(|| new.describe())?;
+    let session = NodeSession::of(&new, &new.primary()?)?;
+    Ok((new, session))
+}
+
+fn each_time_is_restored_and_the_new_cluster_goes_on(database: TestDatabase) {
+    let store = TestStore::create(&format!("{database:?}")).unwrap();
+    scenario_on(database, "store", store.options(Options::local()), |s| {
+        let cluster = &s.cluster;
+        // The first base backup is of an idle cluster. So a restore replays all that follows.
+        wait_restorable(cluster)?;
+        let options = WriterOptions { dsn: cluster.writers()?, ..WriterOptions::default() };
+        let written = format!("select number from app.{}", options.table);
+        let writer = s.writer_with(options)?;
+        add_step(cluster, "a")?;
+        let large = on_primary(
+            cluster,
+            &[
+                "create table app.large (id int primary key, bytes longblob)",
+                "insert into app.large select n, repeat(sha2(n, 256), 50000) from \
+                 (select 1 n union select 2 union select 3) numbers",
+                "create user reports@'%' identified by 'secret'",
+                "create event app.nightly on schedule every 1 day do select 1",
+                "flush binary logs",
+                LARGE,
+            ],
+        )?;
+        let xa = ["xa start 'x'", "insert into app.steps values ('x')", "xa end 'x'", "xa prepare 'x'"];
+        on_primary(cluster, &[&xa[..], &["xa commit 'x'", "alter table app.steps add note int"]].concat())?;
+
+        // The primary is lost before its last commit is in the store.
+        add_step(cluster, "b")?;
+        let (before, lost) = (cluster.status()?, cluster.primary()?);
+        cluster.kill_node(&lost)?;
+        cluster.wait_new_primary(before.epoch)?;
+        cluster.start_node(&lost)?;
+        cluster.wait_healthy()?;
+        wait_restorable(cluster)?;
+
+        // Another node goes on when the shipper is lost.
+        let lost = Some(shipper(cluster)?).filter(|node| cluster.primary().is_ok_and(|p| p != *node));
+        let lost = lost.or(cluster.status()?.standbys().pop()).context("no standby")?;
+        cluster.kill_node(&lost)?;
+        add_step(cluster, "c")?;
+        wait_restorable(cluster)?;
+        cluster.start_node(&lost)?;
+        let acknowledged = writer.stop()?.acked_ids();
+        let rows = |session: &NodeSession| -> Result<BTreeSet<i64>> {
+            session.rows(&written)?.iter().flatten().map(|number| Ok(number.parse()?)).collect()
+        };
+        let (time, expected) =
+            (wait_restorable(cluster)?, rows(&NodeSession::of(cluster, &cluster.primary()?)?)?);
+        ensure!(expected.is_superset(&acknowledged));
+        on_primary(cluster, &["drop table app.steps"])?;
+        wait_restorable(cluster)?;
+        ensure!(windows(&store, cluster)?.len() == 1, "a gap");
+        store.json(cluster, &["backup", "verify"])?;
+        ensure!(verify_deep(cluster)?["checks"] == serde_json::json!(["check table"]));
+
+        let (new, session) =
+            restore(&store, cluster, &time, &store.options(Options::network().with(database)))?;
+        ensure!(
+            session.value(STEPS)? == "a,b,c,x"
+                && session.value(LARGE)? == large
+                && rows(&session)? == expected
+        );
+        ensure!(session.value("select count(*) from mysql.user where user = 'reports'")? == "1");
+        ensure!(session.value("select status from information_schema.events")? == "ENABLED");
+        new.trine_ok(&["switchover"])?;
+        add_step(&new, "d")?;
+        wait_restorable(&new).with_context(|| new.describe())?;
+        ensure!(store_status(&new)?["series"] != store_status(cluster)?["series"]);
+        new.wait_healthy()?;
+        checks::copies_consistent(&new, &[])
+    });
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn mariadb_keeps_its_log_for_the_store_and_a_purge_is_a_declared_gap() {
+        let store = TestStore::create("purge").unwrap();
+        scenario_on(TestDatabase::Mariadb, "store-gap", store.options(Options::local()), |s| {
+            let cluster = &s.cluster;
+            add_step(cluster, "a")?;
+            wait_restorable(cluster)?;
+            let away = store.objects().with_extension("away");
+            fs::rename(store.objects(), &away)?;
+            add_step(cluster, "b")?;
+            let expiry = |node| NodeSession::of(cluster, node)?.value("select @@binlog_expire_logs_seconds");
+            for node in NODES {
+                let session = NodeSession::of(cluster, node)?;
+                wait_until("the row", SOON, || Ok(session.value(STEPS)? == "a,b"))?;
+                session.rows("flush local binary logs")?;
+            }
+            for node in NODES {
+                wait_until("the expiry to be off", SOON, || Ok(expiry(node)? == "0"))?;
+                let session = NodeSession::of(cluster, node)?;
+                wait_until("the purge", SOON, || {
+                    session
+                        .rows(&format!("purge binary logs to '{}'", session.value("show master status")?))?;
+                    Ok(session.rows("show binary logs")?.len() == 1)
+                })?;
+            }
+            fs::rename(&away, store.objects())?;
+            wait_event(cluster, &["the store has a gap"], SOON)?;
+            wait_restorable(cluster)?;
+
+            // An incremental backup under load, and a restore to a position after it.
+            let writer = s.writer()?;
+            cluster.trine_ok(&["backup"])?;
+            writer.stop()?;
+            add_step(cluster, "c")?;
+            wait_restorable(cluster)?;
+            let all = windows(&store, cluster)?;
+            ensure!(all.len() == 2, "{all:?}");
+            let position = format!("position:{}", all[1]["to"]["position"].as_str().context("no position")?);
+            let expected = NodeSession::of(cluster, &cluster.primary()?)?.checksums()?;
+            add_step(cluster, "d")?;
+            wait_restorable(cluster)?;
+            let (_new, session) =
+                restore(&store, cluster, &position, &Options::network().with(TestDatabase::Mariadb))?;
+            ensure!(session.value(STEPS)? == "a,b,c" && session.checksums()? == expected);
+            wait_until("the expiry to be on", SOON, || Ok(expiry("n1")? == "259200"))
+        });
+    }
+}

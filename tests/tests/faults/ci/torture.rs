@@ -1,0 +1,171 @@
+//! A few random faults, some of them at once, on each kind of database. `make torture` runs any number of
+//! faults.
+
+use std::time::Duration;
+
+use trine_tests::cluster::trine_version;
+use trine_tests::docker::Docker;
+use trine_tests::namespace::on_path;
+use trine_tests::scenario::scenario_with;
+use trine_tests::store::TestStore;
+use trine_tests::torture::faults::{AffectedNodes, Damage, inject, repair};
+use trine_tests::torture::restores::Restores;
+use trine_tests::torture::workload::{Workload, read_list};
+use trine_tests::torture::{
+    FaultKind, FaultTarget, PlannedFault, RunLimits, TestedEngine, TortureStep, report, run,
+};
+use trine_tests::volume::redis_scenario;
+use trine_tests::{Options, redis, scenario};
+
+/// Runs this number of faults of a plan, and all checks. At least `possible` of the faults must have been
+/// possible.
+fn torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
+    run_torture(engine, seed, faults, possible, None);
+}
+
+/// The same with a store. The run ends with the restores of one time and one position.
+fn torture_with_restores(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
+    let store = &TestStore::create(&format!("torture-{}", engine.name())).unwrap();
+    let restores = Restores { store, count: 2, epoch_ends: Some(0), has_faults: false };
+    run_torture(engine, seed, faults, possible, Some(restores));
+}
+
+fn run_torture(engine: TestedEngine, seed: u64, faults: usize, possible: usize, restores: Option<Restores>) {
+    scenario_with(
+        &format!("torture-{}", engine.name()),
+        &restores.into_iter().fold(engine.options().unwrap(), |options, restores| restores.options(options)),
+        |s| {
+            let limits = RunLimits { faults: Some(faults), restores, ..RunLimits::default() };
+            let record = run(&s.cluster, engine, seed, limits, |line| println!("{line}"));
+            println!("{}", report::markdown(&record));
+            anyhow::ensure!(record.machine.ends_with(&trine_version()), "another build: {}", record.machine);
+            anyhow::ensure!(record.wrong.is_empty(), "seed {seed}: {}", record.wrong.join("\n"));
+            anyhow::ensure!(
+                record.faults >= possible,
+                "of {faults} faults only {} were possible",
+                record.faults
+            );
+            Ok(())
+        },
+        |s, _| {
+            println!("{}", engine.verify(&s.cluster)?);
+            Ok(())
+        },
+    );
+}
+
+/// The first twenty faults of this seed are of 18 kinds: faults of nodes, processes, networks and disks,
+/// commands of an operator, and a power failure of all nodes.
+#[test]
+fn twenty_faults_lose_nothing() {
+    torture_with_restores(TestedEngine::Postgres, 112, 20, 18);
+}
+
+#[test]
+fn redis_on_a_volume_loses_nothing() {
+    torture_with_restores(TestedEngine::Redis, 385, 12, 11);
+}
+
+#[test]
+fn redis_in_containers_loses_nothing() {
+    torture(TestedEngine::RedisDocker, 189, 8, 7);
+}
+
+/// The checks can find a loss. A database that acknowledges commits which no standby has loses these commits,
+/// and the checks find this.
+#[test]
+fn what_is_lost_is_found() {
+    scenario("torture-teeth", &Options::network(), |s| {
+        let status = s.cluster.wait_healthy()?;
+        let primary = status.primary.clone().expect("a healthy cluster has a primary");
+        s.cluster.sql(&primary, "app")?.rows("alter role app set synchronous_commit = local")?;
+        let workload = Workload::start(&s.cluster, TestedEngine::Postgres)?;
+        let fault = PlannedFault { kind: FaultKind::CutFromNodes, salt: 0 };
+        let step = TortureStep {
+            on: FaultTarget::Primary,
+            salt: 0,
+            faults: vec![fault],
+            hold_ms: 0,
+            rest_ms: 0,
+            until_healthy: true,
+        };
+        let affected = AffectedNodes::of(&step, &status)?;
+        let mut damage = Damage::default();
+        inject(&s.cluster, fault, &affected, &mut damage)?;
+        // Clients of the old primary's endpoint write until the old primary is fenced. No other node has
+        // these writes.
+        s.cluster.query_only(&[&affected.others[0], &affected.others[1]]);
+        let next = s.cluster.wait_new_primary(status.epoch)?.primary.expect("a primary");
+        s.cluster.query_only(&[]);
+        repair(&s.cluster, &damage)?;
+        s.cluster.wait_healthy()?;
+        workload.wait_acknowledged(20)?;
+        let history = workload.stop()?;
+        let (_, list) = read_list(&s.cluster, TestedEngine::Postgres)?;
+        let faults = history.check(&list);
+        println!("{} faults, the first: {:?}", faults.len(), faults.first());
+        anyhow::ensure!(faults.iter().any(|f| f.contains("is lost")), "nothing was found: {faults:?}");
+        anyhow::ensure!(faults.iter().any(|f| f.contains("register")), "no register shows it: {faults:?}");
+        s.cluster.sql(&next, "app")?.rows("alter role app reset synchronous_commit").map(drop)
+    });
+}
+
+/// The checks can find a loss on a volume, too. A Redis that acknowledges writes before they are durable
+/// loses them when its node is lost.
+#[test]
+fn what_is_lost_on_a_volume_is_found() {
+    redis_scenario("torture-teeth-volume", Options::network(), |s| {
+        let status = s.cluster.wait_healthy()?;
+        let primary = status.primary.clone().expect("a healthy cluster has a primary");
+        let workload = Workload::start(&s.cluster, TestedEngine::Redis)?;
+        let dsn = s.writer_at(&[&primary])?;
+        s.cluster.client_namespace().enter(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async {
+                let mut session = redis::RedisSession::connect(&dsn, Duration::from_secs(5)).await?;
+                session.request(&["CONFIG", "SET", "appendfsync", "no"]).await
+            })
+        })?;
+        workload.wait_acknowledged(50)?;
+        s.cluster.kill_node(&primary)?;
+        s.cluster.wait_new_primary(status.epoch)?;
+        workload.wait_acknowledged(50)?;
+        s.cluster.start_node(&primary)?;
+        s.cluster.wait_healthy()?;
+        let history = workload.stop()?;
+        let (_, list) = read_list(&s.cluster, TestedEngine::Redis)?;
+        let faults = history.check(&list);
+        println!("{} faults, the first: {:?}", faults.len(), faults.first());
+        anyhow::ensure!(faults.iter().any(|f| f.contains("is lost")), "nothing was found: {faults:?}");
+        Ok(())
+    });
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn firebird_on_a_volume_loses_nothing() {
+        torture(TestedEngine::Firebird, 290, 8, 7);
+    }
+
+    #[test]
+    fn firebird_in_containers_loses_nothing() {
+        torture(TestedEngine::FirebirdDocker, 189, 8, 7);
+    }
+
+    #[test]
+    fn sqlite_on_a_volume_loses_nothing() {
+        torture(TestedEngine::Sqlite, 385, 8, 7);
+    }
+
+    #[test]
+    fn mariadb_on_a_volume_loses_nothing() {
+        torture(TestedEngine::MariadbVolume, 108, 8, 7);
+    }
+
+    #[test]
+    fn sqlite_in_containers_loses_nothing() {
+        torture(TestedEngine::SqliteDocker, 189, 8, 7);
+    }
+}

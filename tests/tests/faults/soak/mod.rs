@@ -1,0 +1,6 @@
+//! The tests that `make soak` adds to `.ci/run`.
+
+mod semisync_agents;
+mod store_clocks;
+mod store_endurance;
+mod store_outages;
