@@ -4,9 +4,10 @@
 # make demo-restore
 #                destroys a cluster with all of its disks, and restores a chosen moment from its store
 # make build     builds the program for release: target/release/trine
-# make check     formatting, names, clippy, and the unit tests of the crates that you changed
-# make test      all checks and tests
-# make soak      the same, and the tests that take longest: every scenario on MySQL, too
+# make check     the lints, the stored forms, and the unit tests of the crates that you changed
+# make test      unit tests, model, simulation, and real faults on PostgreSQL, MariaDB and a volume
+#                (ONLY=switchover: the tests with this word in their names)
+# make soak      every test of every tier, long tortures, and fresh fuzzing: hours
 # make fuzz      new inputs for all parsers of bytes from outside
 #                (FUZZ_SECONDS=60 for each parser; TARGETS="api replication")
 # make bench     all measurements; the results are kept in bench/results/
@@ -21,7 +22,7 @@ DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
 
-.PHONY: help demo demo-down demo-restore build check test soak fuzz bench torture sim model
+.PHONY: help demo demo-down demo-restore build lint check test soak fuzz bench torture sim model
 
 help:
 	@sed -n 's/^# //p' $(firstword $(MAKEFILE_LIST))
@@ -38,18 +39,21 @@ demo-restore:
 build:
 	cargo build --release -p trine
 
-check:
+lint:
 	cargo fmt --all --check
 	bash scripts/check-style.sh
 	bash scripts/check-dependencies.sh
+	bash scripts/lint.sh
 	cargo clippy --workspace --all-targets -- -D warnings
+
+check: lint
 	@bash scripts/test-changed.sh
 
 test:
-	@bash scripts/test.sh
+	@bash scripts/test.sh $(ONLY)
 
 soak:
-	@NEXTEST_PROFILE=soak bash scripts/test.sh
+	@bash scripts/soak.sh
 
 fuzz:
 	@bash scripts/fuzz.sh $(TARGETS)

@@ -11,5 +11,4 @@ scenarios=(
     primary_and_a_standby_lost_is_refused postgres_is_destroyed the_loss_of_all_machines
 )
 printf '| figure | measured | aim |\n|---|---:|---:|\n'
-TRINE_TEST_DIR=${TRINE_TEST_DIR:-/var/tmp/trine-tests} \
-    bash scripts/test.sh --tier soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'
+bash scripts/test.sh --tier soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'

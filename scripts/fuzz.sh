@@ -4,8 +4,7 @@
 #
 # A target that passes prints one line. An input that breaks a target ends the target's run. The script keeps
 # this input, and prints its path and the command that runs it again. KEEP=1 adds the inputs that reach more
-# code to fuzz/corpus. With FUZZ_BUDGET, the build and all targets together take about this many seconds.
-# With the argument --build, the script only builds the targets.
+# code to fuzz/corpus.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bash scripts/install.sh fuzz
@@ -17,7 +16,6 @@ export RUSTFLAGS="-Cpasses=sancov-module ${coverage[*]/#/-Cllvm-args=-sanitizer-
 # The targets use the same versions of the dependencies as trine.
 cp Cargo.lock fuzz/Cargo.lock
 cargo build --release --manifest-path fuzz/Cargo.toml --target "$host" --target-dir "$work"
-[ "${1:-}" != --build ] || exit 0
 
 # Runs one target.
 fuzz() {
@@ -45,10 +43,6 @@ export -f fuzz
 export work programs=$work/$host/release FUZZ_SECONDS=${FUZZ_SECONDS:-60}
 
 [ $# -gt 0 ] || set -- $(basename -s .rs fuzz/src/bin/*.rs)
-if [ -n "${FUZZ_BUDGET:-}" ]; then
-    share=$(((FUZZ_BUDGET - SECONDS) * $(nproc) / $#))
-    [ "$share" -ge "$FUZZ_SECONDS" ] || FUZZ_SECONDS=$((share > 5 ? share : 5))
-fi
 mkdir -p "$work/failures" "$work/log"
 printf '\n==> Fuzzing %s targets for %s s each, %s at a time\n' $# "$FUZZ_SECONDS" "$(nproc)"
 failed=0

@@ -28,7 +28,6 @@ if [ "$tier" != default ]; then
     bash scripts/patroni-for-tests.sh
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
     bash scripts/previous-version.sh --build
-    trap 'bash scripts/docker-for-tests.sh down' EXIT
 fi
 # The number of simulated clusters for each kind of database.
 if [ "$tier" = soak ]; then export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}; fi
@@ -40,14 +39,30 @@ if [ "$tier" = default ] && [ -z "${CI:-}" ] && [ ! -w /dev/fuse ]; then
     set -- -E 'not (binary(mount) or (kind(test) and test(/^volume/)))' "$@"
 fi
 
+at_once=${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 1))}
+# A scenario takes half the time in memory, and shows the same: its power-off is a kill, which no unflushed
+# write notices. `make soak` keeps the delays of a real disk.
+free_gib=$(awk '/^MemAvailable/ { print int($2 / 2^20) }' /proc/meminfo)
+memory=
+if [ "$tier" != soak ] && [ -z "${TRINE_TEST_DIR:-}" ] && [ "$(id -u)" -eq 0 ] &&
+    [ "$free_gib" -ge $((3 * at_once)) ]; then
+    memory=/var/tmp/trine-memory
+    mkdir -p "$memory"
+    if mountpoint -q "$memory"; then umount "$memory" || true; fi
+    mountpoint -q "$memory" || mount -t tmpfs -o mode=755 tmpfs "$memory"
+    export TRINE_TEST_DIR=$memory
+fi
+
 export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
 printf 'wall\tcpu\tset-up\tpackage\ttest\n' >"$TRINE_TEST_TIMES"
 host=$(rustc -vV | sed -n 's/^host: //p')
 say "Testing"
 failed=0
-NEXTEST_TEST_THREADS=${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 2))} \
-    bash scripts/as-root.sh cargo nextest run --workspace --profile "$tier" \
+NEXTEST_TEST_THREADS=$at_once bash scripts/as-root.sh cargo nextest run --workspace --profile "$tier" \
     --config "target.$host.runner=['$target/debug/trine-timed']" "$@" || failed=1
+[ "$tier" = default ] || bash scripts/docker-for-tests.sh down || true
+# The folders of failed scenarios stay until the next run.
+if [ -n "$memory" ] && [ "$failed" -eq 0 ] && [ -z "${TRINE_TEST_KEEP:-}" ]; then umount "$memory" || true; fi
 say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"
 head -n 1 "$TRINE_TEST_TIMES"
 tail -n +2 "$TRINE_TEST_TIMES" | sort -rnk 2 | sed -n 1,10p

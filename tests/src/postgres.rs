@@ -10,23 +10,19 @@ use anyhow::{Context as _, Result};
 
 use crate::namespace;
 
-/// The directory of PostgreSQL's programs: of the newest version in the directory that distributions use,
-/// otherwise the directory in `PATH`.
+/// The directory of PostgreSQL's programs that trine chooses: the newest of Debian's and of those in `PATH`.
 ///
 /// # Errors
 /// PostgreSQL is not installed.
 pub fn bin_dir() -> Result<PathBuf> {
-    let mut found: Vec<(u32, PathBuf)> = fs::read_dir("/usr/lib/postgresql")
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|e| Some((e.file_name().to_str()?.parse().ok()?, e.path().join("bin"))))
-        .filter(|(_, bin)| bin.join("postgres").is_file())
-        .collect();
-    found.sort();
-    let path = std::env::var("PATH").unwrap_or_default();
-    let in_path = || path.split(':').map(PathBuf::from).find(|d| d.join("postgres").is_file());
-    found.pop().map(|(_, bin)| bin).or_else(in_path).context("PostgreSQL is not installed")
+    let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = debian.map(|e| e.path().join("bin")).chain(std::env::split_paths(&path));
+    let major = |dir: &PathBuf| {
+        let said = namespace::run(Command::new(dir.join("postgres")).arg("--version")).ok()?;
+        said.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse::<u32>().ok())
+    };
+    dirs.filter(|dir| dir.join("postgres").is_file()).max_by_key(major).context("PostgreSQL is not installed")
 }
 
 /// The user and the group that run PostgreSQL, which refuses to run as root.

@@ -31,7 +31,7 @@ pub(crate) fn guard_command() -> GuardCommand {
 }
 
 fn placeholders(dir: &Path) -> Placeholders {
-    let port = crate::ports::free_port();
+    let port = crate::machine::free_port();
     fs::create_dir_all(dir.join("run")).unwrap();
     fs::create_dir_all(dir.join("log")).unwrap();
     Placeholders::new(dir, IpAddr::V4(Ipv4Addr::LOCALHOST), port, PASSWORD)
@@ -39,7 +39,7 @@ fn placeholders(dir: &Path) -> Placeholders {
 
 /// Resolves a table on top of a preset.
 fn node(base: Option<&str>, table: &str) -> Node {
-    let dir = tempfile::Builder::new().prefix("trine-any").tempdir_in("/var/tmp").unwrap();
+    let dir = tempfile::Builder::new().prefix("trine-any").tempdir_in(crate::machine::test_root()).unwrap();
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     let own = toml::from_str::<DatabaseTable>(table).unwrap().check().unwrap();
     let part = match base {

@@ -9,7 +9,7 @@
 mod any_database;
 mod ci;
 mod logs;
-mod ports;
+mod machine;
 mod postgres;
 mod volume_copies;
 mod wait;

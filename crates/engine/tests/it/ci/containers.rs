@@ -47,13 +47,13 @@ impl Docker {
 
 fn node(base: Option<&str>, table: &str) -> Node {
     let docker = Docker::start();
-    let dir = tempfile::Builder::new().prefix("trine-box").tempdir_in("/var/tmp").unwrap();
+    let dir = tempfile::Builder::new().prefix("trine-box").tempdir_in(crate::machine::test_root()).unwrap();
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     for folder in ["run", "log", "data"] {
         fs::create_dir_all(dir.path().join(folder)).unwrap();
     }
     fs::set_permissions(dir.path().join("data"), Permissions::from_mode(0o777)).unwrap();
-    let port = crate::ports::free_port();
+    let port = crate::machine::free_port();
     let table = if table.contains("socket =") {
         table.to_owned()
     } else {

@@ -19,7 +19,7 @@ use trine_engine::{
 use trine_platform::{BootClock, Clock};
 use trine_protocol::{Epoch, NodeName};
 
-use crate::ports::free_port;
+use crate::machine::free_port;
 pub(crate) use crate::wait::wait_until;
 
 /// A certificate authority, and a folder for the nodes.
@@ -84,7 +84,8 @@ pub(crate) fn run(program: &str, args: &[&str]) -> String {
 impl Cluster {
     pub(crate) fn new() -> Self {
         crate::logs::start();
-        let dir = tempfile::Builder::new().prefix("trine-e-").tempdir_in("/tmp").unwrap();
+        let dir =
+            tempfile::Builder::new().prefix("trine-e-").tempdir_in(crate::machine::test_root()).unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
         let mut params = CertificateParams::new([]).unwrap();
         params.distinguished_name.push(DnType::CommonName, "test");

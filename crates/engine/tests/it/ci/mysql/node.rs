@@ -83,7 +83,8 @@ pub(crate) struct Node {
 impl Cluster {
     pub(crate) fn new(dialect: Dialect) -> Self {
         crate::logs::start();
-        let dir = tempfile::Builder::new().prefix("trine-e-").tempdir_in("/tmp").unwrap();
+        let dir =
+            tempfile::Builder::new().prefix("trine-e-").tempdir_in(crate::machine::test_root()).unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
         Self { dir, dialect, engines: Arc::default() }
     }

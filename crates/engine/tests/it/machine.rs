@@ -1,6 +1,7 @@
-//! Ports that no other test uses.
+//! The ports and the folder that a test takes on this machine.
 
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// Returns a port that stays free while its database is down. nextest numbers the tests that run at the same
@@ -14,4 +15,11 @@ pub(crate) fn free_port() -> u16 {
             return port;
         }
     }
+}
+
+/// The folder for the tests' nodes. The databases' users can reach it.
+pub(crate) fn test_root() -> PathBuf {
+    let root = std::env::var_os("TRINE_TEST_DIR").map_or_else(|| "/var/tmp".into(), PathBuf::from);
+    std::fs::create_dir_all(&root).unwrap();
+    root
 }
