@@ -14,7 +14,7 @@ trine=${TRINE_BIN:-$CARGO_TARGET_DIR/demo/trine}
 if [ -z "${TRINE_BIN:-}" ]; then
     say "Building"
     # The same build as that of `make demo`.
-    cargo build --profile demo --config profile.demo.package.trine-engine.opt-level=0 -p trine
+    cargo build --profile demo --config .config/demo.toml -p trine
 fi
 work=$(mktemp -d /var/tmp/trine-restore.XXXXXX)
 chmod 755 "$work"

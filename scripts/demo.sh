@@ -26,8 +26,7 @@ if [ "$ENGINE" = mysql ]; then bash scripts/mysql-for-tests.sh; fi
 say "Building"
 # A drill can't write to Redis, so trine-bench writes.
 if [ "$ENGINE" = redis ]; then programs=(-p trine -p trine-bench); else programs=(-p trine); fi
-# The engine mostly waits for the database, and its optimization takes two minutes of a first build.
-cargo build --profile demo --config profile.demo.package.trine-engine.opt-level=0 "${programs[@]}"
+cargo build --profile demo --config .config/demo.toml "${programs[@]}"
 trine=$CARGO_TARGET_DIR/demo/trine
 field() { sed -n 's/.*"'"$1"'" *: *"\([^"]*\)".*/\1/p' | head -n 1; }
 
