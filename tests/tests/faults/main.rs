@@ -20,5 +20,4 @@ mod store;
 mod store_input;
 mod switchover;
 mod sync_rules;
-mod versions;
 mod volume;

@@ -32,5 +32,6 @@ mod store_verification;
 mod store_volume;
 mod survivor;
 mod torture;
+mod versions;
 mod volume_disks;
 mod volume_verify;
