@@ -46,7 +46,9 @@ lint:
 	bash scripts/lint.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 
-check: lint
+check:
+	cargo test --quiet -p trine-formats
+	@$(MAKE) --no-print-directory lint
 	@bash scripts/test-changed.sh
 
 test:
