@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::machine_lock::lock_machine;
-use trine_tests::mariadb::{NodeSession, check_mariadb, check_mysql};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::redis::{RedisReply, RedisSession};
 use trine_tests::store::{StoreOutage, TestStore, store_status, wait_restorable};
 use trine_tests::{Cluster, Options, process, wait_until};

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::test_root;
 use trine_tests::dns::{DNS_PORT, DnsPoller, NameServer, ask, build_musl_lookup, command_with_resolver};
 use trine_tests::figures::measure;
-use trine_tests::namespace::{on_path, run};
+use trine_tests::namespace::run;
 use trine_tests::process::own_id;
 use trine_tests::scenario::{time_ms, wait_event};
 use trine_tests::sql::SecretsFile;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 use trine_tests::cluster::TestDatabase;
-use trine_tests::mariadb::{NodeSession, check_mariadb, check_mysql};
+use trine_tests::mariadb::NodeSession;
 use trine_tests::{Options, Scenario, scenario};
 
 /// The part of `trine doctor --json` that the tests read.

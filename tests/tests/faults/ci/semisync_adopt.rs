@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::machine_lock::lock_machine;
-use trine_tests::mariadb::{NodeSession, check_mariadb, check_mysql, copies};
+use trine_tests::mariadb::{NodeSession, copies};
 use trine_tests::wait::wait_for;
 use trine_tests::{Cluster, Options, checks, namespace, on_both};
 

@@ -12,7 +12,6 @@ use trine_platform::{BootClock, Clock};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::docker::{self, Docker};
 use trine_tests::figures::measure;
-use trine_tests::mariadb::{check_mariadb, check_mysql};
 use trine_tests::solo::{SOLO_LEASE, SoloGroup, solo_scenario};
 use trine_tests::store::S3Server;
 use trine_tests::{Ack, Options, WriterReport, namespace, now_ns, wait_until};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use trine_tests::machine_lock::lock_machine;
-use trine_tests::namespace::on_path;
 use trine_tests::redis::{RedisReply, RedisSession};
 use trine_tests::store::{TestStore, store_status, verify_deep, wait_restorable};
 use trine_tests::volume::{copies, redis_scenario};

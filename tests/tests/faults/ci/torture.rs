@@ -4,8 +4,6 @@
 use std::time::Duration;
 
 use trine_tests::cluster::trine_version;
-use trine_tests::docker::Docker;
-use trine_tests::namespace::on_path;
 use trine_tests::scenario::scenario_with;
 use trine_tests::store::TestStore;
 use trine_tests::torture::faults::{AffectedNodes, Damage, inject, repair};

@@ -20,7 +20,7 @@ use trine_tests::replica_reads::{ReplicaReads, count_rows};
 use trine_tests::store::{S3Server, TestStore, store_status, wait_restorable};
 use trine_tests::wait::seconds_between;
 use trine_tests::{
-    Cluster, Options, Writer, WriterOptions, WriterReport, checks, mariadb, now_ns, process, redis, wait_for,
+    Cluster, Options, Writer, WriterOptions, WriterReport, checks, now_ns, process, redis, wait_for,
     wait_until, writer,
 };
 

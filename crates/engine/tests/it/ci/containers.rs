@@ -151,26 +151,25 @@ async fn what_can_be_wrong_is_named() {
     let bad = node(None, "image = 'trine-tests/none:1'\nport = 1\npull = 'never'");
     let e = start_error(&bad).await;
     assert!(e.contains("trine-tests/none:1 is not on this machine") && e.contains("database.pull"), "{e}");
-    let bad = node(None, "image = 'localhost:1/none:1'\nport = 1").unwrap();
+    let bad = node(None, "image = 'localhost:1/none:1'\nport = 1");
     let e = start_error(&bad).await;
     assert!(e.contains("localhost:1/none:1 can't be pulled"), "{e}");
-    let bad = node(None, "socket = '/no/such.sock'\nimage = 'x:1'\nport = 1").unwrap();
+    let bad = node(None, "socket = '/no/such.sock'\nimage = 'x:1'\nport = 1");
     let e = start_error(&bad).await;
     assert!(e.contains("no socket at /no/such.sock") && e.contains("database.socket"), "{e}");
-    let bad =
-        node(Some("redis"), &format!("{REDIS}\nargs = ['redis-server', '--no-such-setting', 'x']")).unwrap();
+    let bad = node(Some("redis"), &format!("{REDIS}\nargs = ['redis-server', '--no-such-setting', 'x']"));
     let e = start_error(&bad).await;
     assert!(e.contains("exit code 1") && e.contains("Bad directive"), "{e}");
-    let bad = node(Some("redis"), &format!("{REDIS}\nargs = ['no-such-program']")).unwrap();
+    let bad = node(Some("redis"), &format!("{REDIS}\nargs = ['no-such-program']"));
     let e = start_error(&bad).await;
     assert!(e.contains("no-such-program") && e.contains("database.args"), "{e}");
-    let bad = node(Some("redis"), &format!("{REDIS}\nmounts = ['/no/such/folder:/x:ro']")).unwrap();
+    let bad = node(Some("redis"), &format!("{REDIS}\nmounts = ['/no/such/folder:/x:ro']"));
     let e = start_error(&bad).await;
     assert!(e.contains("/no/such/folder") && e.contains("database.mounts"), "{e}");
-    let bad = node(Some("redis"), &format!("{REDIS}\nnetwork = 'no-such-network'")).unwrap();
+    let bad = node(Some("redis"), &format!("{REDIS}\nnetwork = 'no-such-network'"));
     let e = start_error(&bad).await;
     assert!(e.contains("no-such-network") && e.contains("database.network"), "{e}");
-    let bad = node(Some("redis"), REDIS).unwrap();
+    let bad = node(Some("redis"), REDIS);
     let _taken = TcpListener::bind(("127.0.0.1", bad.spec.placeholders.port)).unwrap();
     let e = start_error(&bad).await;
     assert!(e.contains("ports.database: 127.0.0.1:"), "{e}");
@@ -258,7 +257,7 @@ async fn a_start_that_the_daemon_gets_to_after_the_end_comes_to_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().join("sleepy.sock");
     let (asked, go_on) = slow_daemon_proxy(docker.socket.clone(), &at);
-    let node = node(Some("redis"), &format!("socket = {at:?}\n{REDIS}")).unwrap();
+    let node = node(Some("redis"), &format!("socket = {at:?}\n{REDIS}"));
     let instance = Instance::new(node.spec.clone(), guard_command());
     let starting = tokio::spawn({
         let instance = instance.clone();
@@ -325,7 +324,7 @@ async fn it_ends_whoever_dies_or_is_frozen() {
 async fn what_a_dead_agent_left_is_found_and_others_are_not_touched() {
     use rustix::process::Signal;
     let node = node(Some("redis"), REDIS);
-    let other = self::node(Some("redis"), REDIS).unwrap();
+    let other = self::node(Some("redis"), REDIS);
     let (instance, neighbour) = (start_instance(&node).await, start_instance(&other).await);
     let id = node.id();
     let (guard_pid, holder) = instance.pids().unwrap();
