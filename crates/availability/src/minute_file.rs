@@ -136,6 +136,12 @@ mod tests {
     }
 
     #[test]
+    fn the_released_bytes_are_written() {
+        let (_, file) = example();
+        assert_eq!((file.len(), crc32fast::hash(&file)), (66, 0xabfd_37f0), "see docs/formats.md");
+    }
+
+    #[test]
     fn records_come_back() {
         let (records, file) = example();
         let (minute, healthy) = &records[0];

@@ -73,6 +73,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_released_record_is_read() {
+        let fields = [1_u64, 2, 3, 40].map(u64::to_le_bytes).concat();
+        let record = [&fields[..], &xxh3_64(&fields).to_le_bytes()].concat();
+        assert_eq!(decode(&record), Some(((1, 2..3), 40)), "see docs/formats.md");
+    }
+
+    #[test]
     fn only_the_last_append_may_be_damaged() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let ranges = [(1, 0..5), (2, 3..4), (3, 7..9)];

@@ -23,6 +23,9 @@ use trine_transport::{
     ALPN_RPC, Authority, CallError, CallRefused, Identity, PeerServer, Peers, Service, parse, response_body,
 };
 
+#[path = "peers/formats.rs"]
+mod formats;
+
 const LONG: Duration = Duration::from_secs(10);
 
 fn name(n: &str) -> NodeName {

@@ -7,6 +7,7 @@
 )]
 
 mod common;
+mod formats;
 mod measure;
 mod raft;
 mod slow_disk;

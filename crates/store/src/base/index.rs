@@ -14,7 +14,7 @@ pub(super) const BLOCK_BYTES: usize = 8192;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct IndexPart {
     pub(super) frames: Vec<FrameLocation>,
-    pub(super) extents: Vec<Extent>,
+    pub(super) extents: Vec<FileExtent>,
 }
 
 /// The place of a frame: about 1 MiB of blocks that are compressed and encrypted together.
@@ -32,7 +32,7 @@ pub(super) struct FrameLocation {
 
 /// A folder, or a range of a file.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Extent {
+pub(super) struct FileExtent {
     /// The relative path, with `/` between its parts.
     pub(super) path: String,
     pub(super) is_folder: bool,

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
-use super::index::{Block, Extent, FrameLocation, IndexPart};
+use super::index::{Block, FileExtent, FrameLocation, IndexPart};
 use super::sources::Sources;
 use super::{BackupId, DATA, Manifest};
 use crate::{Store, StoreError};
@@ -19,7 +19,7 @@ pub(super) struct ParentIndex {
     parts: Range<u32>,
     /// `None`: the pack of the frame is missing or cut, or belongs to no usable source.
     frames: Vec<Option<FrameLocation>>,
-    extents: VecDeque<Extent>,
+    extents: VecDeque<FileExtent>,
 }
 
 impl ParentIndex {

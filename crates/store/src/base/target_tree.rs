@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::CHUNK_BYTES;
-use super::index::{Extent, IndexPart};
+use super::index::{FileExtent, IndexPart};
 use super::reader::{create_entry, write_error};
 use crate::StoreError;
 
@@ -68,7 +68,7 @@ impl TargetTree {
         Ok(())
     }
 
-    fn begin(&mut self, path: &Path, extent: &Extent) -> io::Result<()> {
+    fn begin(&mut self, path: &Path, extent: &FileExtent) -> io::Result<()> {
         match self.leftovers.remove(path) {
             Some(true) if extent.is_folder => return Ok(()),
             Some(false) if !extent.is_folder => {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use trine_protocol::Position;
 
 use super::frame::{FRAME_BYTES, Frame};
-use super::index::{BLOCK_BYTES, Block, Extent, FrameLocation, IndexPart, hash_block};
+use super::index::{BLOCK_BYTES, Block, FileExtent, FrameLocation, IndexPart, hash_block};
 use super::packer::Packer;
 use super::parent::ParentIndex;
 use super::sources::Sources;
@@ -224,7 +224,7 @@ impl BaseWriter {
             content.chunks(BLOCK_BYTES).zip(compared).map(place).collect()
         };
         self.part_entries += blocks.len() + 1;
-        self.part.extents.push(Extent { path, is_folder, offset, blocks });
+        self.part.extents.push(FileExtent { path, is_folder, offset, blocks });
         if self.part_entries >= PART_ENTRIES {
             self.write_part().await?;
         } else if self.frame_bytes() >= FRAME_BYTES {

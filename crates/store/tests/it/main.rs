@@ -8,6 +8,7 @@ mod ci;
 mod copies;
 mod damage;
 mod fixture;
+mod formats;
 mod holds;
 mod joining;
 mod log;
