@@ -152,16 +152,19 @@ impl Checker<'_> {
         let port = |value: &Option<Spanned<i64>>, key, default| {
             self.number(value.as_ref(), key, default, 1..=65535, "")
         };
+        let written = [&t.writer, &t.reader, &t.instance, &t.api, &t.peer, &t.database, &t.health];
+        // Release 7c52d83 had no instance port and no health port, so its files may use their defaults.
+        let is_set = |n: u16| written.into_iter().flatten().any(|set| *set.get_ref() == i64::from(n));
+        let free = |from: u16| (from..u16::MAX).find(|n| !is_set(*n)).unwrap_or(from);
         let ports = Ports {
             writer: port(&t.writer, "ports.writer", default.writer)?,
             reader: port(&t.reader, "ports.reader", default.reader)?,
-            instance: port(&t.instance, "ports.instance", default.instance)?,
+            instance: port(&t.instance, "ports.instance", free(default.instance))?,
             api: port(&t.api, "ports.api", default.api)?,
             peer: port(&t.peer, "ports.peer", default.peer)?,
             database: port(&t.database, "ports.database", default.database)?,
-            health: self.number(t.health.as_ref(), "ports.health", default.health, 0..=65535, "")?,
+            health: self.number(t.health.as_ref(), "ports.health", free(default.health), 0..=65535, "")?,
         };
-        let written = [&t.writer, &t.reader, &t.instance, &t.api, &t.peer, &t.database, &t.health];
         let mut taken: Vec<(&str, u16, Option<&Spanned<i64>>)> = Vec::new();
         for ((name, port), here) in ports.named().into_iter().zip(written) {
             if let Some((other, _, there)) = taken.iter().find(|(_, p, _)| *p == port) {

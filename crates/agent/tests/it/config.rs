@@ -49,6 +49,12 @@ fn with(extra: &str) -> String {
 }
 
 #[test]
+fn the_ports_of_a_file_of_the_first_release_stay_valid() {
+    let ports = parse(&with("[ports]\nwriter = 6434\nreader = 6435\napi = 8008")).unwrap().ports;
+    assert_eq!((ports.writer, ports.api, ports.instance, ports.health), (6434, 8008, 6436, 8009));
+}
+
+#[test]
 fn defaults_are_those_of_the_documentation() {
     let c = parse(GOOD).unwrap();
     assert_eq!((c.me.name.as_str(), c.me.priority, c.me.voter), ("n2", 50, true));
@@ -130,8 +136,8 @@ fn everything_else_is_refused_by_name() {
         (with("[ports]\nwriter = 0"), &["ports.writer", "0"]),
         (with("[ports]\nwriter = 6433"), &["ports.writer = 6433", "reader"]),
         (with("[ports]\nreader = 6432"), &["ports.reader = 6432", "writer"]),
-        (with("[ports]\napi = 6434"), &["ports.api = 6434", "instance"]),
-        (with("[ports]\napi = 8008"), &["ports.api = 8008", "health"]),
+        (with("[ports]\napi = 6434\ninstance = 6434"), &["ports.api = 6434", "instance"]),
+        (with("[ports]\napi = 8008\nhealth = 8008"), &["ports.health = 8008", "api"]),
         (with("[ports]\nhealth = 65536"), &["ports.health", "0 to 65535"]),
         (with("[timing]\nheartbeat_ms = 400"), &["heartbeat_ms", "third"]),
         (with("[timing]\nsuspect_ms = 1000"), &["suspect_ms", "less than"]),
