@@ -12,6 +12,7 @@ pub(crate) type Sample = BTreeMap<String, Vec<u8>>;
 pub(crate) fn recorded(kind: &str, today: &Sample) -> Vec<Sample> {
     let folder = Path::new("../../tests/formats/samples").join(kind);
     if let Ok(name) = env::var("TRINE_WRITE_SAMPLE") {
+        fs::create_dir_all(&folder).unwrap();
         // What a release has written is never replaced.
         let mut file = fs::File::create_new(folder.join(name + ".txt")).unwrap();
         for (name, bytes) in today {

@@ -9,12 +9,11 @@ use samples::Sample;
 use trine_protocol::Epoch;
 use trine_store::{
     AccessRules, BackupVerification, Catalog, HoldScope, Keyring, LoggedTransaction, Marks, NewHold,
-    NewSeries, RestoreTarget, Store, TransactionBatch, TransactionWriter,
+    NewSeries, RestoreTarget, RetentionPolicy, Store, TransactionBatch, TransactionWriter,
 };
 
 use crate::fixture::{Files, Fixture, history, log_bytes, series};
 use crate::memory_bucket::MemoryBucket;
-use crate::retention::{DAY_MS, RETENTION};
 
 /// Two blocks, of which only the second depends on `last`.
 fn files(last: u8) -> Files {
@@ -45,7 +44,7 @@ async fn released_stores_with_a_log_of_bytes_are_read() {
     f.back_up(&files(0), (1, 0..10), None, None).await.unwrap();
     f.bucket.state().now_ms = 20_000;
     let full = f.back_up(&files(1), (1, 20..30), None, None).await.unwrap();
-    f.store.expire(&RETENTION, 9 * DAY_MS).await.unwrap();
+    assert!(f.store.expire(&RetentionPolicy::default(), 20_000).await.unwrap().has_moved);
     f.ship(&line, 40..80).await;
     f.back_up(&files(2), (2, 60..70), None, Some(&full)).await.unwrap();
     let verification = BackupVerification { time_ms: 5, version: "0.1.0".into(), replay: None };
