@@ -22,7 +22,8 @@ pub fn bin_dir() -> Result<PathBuf> {
         let said = namespace::run(Command::new(dir.join("postgres")).arg("--version")).ok()?;
         said.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse::<u32>().ok())
     };
-    dirs.filter(|dir| dir.join("postgres").is_file()).max_by_key(major).context("PostgreSQL is not installed")
+    let complete = dirs.filter(|dir| dir.join("pg_rewind").is_file());
+    complete.min_by_key(|dir| std::cmp::Reverse(major(dir))).context("PostgreSQL is not installed")
 }
 
 /// The user and the group that run PostgreSQL, which refuses to run as root.
