@@ -13,12 +13,7 @@ const SEEDS: u64 = 60;
 
 #[test]
 fn seeds() {
-    campaign(POSTGRES, SEEDS);
-}
-
-#[test]
-fn a_seed_gives_one_run() {
-    assert_reproducible(POSTGRES, 3);
+    campaign(POSTGRES, common::FIRST_SEEDS);
 }
 
 /// Another node takes over and accepts writes while the cut lasts. There is only one failover.
@@ -122,33 +117,6 @@ fn an_election_with_accepted_loss_waits_for_the_chosen_node() {
     }
 }
 
-/// The first node leads. Clients reach it, and the other nodes do not.
-#[test]
-fn commits_that_wait_for_nobody_are_noticed() {
-    let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
-    assert_noticed(POSTGRES, InjectedBug::CommitsAlone, &steps);
-}
-
-/// The standbys come back first, and one of them leads.
-#[test]
-fn standbys_that_confirm_what_is_not_on_disk_are_noticed() {
-    assert_noticed(
-        POSTGRES,
-        InjectedBug::ConfirmsUnsynced,
-        &[step(500, 200, Fault::AllOff(TargetNode::Primary, 6000))],
-    );
-}
-
-/// The primary is lost while a reader blocks the replay of a standby.
-#[test]
-fn a_seal_that_waits_for_a_reader_is_noticed() {
-    let steps = [
-        step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
-        step(1500, 4000, Fault::PowerOff(TargetNode::Primary)),
-    ];
-    assert_noticed(POSTGRES, InjectedBug::WaitsForReaders, &steps);
-}
-
 /// The primary is lost for 20 s while readers block the replay of both standbys. Clients can write again
 /// about as soon as without the readers.
 #[test]
@@ -161,20 +129,6 @@ fn readers_do_not_hold_up_a_failover() {
         assert_eq!(blocked.failures, Vec::<String>::new(), "seed {seed}");
         let (some, all) = (blocked.acknowledged, quiet.acknowledged);
         assert!(3 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
-    }
-}
-
-/// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from the
-/// other nodes, and clients still reach this node.
-#[test]
-fn a_foreign_receiver_that_stays_is_noticed() {
-    let steps = [
-        step(500, 6000, Fault::ForeignReceiver(TargetNode::Primary)),
-        step(1500, 4000, Fault::Pair(0, 1)),
-        step(1500, 4000, Fault::Pair(0, 2)),
-    ];
-    for product in [Product::Postgres, Product::MariaDb, Product::MySql] {
-        assert_noticed(product, InjectedBug::OverlooksForeigners, &steps);
     }
 }
 
@@ -195,12 +149,67 @@ fn a_foreign_receiver_is_ended_soon() {
     }
 }
 
-/// The primary serves until its lease runs out, and a sealed standby still receives its log.
-#[test]
-fn a_seal_that_does_not_cut_is_noticed() {
-    assert_noticed(
-        POSTGRES,
-        InjectedBug::StreamsOn,
-        &[step(500, 4000, Fault::AgentsCut(TargetNode::Primary))],
-    );
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_seed_gives_one_run() {
+        assert_reproducible(POSTGRES, 3);
+    }
+
+    /// The first node leads. Clients reach it, and the other nodes do not.
+    #[test]
+    fn commits_that_wait_for_nobody_are_noticed() {
+        let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
+        assert_noticed(POSTGRES, InjectedBug::CommitsAlone, &steps);
+    }
+
+    /// The standbys come back first, and one of them leads.
+    #[test]
+    fn standbys_that_confirm_what_is_not_on_disk_are_noticed() {
+        assert_noticed(
+            POSTGRES,
+            InjectedBug::ConfirmsUnsynced,
+            &[step(500, 200, Fault::AllOff(TargetNode::Primary, 6000))],
+        );
+    }
+
+    /// The primary is lost while a reader blocks the replay of a standby.
+    #[test]
+    fn a_seal_that_waits_for_a_reader_is_noticed() {
+        let steps = [
+            step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
+            step(1500, 4000, Fault::PowerOff(TargetNode::Primary)),
+        ];
+        assert_noticed(POSTGRES, InjectedBug::WaitsForReaders, &steps);
+    }
+
+    /// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from the
+    /// other nodes, and clients still reach this node.
+    #[test]
+    fn a_foreign_receiver_that_stays_is_noticed() {
+        let steps = [
+            step(500, 6000, Fault::ForeignReceiver(TargetNode::Primary)),
+            step(1500, 4000, Fault::Pair(0, 1)),
+            step(1500, 4000, Fault::Pair(0, 2)),
+        ];
+        for product in [Product::Postgres, Product::MariaDb, Product::MySql] {
+            assert_noticed(product, InjectedBug::OverlooksForeigners, &steps);
+        }
+    }
+
+    /// The primary serves until its lease runs out, and a sealed standby still receives its log.
+    #[test]
+    fn a_seal_that_does_not_cut_is_noticed() {
+        assert_noticed(
+            POSTGRES,
+            InjectedBug::StreamsOn,
+            &[step(500, 4000, Fault::AgentsCut(TargetNode::Primary))],
+        );
+    }
+
+    #[test]
+    fn further_seeds() {
+        campaign(POSTGRES, common::further_seeds(SEEDS));
+    }
 }

@@ -19,102 +19,12 @@ fn assert_both_notice(bug: InjectedBug, steps: &[Step]) {
 
 #[test]
 fn seeds_of_mariadb() {
-    campaign(Product::MariaDb, SEEDS);
+    campaign(Product::MariaDb, common::FIRST_SEEDS);
 }
 
 #[test]
 fn seeds_of_mysql() {
-    campaign(Product::MySql, SEEDS);
-}
-
-#[test]
-fn a_seed_gives_one_run() {
-    for product in BOTH {
-        assert_reproducible(product, 2);
-    }
-}
-
-/// The first node leads. Clients reach it, and the other nodes do not.
-#[test]
-fn commits_that_nobody_acknowledges_are_noticed() {
-    assert_both_notice(
-        InjectedBug::CommitsAlone,
-        &[step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))],
-    );
-}
-
-/// The last of five nodes does not report and is removed from the rule. But it still receives the log, and
-/// for a moment it is the only node that does. Then the first node is lost. According to the rule, the other
-/// three nodes are enough.
-#[test]
-fn acknowledgements_of_whom_the_rule_does_not_name_are_noticed() {
-    let mut steps = vec![step(500, 15_000, Fault::AgentsCut(TargetNode::Node(4)))];
-    steps.extend([1, 2, 3].map(|i| step(7000, 600, Fault::ReplicationCut(TargetNode::Node(i)))));
-    steps.push(step(7600, 7000, Fault::PowerOff(TargetNode::Node(0))));
-    for product in BOTH {
-        let five =
-            Plan { nodes: 5, priorities: vec![100; 5], clocks: vec![(0, 0); 5], ..plan(0, product, &steps) };
-        assert_plan_noticed(&five, InjectedBug::AnybodyAcknowledges);
-    }
-}
-
-/// The primary serves until its lease runs out, and a sealed standby still receives its log.
-#[test]
-fn a_seal_whose_receiver_goes_on_is_noticed() {
-    assert_both_notice(InjectedBug::StreamsOn, &[step(500, 4000, Fault::AgentsCut(TargetNode::Primary))]);
-}
-
-/// The primary is lost while a reader blocks a standby from applying what it has received.
-#[test]
-fn a_seal_that_waits_for_a_reader_is_noticed() {
-    let steps = [
-        step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
-        step(1500, 4000, Fault::PowerOff(TargetNode::Primary)),
-    ];
-    assert_both_notice(InjectedBug::WaitsForReaders, &steps);
-}
-
-/// Both standbys lag, and then the primary is lost.
-#[test]
-fn a_promotion_that_throws_the_received_log_away_is_noticed() {
-    let steps = [
-        step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
-        step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
-        step(2500, 3000, Fault::PowerOff(TargetNode::Node(0))),
-    ];
-    assert_both_notice(InjectedBug::DropsReceived, &steps);
-}
-
-/// Both standbys lag, and then all nodes lose their power.
-#[test]
-fn a_start_that_throws_the_received_log_away_is_noticed() {
-    let steps = [
-        step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
-        step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
-        step(2500, 200, Fault::AllOff(TargetNode::Node(0), 6000)),
-    ];
-    assert_both_notice(InjectedBug::ForgetsReceived, &steps);
-}
-
-/// The third node lags. The first node has lost its power and with it the end of its log. The second node
-/// comes back too late.
-#[test]
-fn a_tail_that_is_cut_off_and_not_set_aside_is_noticed() {
-    let steps = [
-        step(500, 3000, Fault::ReplicationCut(TargetNode::Node(2))),
-        step(1500, 200, Fault::AllOff(TargetNode::Node(1), 6000)),
-    ];
-    assert_noticed(Product::MariaDb, InjectedBug::DropsTail, &steps);
-}
-
-/// An administrator resets the log of the first node, which leads. Later this node is lost.
-#[test]
-fn a_reset_log_that_nobody_notices_is_noticed() {
-    let steps = [
-        step(500, 3000, Fault::LogReset(TargetNode::Node(0))),
-        step(4000, 4000, Fault::PowerOff(TargetNode::Node(0))),
-    ];
-    assert_both_notice(InjectedBug::OverlooksLogReset, &steps);
+    campaign(Product::MySql, common::FIRST_SEEDS);
 }
 
 /// Another node takes over, and the former primary gets a new copy.
@@ -148,26 +58,6 @@ fn a_reset_log_does_not_make_a_standby_safe_that_lacks_commits() {
             assert_eq!(found.failures, Vec::<String>::new(), "{product}, seed {seed}");
         }
     }
-}
-
-/// The first node writes records that no other node receives, and then follows another node.
-#[test]
-fn a_tail_that_nobody_notices_is_noticed() {
-    let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
-    assert_noticed(Product::MySql, InjectedBug::TailUnnoticed, &steps);
-}
-
-/// The first primary is cut off with additional records in its log. The second primary also has additional
-/// records when it loses its power, before the first has a new copy. The third node can't be copied while a
-/// barrier waits.
-#[test]
-fn a_barrier_that_waits_for_nobody_is_noticed() {
-    let steps = [
-        step(500, 2500, Fault::Pair(0, 1)),
-        step(500, 2500, Fault::Pair(0, 2)),
-        step(2950, 2500, Fault::PowerOff(TargetNode::Primary)),
-    ];
-    assert_noticed(Product::MySql, InjectedBug::BarrierAtOnce, &steps);
 }
 
 /// One standby gets a new copy, and the other standby is lost for a minute, before or during the copy. The
@@ -206,5 +96,133 @@ mod soak {
             step(1500, 200, Fault::AllOff(TargetNode::Primary, 6000)),
         ];
         assert_both_notice(InjectedBug::ConfirmsUnsynced, &steps);
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_seed_gives_one_run() {
+        for product in BOTH {
+            assert_reproducible(product, 2);
+        }
+    }
+
+    /// The first node leads. Clients reach it, and the other nodes do not.
+    #[test]
+    fn commits_that_nobody_acknowledges_are_noticed() {
+        assert_both_notice(
+            InjectedBug::CommitsAlone,
+            &[step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))],
+        );
+    }
+
+    /// The last of five nodes does not report and is removed from the rule. But it still receives the log, and
+    /// for a moment it is the only node that does. Then the first node is lost. According to the rule, the other
+    /// three nodes are enough.
+    #[test]
+    fn acknowledgements_of_whom_the_rule_does_not_name_are_noticed() {
+        let mut steps = vec![step(500, 15_000, Fault::AgentsCut(TargetNode::Node(4)))];
+        steps.extend([1, 2, 3].map(|i| step(7000, 600, Fault::ReplicationCut(TargetNode::Node(i)))));
+        steps.push(step(7600, 7000, Fault::PowerOff(TargetNode::Node(0))));
+        for product in BOTH {
+            let five = Plan {
+                nodes: 5,
+                priorities: vec![100; 5],
+                clocks: vec![(0, 0); 5],
+                ..plan(0, product, &steps)
+            };
+            assert_plan_noticed(&five, InjectedBug::AnybodyAcknowledges);
+        }
+    }
+
+    /// The primary serves until its lease runs out, and a sealed standby still receives its log.
+    #[test]
+    fn a_seal_whose_receiver_goes_on_is_noticed() {
+        assert_both_notice(InjectedBug::StreamsOn, &[step(500, 4000, Fault::AgentsCut(TargetNode::Primary))]);
+    }
+
+    /// The primary is lost while a reader blocks a standby from applying what it has received.
+    #[test]
+    fn a_seal_that_waits_for_a_reader_is_noticed() {
+        let steps = [
+            step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
+            step(1500, 4000, Fault::PowerOff(TargetNode::Primary)),
+        ];
+        assert_both_notice(InjectedBug::WaitsForReaders, &steps);
+    }
+
+    /// Both standbys lag, and then the primary is lost.
+    #[test]
+    fn a_promotion_that_throws_the_received_log_away_is_noticed() {
+        let steps = [
+            step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
+            step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
+            step(2500, 3000, Fault::PowerOff(TargetNode::Node(0))),
+        ];
+        assert_both_notice(InjectedBug::DropsReceived, &steps);
+    }
+
+    /// Both standbys lag, and then all nodes lose their power.
+    #[test]
+    fn a_start_that_throws_the_received_log_away_is_noticed() {
+        let steps = [
+            step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
+            step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
+            step(2500, 200, Fault::AllOff(TargetNode::Node(0), 6000)),
+        ];
+        assert_both_notice(InjectedBug::ForgetsReceived, &steps);
+    }
+
+    /// The third node lags. The first node has lost its power and with it the end of its log. The second node
+    /// comes back too late.
+    #[test]
+    fn a_tail_that_is_cut_off_and_not_set_aside_is_noticed() {
+        let steps = [
+            step(500, 3000, Fault::ReplicationCut(TargetNode::Node(2))),
+            step(1500, 200, Fault::AllOff(TargetNode::Node(1), 6000)),
+        ];
+        assert_noticed(Product::MariaDb, InjectedBug::DropsTail, &steps);
+    }
+
+    /// An administrator resets the log of the first node, which leads. Later this node is lost.
+    #[test]
+    fn a_reset_log_that_nobody_notices_is_noticed() {
+        let steps = [
+            step(500, 3000, Fault::LogReset(TargetNode::Node(0))),
+            step(4000, 4000, Fault::PowerOff(TargetNode::Node(0))),
+        ];
+        assert_both_notice(InjectedBug::OverlooksLogReset, &steps);
+    }
+
+    /// The first node writes records that no other node receives, and then follows another node.
+    #[test]
+    fn a_tail_that_nobody_notices_is_noticed() {
+        let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
+        assert_noticed(Product::MySql, InjectedBug::TailUnnoticed, &steps);
+    }
+
+    /// The first primary is cut off with additional records in its log. The second primary also has additional
+    /// records when it loses its power, before the first has a new copy. The third node can't be copied while a
+    /// barrier waits.
+    #[test]
+    fn a_barrier_that_waits_for_nobody_is_noticed() {
+        let steps = [
+            step(500, 2500, Fault::Pair(0, 1)),
+            step(500, 2500, Fault::Pair(0, 2)),
+            step(2950, 2500, Fault::PowerOff(TargetNode::Primary)),
+        ];
+        assert_noticed(Product::MySql, InjectedBug::BarrierAtOnce, &steps);
+    }
+
+    #[test]
+    fn further_seeds_of_mariadb() {
+        campaign(Product::MariaDb, common::further_seeds(SEEDS));
+    }
+
+    #[test]
+    fn further_seeds_of_mysql() {
+        campaign(Product::MySql, common::further_seeds(SEEDS));
     }
 }

@@ -6,6 +6,7 @@
     reason = "each test program uses a part of it; a panic is a failed test"
 )]
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
@@ -18,14 +19,23 @@ pub(crate) fn runner(dir: &Path, verbose: bool) -> PlanRunner {
     PlanRunner::new(Path::new(env!("CARGO_BIN_EXE_trine-sim")), dir, verbose).unwrap()
 }
 
-/// Checks that all seeds from 1 to `seeds` pass. `TRINE_SIM_SEEDS` sets another number.
-pub(crate) fn campaign(product: Product, seeds: u64) {
+/// The seeds of `make test`.
+pub(crate) const FIRST_SEEDS: RangeInclusive<u64> = 1..=8;
+
+/// The seeds that CI adds. `TRINE_SIM_SEEDS` sets another `last` one.
+pub(crate) fn further_seeds(last: u64) -> RangeInclusive<u64> {
+    FIRST_SEEDS.end() + 1..=std::env::var("TRINE_SIM_SEEDS").map_or(last, |n| n.parse().unwrap())
+}
+
+/// Checks that all these seeds pass.
+pub(crate) fn campaign(product: Product, seeds: RangeInclusive<u64>) {
     let dir = tempfile::tempdir().unwrap();
-    let seeds = std::env::var("TRINE_SIM_SEEDS").map_or(seeds, |n| n.parse().unwrap());
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let (from, seeds) = (*seeds.start(), seeds.count() as u64);
+    // The other half is for the tests that run meanwhile.
+    let cores = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
     let runners: Vec<PlanRunner> =
         (0..cores).map(|i| runner(&dir.path().join(i.to_string()), false)).collect();
-    let campaign = Campaign { from: 1, seeds, product, twice: false, keep_going: false };
+    let campaign = Campaign { from, seeds, product, twice: false, keep_going: false };
     let sum = campaign.run(&runners, &AtomicBool::new(false)).unwrap();
     println!("{product}: {sum}");
     assert!(sum.failed.is_empty(), "{:?}", sum.failed);

@@ -232,23 +232,31 @@ fn primary_and_a_standby_lost_is_refused_until_a_person_accepts_it() {
     });
 }
 
-/// Two of three machines are lost, and the majority with them. A person continues with the remaining node,
-/// and need not know which node that is. The other nodes join this node when they come back.
-#[test]
-fn a_person_goes_on_with_the_only_node_that_is_left() {
-    scenario("majority-lost", &Options::network(), |s| {
-        let status = led_by_n1(s)?;
-        // n3 has less log than the other nodes. The difference is larger than n3's socket buffers.
-        s.cluster.signal(s.cluster.backend("n3", "walreceiver")?, Signal::STOP)?;
-        let sql = s.cluster.sql("n1", "app")?;
-        sql.rows("create table big as select g, repeat('x', 500) as t from generate_series(1, 40000) g")?;
-        s.cluster.kill_nodes(&["n1", "n2"])?;
-        println!("majority-lost: {}", s.cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"])?);
-        let now = s.cluster.status()?;
-        ensure!(now.epoch > status.epoch && now.primary.as_deref() == Some("n3"), "{:?} leads", now.primary);
-        for back in ["n1", "n2"] {
-            s.cluster.start_node(back)?;
-        }
-        s.cluster.wait_healthy().map(drop)
-    });
+mod ci {
+    use super::*;
+
+    /// Two of three machines are lost, and the majority with them. A person continues with the remaining node,
+    /// and need not know which node that is. The other nodes join this node when they come back.
+    #[test]
+    fn a_person_goes_on_with_the_only_node_that_is_left() {
+        scenario("majority-lost", &Options::network(), |s| {
+            let status = led_by_n1(s)?;
+            // n3 has less log than the other nodes. The difference is larger than n3's socket buffers.
+            s.cluster.signal(s.cluster.backend("n3", "walreceiver")?, Signal::STOP)?;
+            let sql = s.cluster.sql("n1", "app")?;
+            sql.rows("create table big as select g, repeat('x', 500) as t from generate_series(1, 40000) g")?;
+            s.cluster.kill_nodes(&["n1", "n2"])?;
+            println!("majority-lost: {}", s.cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"])?);
+            let now = s.cluster.status()?;
+            ensure!(
+                now.epoch > status.epoch && now.primary.as_deref() == Some("n3"),
+                "{:?} leads",
+                now.primary
+            );
+            for back in ["n1", "n2"] {
+                s.cluster.start_node(back)?;
+            }
+            s.cluster.wait_healthy().map(drop)
+        });
+    }
 }
