@@ -45,6 +45,7 @@ async fn released_stores_with_a_log_of_bytes_are_read() {
     f.bucket.state().now_ms = 20_000;
     let full = f.back_up(&files(1), (1, 20..30), None, None).await.unwrap();
     assert!(f.store.expire(&RetentionPolicy::default(), 20_000).await.unwrap().has_moved);
+    f.bucket.state().now_ms = 60_000;
     f.ship(&line, 40..80).await;
     f.back_up(&files(2), (2, 60..70), None, Some(&full)).await.unwrap();
     let verification = BackupVerification { time_ms: 5, version: "0.1.0".into(), replay: None };
