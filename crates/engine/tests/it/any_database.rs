@@ -369,14 +369,15 @@ async fn what_has_lost_its_guard_is_found_where_it_works() {
         tokio::task::yield_now().await;
         below = children();
     }
-    let kill = |pid: u32| {
+    let send = |pid: u32, signal| {
         let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
-        rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
+        rustix::process::kill_process(pid, signal).unwrap();
     };
     // A new agent does not know this guard. The guard and the first process are killed before the agent looks
-    // for them.
-    kill(guard_pid);
-    kill(first);
+    // for them. The guard is stopped first, because the end of either ends the other.
+    send(guard_pid, rustix::process::Signal::STOP);
+    send(first, rustix::process::Signal::KILL);
+    send(guard_pid, rustix::process::Signal::KILL);
     let another = Instance::new(node.spec.clone(), guard_command());
     assert!(!another.attach().await.unwrap());
     assert!(below.iter().all(|p| fs::read_link(p).is_err()), "{below:?}");
