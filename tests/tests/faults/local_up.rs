@@ -4,8 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::dns::ask;
+use trine_tests::machine_lock::lock_machine;
 use trine_tests::namespace::run;
-use trine_tests::{Options, scenario};
+use trine_tests::{Cluster, Options, scenario};
 
 /// The port for DNS questions on each node of a local cluster.
 const LOCAL_DNS_PORT: u16 = 6453;
@@ -31,4 +32,17 @@ fn each_call_on_a_running_cluster_prints_a_new_link_to_the_console() {
         ensure!(found == [IpAddr::from([127, 0, 0, 2])], "n2 has the addresses {found:?}");
         Ok(())
     });
+}
+
+#[test]
+fn a_stopped_cluster_keeps_no_mount_of_a_killed_node() -> Result<()> {
+    let _lock = lock_machine()?;
+    let cluster = Cluster::up("down-mount", &Options::local().volume("redis"))?;
+    let primary = cluster.primary()?;
+    let list = || std::fs::read_dir(cluster.node(&primary).data()).map(Iterator::count);
+    cluster.kill_nodes(&[&primary])?;
+    ensure!(list().is_err(), "the kill has left no dead mount");
+    cluster.trine_ok(&["local", "down"])?;
+    ensure!(list()? == 0, "the volume is still mounted");
+    Ok(())
 }

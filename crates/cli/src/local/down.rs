@@ -47,14 +47,16 @@ pub(crate) async fn down(args: &DownArgs) -> CliResult {
 /// Stops all nodes of a local cluster, and unmounts the volumes that killed agents have left.
 pub(crate) async fn stop_all(cluster: &LocalCluster) -> CliResult {
     let _lock = cluster.lock()?;
-    stop_nodes_and_replicas(cluster, STOP_TIMEOUT).await?;
-    cluster.nodes.iter().try_for_each(|node| super::mounts::unmount_all(&node.dir))
+    stop_nodes_and_replicas(cluster, STOP_TIMEOUT).await.map(drop)
 }
 
 /// The nodes stop first, so that the autoscaling starts no further replica.
 async fn stop_nodes_and_replicas(cluster: &LocalCluster, timeout: Duration) -> CliResult<Vec<String>> {
     let mut killed = stop(&cluster.nodes.iter().collect::<Vec<_>>(), timeout).await?;
     killed.extend(stop(&cluster.replicas().iter().collect::<Vec<_>>(), timeout).await?);
+    for node in cluster.nodes.iter().chain(&cluster.replicas()) {
+        super::mounts::unmount_all(&node.dir)?;
+    }
     Ok(killed)
 }
 

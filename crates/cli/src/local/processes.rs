@@ -95,7 +95,10 @@ impl Process {
     /// children.
     fn component(&self, dir: &Path) -> Option<Component> {
         let word = self.args.get(1).map(Vec::as_slice).unwrap_or_default();
-        if self.program == "trine" || self.is_this_program() {
+        // After an upgrade, an agent may run a program of any name, such as `trine.old`.
+        let has_agent_args = matches!(self.args.as_slice(), [_, agent, flag, file, ..]
+            if agent == b"agent" && flag == b"--config" && OsStr::from_bytes(file) == dir.join(CONFIG_FILE));
+        if has_agent_args || self.program == "trine" || self.is_this_program() {
             let named = self.args.iter().any(|a| mentions_folder(a, dir));
             return match word {
                 b"agent" if named => Some(Component::Agent),
@@ -262,6 +265,8 @@ mod tests {
             process(12, 11, "postgres", &["postgres", "-D", "/c/n1/data"], "/c/n1/data"),
             process(13, 12, "postgres", &["postgres: walwriter"], "/c/n1/data"),
             process(14, 10, "sh", &["sh", "-c", "hook"], "/"),
+            process(15, 1, "old", &["./old", "agent", "--config", "/c/n1/trine.toml"], "/c/n1"),
+            process(19, 1, "grep", &["grep", "agent", "/c/n1/trine.toml"], "/"),
             process(20, 1, "bash", &["bash"], "/c/n1"),
             process(21, 20, "trine", &["trine", "local", "down", "--dir", "/c/n1"], "/c/n1"),
             process(22, 20, "tail", &["tail", "-f", "/c/n1/log/agent.log"], "/c/n1"),
@@ -270,7 +275,7 @@ mod tests {
         ];
         let mut found: Vec<u32> = of_node_among(dir, &all).iter().map(|(p, _)| p.pid).collect();
         found.sort_unstable();
-        assert_eq!(found, [10, 11, 12, 13, 14]);
+        assert_eq!(found, [10, 11, 12, 13, 14, 15]);
         assert_eq!(of_node_among(dir, &all)[0].1, Component::Agent);
     }
 
