@@ -273,10 +273,10 @@ fn the_volume_of_a_killed_primary_of_each_release_is_read() -> Result<()> {
         let storage = DirectoryStorage::open(dir.path().join("volume"))?;
         let volume = Volume::open(Arc::new(storage), VolumeSettings::default())?;
         ensure!(volume.position().epoch.0 == 4, "{name}: {}", volume.position());
-        let files = tempfile::tempdir()?;
-        volume.export_files(files.path())?;
+        let files = dir.path().join("files");
+        volume.export_files(&files)?;
         volume.close_cleanly();
-        let log = std::fs::read_to_string(files.path().join("appendonlydir/appendonly.aof.1.incr.aof"))?;
+        let log = std::fs::read_to_string(files.join("appendonlydir/appendonly.aof.1.incr.aof"))?;
         ensure!(log.contains("before-the-switchover") && log.contains("before-the-crash"), "{name}: {log}");
     }
     Ok(())
