@@ -79,6 +79,7 @@ cat <<TEXT
   $trine status --dir $DIR --watch
   $trine switchover --dir $DIR
 
+This program is hardly optimized. To measure trine, use that of: make build
 To stop the cluster and remove its data: make demo-down$([ "$ENGINE" = postgres ] || echo " ENGINE=$ENGINE")
 TEXT
 
