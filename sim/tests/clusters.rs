@@ -184,8 +184,8 @@ mod ci {
         assert_noticed(POSTGRES, InjectedBug::WaitsForReaders, &steps);
     }
 
-    /// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from the
-    /// other nodes, and clients still reach this node.
+    /// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from
+    /// the other nodes, and clients still reach this node.
     #[test]
     fn a_foreign_receiver_that_stays_is_noticed() {
         let steps = [

@@ -118,9 +118,9 @@ mod ci {
         );
     }
 
-    /// The last of five nodes does not report and is removed from the rule. But it still receives the log, and
-    /// for a moment it is the only node that does. Then the first node is lost. According to the rule, the other
-    /// three nodes are enough.
+    /// The last of five nodes does not report and is removed from the rule. But it still receives the log,
+    /// and for a moment it is the only node that does. Then the first node is lost. According to the rule,
+    /// the other three nodes are enough.
     #[test]
     fn acknowledgements_of_whom_the_rule_does_not_name_are_noticed() {
         let mut steps = vec![step(500, 15_000, Fault::AgentsCut(TargetNode::Node(4)))];
@@ -203,9 +203,9 @@ mod ci {
         assert_noticed(Product::MySql, InjectedBug::TailUnnoticed, &steps);
     }
 
-    /// The first primary is cut off with additional records in its log. The second primary also has additional
-    /// records when it loses its power, before the first has a new copy. The third node can't be copied while a
-    /// barrier waits.
+    /// The first primary is cut off with additional records in its log. The second primary also has
+    /// additional records when it loses its power, before the first has a new copy. The third node can't be
+    /// copied while a barrier waits.
     #[test]
     fn a_barrier_that_waits_for_nobody_is_noticed() {
         let steps = [

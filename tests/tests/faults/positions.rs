@@ -235,8 +235,8 @@ fn primary_and_a_standby_lost_is_refused_until_a_person_accepts_it() {
 mod ci {
     use super::*;
 
-    /// Two of three machines are lost, and the majority with them. A person continues with the remaining node,
-    /// and need not know which node that is. The other nodes join this node when they come back.
+    /// Two of three machines are lost, and the majority with them. A person continues with the remaining
+    /// node, and need not know which node that is. The other nodes join this node when they come back.
     #[test]
     fn a_person_goes_on_with_the_only_node_that_is_left() {
         scenario("majority-lost", &Options::network(), |s| {
