@@ -2,6 +2,8 @@
 # Runs a command as root, or as root of a user namespace, so that the command can make network namespaces.
 # If this is impossible, the script fails and names what is missing.
 set -euo pipefail
+# A user's PATH often lacks iptables and the databases' servers.
+PATH=$PATH:/usr/sbin:/sbin
 
 if [ "$(id -u)" -eq 0 ]; then exec "$@"; fi
 

@@ -36,7 +36,7 @@ if [ "$tier" = soak ]; then export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}; fi
 # and nextest counts them as skipped.
 if [ "$tier" = default ] && [ -z "${CI:-}" ] && [ ! -w /dev/fuse ]; then
     say "SKIPPED: the tests that mount a volume, because this user can't open /dev/fuse"
-    set -- -E 'not (binary(mount) or (kind(test) and test(/^volume/)))' "$@"
+    set -- -E 'not (binary(mount) or (kind(test) and test(/(^|::)volume\w*::/)))' "$@"
 fi
 
 at_once=${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 1))}

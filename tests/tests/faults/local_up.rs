@@ -34,15 +34,19 @@ fn each_call_on_a_running_cluster_prints_a_new_link_to_the_console() {
     });
 }
 
-#[test]
-fn a_stopped_cluster_keeps_no_mount_of_a_killed_node() -> Result<()> {
-    let _lock = lock_machine()?;
-    let cluster = Cluster::up("down-mount", &Options::local().volume("redis"))?;
-    let primary = cluster.primary()?;
-    let list = || std::fs::read_dir(cluster.node(&primary).data()).map(Iterator::count);
-    cluster.kill_nodes(&[&primary])?;
-    ensure!(list().is_err(), "the kill has left no dead mount");
-    cluster.trine_ok(&["local", "down"])?;
-    ensure!(list()? == 0, "the volume is still mounted");
-    Ok(())
+mod volume {
+    use super::*;
+
+    #[test]
+    fn a_stopped_cluster_keeps_no_mount_of_a_killed_node() -> Result<()> {
+        let _lock = lock_machine()?;
+        let cluster = Cluster::up("down-mount", &Options::local().volume("redis"))?;
+        let primary = cluster.primary()?;
+        let list = || std::fs::read_dir(cluster.node(&primary).data()).map(Iterator::count);
+        cluster.kill_nodes(&[&primary])?;
+        ensure!(list().is_err(), "the kill has left no dead mount");
+        cluster.trine_ok(&["local", "down"])?;
+        ensure!(list()? == 0, "the volume is still mounted");
+        Ok(())
+    }
 }
