@@ -1,18 +1,13 @@
 #!/usr/bin/env bash
-# Lints shell, Python, JavaScript and TypeScript, and checks the types of what is not a test. The files of
-# release 33c4ff34 are older than this check, and are left out. A tool is installed when a file needs it.
+# Lints shell, Python, JavaScript and TypeScript, and checks the types of what is not a test. The files in
+# lint/exempt.txt are older than this check, and are left out. A tool is installed when a file needs it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-release=33c4ff34
-if ! git cat-file -e "$release" 2>/dev/null; then
-    echo "error: this clone lacks the commit $release: run git fetch --unshallow" >&2
-    exit 1
-fi
 
 # Sets `files` to the new files with these patterns, and `sources` to those that are not tests.
 select_new() {
-    mapfile -t files < <(git diff --name-only --find-renames --diff-filter=A "$release" -- "$@"
-        git ls-files --others --exclude-standard -- "$@")
+    mapfile -t files < <(git ls-files --cached --others --exclude-standard -- "$@" |
+        grep -vxFf scripts/lint/exempt.txt -f <(git ls-files --deleted))
     mapfile -t sources < <(printf '%s\n' "${files[@]}" | grep -vE '^$|(^|/)(tests/|test_)|\.test\.')
     [ ${#files[@]} -gt 0 ]
 }
