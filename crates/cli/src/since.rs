@@ -1,22 +1,98 @@
-//! The argument of `--since`.
+//! Times in arguments, as people, `date` and the databases write them.
 
-use jiff::civil::DateTime;
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::rfc2822;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
-/// Parses the argument of `--since`, in this machine's time zone.
+/// Parses the argument of `--since`.
 pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
-    let now = Zoned::now();
-    let age = text.parse::<Span>().ok().filter(|age| !age.is_negative());
-    if let Some(then) = age.and_then(|age| now.checked_sub(age).ok()) {
-        return Ok(then.timestamp());
+    let forms = "use an age (90m, 12h, 30d), a day (2026-12-01) or a day and a time (2026-12-01T14:30)";
+    parse_time(text, &Zoned::now()).unwrap_or_else(|| Err(forms.to_owned()))
+}
+
+/// Parses a duration. `14:30:05` is a time of day, and no duration.
+pub(crate) fn parse_duration(text: &str) -> Option<Span> {
+    let has_unit = text.contains(char::is_alphabetic);
+    text.parse::<Span>().ok().filter(|span| has_unit && !span.is_negative())
+}
+
+/// Parses an age or a time. A missing day or zone is that of `now`. `None`: the text is no time. An error: it
+/// is a time, but does not name exactly one moment.
+pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, String>> {
+    let mut words: Vec<&str> = text.split_whitespace().collect();
+    // `date` prints the zone before the year.
+    if let [_, _, _, _, .., zone, year] = words.as_mut_slice()
+        && year.len() == 4
+        && year.bytes().all(|byte| byte.is_ascii_digit())
+    {
+        std::mem::swap(zone, year);
+    }
+    let text = words.join(" ");
+    let age = match text.strip_suffix(" ago") {
+        Some(age) => age.parse::<Span>().ok().filter(|age| !age.is_negative()),
+        None => parse_duration(&text),
+    };
+    if let Some(age) = age {
+        return now.checked_sub(age).ok().map(|then| Ok(then.timestamp()));
     }
     if let Ok(time) = text.parse::<Timestamp>() {
-        return Ok(time);
+        return Some(Ok(time));
     }
-    let time = text.parse::<DateTime>().and_then(|time| time.to_zoned(TimeZone::system()));
-    time.map(|time| time.timestamp()).map_err(|_| {
-        "use an age (90m, 12h, 30d), a day (2026-12-01) or a day and a time (2026-12-01T14:30)".to_owned()
+    if let Some(time) = without_zone(&text, now) {
+        return Some(in_zone(time, now.time_zone()));
+    }
+    if text.ends_with(|c: char| c.is_ascii_digit())
+        && let Ok(time) = rfc2822::parse(&text)
+    {
+        return Some(Ok(time.timestamp()));
+    }
+    let (time, name) = text.trim_end_matches(']').rsplit_once([' ', '['])?;
+    let zone = zone_named(name);
+    let today = zone.clone().map_or_else(|| now.clone(), |zone| now.with_time_zone(zone));
+    let time = without_zone(time.trim_end(), &today)?;
+    Some(match zone {
+        Some(zone) => in_zone(time, &zone),
+        None => with_abbreviation(time, name, now.time_zone()),
+    })
+}
+
+/// Parses a text that has no zone.
+fn without_zone(text: &str, now: &Zoned) -> Option<DateTime> {
+    // The parsers of ISO 8601 would accept a zone, and ignore it.
+    let iso =
+        text.parse::<DateTime>().ok().filter(|_| !text.contains('[') && text.parse::<Timestamp>().is_err());
+    let of_date = ["%a %b %d %T %Y", "%a %b %d %I:%M:%S %p %Y"];
+    let of_day = || ["%T%.f", "%R"].iter().find_map(|form| Time::strptime(form, text).ok());
+    iso.or_else(|| of_date.iter().find_map(|form| DateTime::strptime(form, text).ok()))
+        .or_else(|| of_day().map(|time| now.date().to_datetime(time)))
+}
+
+/// The zone of a name that means the same everywhere: `UTC`, `+01` or `Europe/Paris`.
+fn zone_named(name: &str) -> Option<TimeZone> {
+    if ["UTC", "GMT", "Z"].iter().any(|utc| utc.eq_ignore_ascii_case(name)) {
+        return Some(TimeZone::UTC);
+    }
+    let zone = jiff::fmt::temporal::DateTimeParser::new().parse_time_zone(name).ok();
+    // In `UTC+1`, people mean east, and POSIX means west.
+    zone.filter(|_| name.starts_with(['+', '-']) || name.contains('/'))
+}
+
+fn in_zone(time: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
+    zone.to_ambiguous_timestamp(time).unambiguous().map_err(|_| {
+        format!("the clocks skip or repeat {time} in this zone: add the offset, as in {time}+01:00")
+    })
+}
+
+/// Abbreviations such as `CST` have several meanings, so only those of the `local` zone count.
+fn with_abbreviation(time: DateTime, name: &str, local: &TimeZone) -> Result<Timestamp, String> {
+    let moments = local.to_ambiguous_timestamp(time);
+    let is_meant = |moment: &Timestamp| {
+        local.to_datetime(*moment) == time
+            && local.to_offset_info(*moment).abbreviation().eq_ignore_ascii_case(name)
+    };
+    [moments.earlier(), moments.later()].into_iter().flatten().find(is_meant).ok_or_else(|| {
+        format!("{name} is not this machine's zone at {time}: use UTC, +01:00, or a name like Europe/Paris")
     })
 }
 
@@ -24,19 +100,60 @@ pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
 mod tests {
     use super::*;
 
+    fn in_paris(text: &str) -> Option<Result<String, String>> {
+        let now = "2026-12-28T18:00[Europe/Paris]".parse().unwrap();
+        parse_time(text, &now).map(|time| time.map(|time| time.to_string()))
+    }
+
     #[test]
-    fn a_time_is_an_age_or_a_day() {
-        let age = |text: &str| {
-            let then = parse_since(text).unwrap();
-            Timestamp::now().duration_since(then).as_secs()
-        };
-        assert!((5400..5410).contains(&age("90m")));
-        // A day may have 23 or 25 hours.
-        assert!((30 * 86_400 - 3700..30 * 86_400 + 3700).contains(&age("30d")));
-        let day = parse_since("2026-12-01").unwrap().to_zoned(TimeZone::system());
-        assert_eq!(day.datetime(), "2026-12-01T00:00".parse().unwrap());
-        assert_eq!(parse_since("2026-12-01T14:30Z").unwrap(), "2026-12-01T14:30:00Z".parse().unwrap());
-        for wrong in ["", "yesterday", "30", "-3d"] {
+    fn each_form_names_its_moment() {
+        for text in [
+            "14:30",
+            "14:30:00",
+            "13:30:00 utc",
+            "210m",
+            "3 hours 30 minutes ago",
+            "03:30:00 ago",
+            "2026-12-28T14:30",
+            " 2026-12-28  14:30:00\r",
+            "2026-12-28T13:30Z",
+            "2026-12-28 15:30:00+02",
+            "2026-12-28 15:30:00 +02",
+            "2026-12-28 08:30:00 -0500",
+            "2026-12-28 13:30:00.000 UTC",
+            "2026-12-28 14:30:00 CET",
+            "2026-12-28 08:30 America/New_York",
+            "2026-12-28T08:30:00[America/New_York]",
+            "Mon Dec 28 13:30:00 UTC 2026",
+            "Mon Dec 28 02:30:00 PM CET 2026",
+            "Mon, 28 Dec 2026 15:30:00 +0200",
+        ] {
+            assert_eq!(in_paris(text), Some(Ok("2026-12-28T13:30:00Z".into())), "{text}");
+        }
+        for (text, moment) in [
+            ("2026-12-01", "2026-11-30T23:00:00Z"),
+            ("30d", "2026-11-28T17:00:00Z"),
+            ("01:00 Asia/Tokyo", "2026-12-28T16:00:00Z"),
+            ("2026-10-25 02:30 CEST", "2026-10-25T00:30:00Z"),
+            ("2026-10-25 02:30 CET", "2026-10-25T01:30:00Z"),
+        ] {
+            assert_eq!(in_paris(text), Some(Ok(moment.into())), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_without_exactly_one_meaning_is_refused() {
+        for (text, why) in [
+            ("2026-10-25 02:30", "skip or repeat"),
+            ("2026-03-29 02:30", "skip or repeat"),
+            ("2026-12-28 14:30 CST", "not this machine's zone"),
+            ("2026-07-01 14:30 CET", "not this machine's zone"),
+            ("2026-12-28 14:30 UTC+1", "not this machine's zone"),
+        ] {
+            assert!(in_paris(text).unwrap().unwrap_err().contains(why), "{text}");
+        }
+        for wrong in ["", "yesterday", "30", "1430", "-3d", "25:00:00", "14:30+05", "2026-12-28T14:30+05 UTC"]
+        {
             assert!(parse_since(wrong).unwrap_err().contains("30d"), "{wrong}");
         }
     }

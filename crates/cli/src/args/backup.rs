@@ -10,7 +10,7 @@ use trine_store::{RestoreTarget, StoreUrl};
 
 use super::cluster::ClusterArgs;
 use super::setup::NodeSpec;
-use crate::since::parse_since;
+use crate::since::parse_time;
 
 pub(super) const BACKUP_HELP: &str = "\
 Make a base backup now, or look at the backups.
@@ -237,7 +237,7 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     }
     let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or \
                  position:3:57), or name:BACKUP";
-    let time = parse_since(text.strip_suffix(" ago").unwrap_or(text)).map_err(|_| forms)?;
+    let time = parse_time(text, &jiff::Zoned::now()).ok_or(forms)??;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
     }

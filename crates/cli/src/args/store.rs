@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use jiff::{Span, Zoned};
+use jiff::Zoned;
 use trine_store::{RestoreTarget, StoreUrl};
 
 use super::backup::{KeyFileArgs, StoreArgs, parse_target};
-use crate::since::parse_since;
+use crate::since::{parse_duration, parse_since};
 
 const COPY_HELP: &str = "\
 Copy the backups and the log into another store, for example in another region.
@@ -113,9 +113,9 @@ pub(crate) struct RemoveHoldArgs {
 /// Parses a time in the future. Returns milliseconds since the Unix epoch.
 fn parse_end(text: &str) -> Result<u64, String> {
     let now = Zoned::now();
-    let time = match text.parse::<Span>() {
-        Ok(span) => now.checked_add(span).ok().map(|time| time.timestamp()),
-        Err(_) => parse_since(text).ok(),
+    let time = match parse_duration(text) {
+        Some(span) => now.checked_add(span).ok().map(|time| time.timestamp()),
+        None => parse_since(text).ok(),
     };
     let time = time.filter(|time| *time > now.timestamp());
     time.and_then(|time| u64::try_from(time.as_millisecond()).ok())
