@@ -114,7 +114,6 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
                 let duration = node.clock.now().since(began);
                 node.metrics.probe_peer_seconds.with([member.name.as_str()]).observe(duration);
             }
-            let own = node.state().generation;
             // A refusal is an answer, too.
             let silent = answer.as_ref().err().filter(|error| error.refusal().is_none());
             let error = silent.map(|error| format!("its agent gets no answer: {}", error_chain(error)));
@@ -128,7 +127,11 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
             if let Ok(other) = node.peers.call(&member.name, "cluster/members", &list, POLL_INTERVAL).await {
                 member_lists::compare_member_list(&node, &member.name, &other);
             }
-            if theirs > own && !node.state().members.is_empty() {
+            // One state for both questions. A node that joins meanwhile would otherwise take the new group
+            // for an old one, and delete the vote that this group needs for its majority.
+            let state = node.state();
+            let own = state.generation;
+            if theirs > own && !state.members.is_empty() {
                 tracing::warn!(
                     node = %member.name, theirs, own,
                     "an operator has reformed the cluster without this node: this node joins the new \
