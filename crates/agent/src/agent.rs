@@ -22,7 +22,10 @@ use trine_platform::{BootClock, BoxFuture, Clock, Disk, FileDisk, Network, Relay
 use trine_transport::{Identity, Peers};
 
 use crate::alarms::run_trouble_monitor;
-use crate::controller::{complete_reform, pending_reform, prepare_restart, run_controller, run_peer_checks};
+use crate::controller::{
+    announce_new_vote, awaits_new_vote, complete_reform, give_up_vote, pending_reform, prepare_restart,
+    run_controller, run_peer_checks,
+};
 use crate::dns::Dns;
 use crate::endpoints::run_router;
 use crate::errors::AgentError;
@@ -165,6 +168,7 @@ pub async fn start(
     let voter = LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease)?;
     let events = Arc::new(EventLog::open(disk.clone()));
     let pending_reform = pending_reform(&*disk)?;
+    let awaits_new_vote = awaits_new_vote(&*disk)?;
     let is_seed = config.seed_marker().exists();
     if pending_reform.is_none() && is_seed && !config.data_dir().exists() {
         engine.validate_settings().await?;
@@ -200,7 +204,7 @@ pub async fn start(
         engine: Observation::of(engine.clone()),
         fencing: Fencing::of(engine.clone()),
         connections: Connections::of(engine.clone()),
-        consensus: raft,
+        consensus: raft.clone(),
         peers,
         voter,
         events,
@@ -266,6 +270,9 @@ pub async fn start(
     } else if is_seed {
         task("seed", Box::pin(never_ends(crate::reconciler::create(node.clone(), disk.clone()))));
     }
+    if awaits_new_vote {
+        task("vote", Box::pin(never_ends(announce_new_vote(node.clone(), disk.clone()))));
+    }
     task("generation", Box::pin(run_peer_checks(node.clone())));
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
     task("events", Box::pin(run_event_writer(node.clone())));
@@ -303,7 +310,11 @@ pub async fn start(
         },
         () = shutdown.cancelled() => Ok(()),
         Ok(ended) = membership.wait_for(|m| matches!(m, Membership::Replaced | Membership::Failed(_))) => {
-            Err(AgentError::MembershipLost(ended.clone()))
+            Err(if raft.has_gone_back() {
+                AgentError::Restart(RestartReason::Superseded)
+            } else {
+                AgentError::MembershipLost(ended.clone())
+            })
         }
         Some(ended) = tasks.join_next() => Err(task_ended(ended)),
         Some(ended) = database_tasks.join_next() => Err(task_ended(ended)),
@@ -315,6 +326,9 @@ pub async fn start(
     if let Err(AgentError::Restart(_)) = &ended {
         // The next start reads the promise from disk: wait until no write of it is under way.
         node.voter.wait_saved().await;
+        if raft.has_gone_back() {
+            give_up_vote(&*disk)?;
+        }
     }
     ended
 }

@@ -7,7 +7,8 @@ use trine_protocol::{Actor, ClusterState};
 /// The reason why the agent restarts within its process.
 #[derive(Debug, Clone)]
 pub enum RestartReason {
-    /// Another node belongs to a newer consensus group, so the group of this node is over.
+    /// This node's vote is over: another node belongs to a newer consensus group, or this node's state has
+    /// gone back in time.
     Superseded,
     /// The cluster was restored in place without this node. The node joins it in a new process.
     Restored {

@@ -31,10 +31,12 @@ pub struct ConsensusConfig {
     pub start_mode: StartMode,
     /// Whether this node is to be a voter. Otherwise it only receives the state.
     pub voter: bool,
-    /// The interval of the leader's heartbeats. Also the longest time that a call to a voter may take.
+    /// The longest time that a call to a voter may take. openraft acts on ticks of one and a half times this
+    /// interval, so an idle leader sends a heartbeat every 300 ms with the usual value.
     pub heartbeat_interval: Duration,
-    /// The longest time without a leader after which the other voters elect a new one. The actual time is
-    /// random, between three quarters of this value and this value.
+    /// The time without a leader after which an election is due at the latest. Each voter draws its own time
+    /// at its start, from three quarters of this value on, and acts at its next tick: after 500 to 900 ms
+    /// with the usual values.
     pub election_timeout: Duration,
     /// The number of log entries after which a snapshot is made.
     pub snapshot_every: u64,

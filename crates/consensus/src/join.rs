@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, error, warn};
 use trine_protocol::{ClusterState, FeatureLevel, NodeName};
-use trine_transport::Peers;
+use trine_transport::{CallRefused, Peers};
 
 use crate::leader_contact::LeaderContact;
 use crate::levels;
@@ -100,7 +100,7 @@ impl JoinTask {
         }
     }
 
-    /// Asks one node after another until the leader answers.
+    /// Asks one node after another until the leader answers. Stops consensus if this node may never join.
     async fn request_join(&self) -> Option<JoinResponse> {
         let was_voter = *self.was_voter.borrow() || *self.signals.membership.borrow() == Membership::Voter;
         let group = Some(self.state.borrow().group);
@@ -113,7 +113,13 @@ impl JoinTask {
         for name in names.iter().filter(|n| **n != self.me) {
             match self.peers.call::<_, JoinResponse>(name, JOIN, &join, CALL_TIMEOUT).await {
                 Ok(joined) => return Some(joined),
-                Err(error) => debug!(peer = %name, %error, "the request to join the group failed"),
+                Err(error) => match error.refusal() {
+                    Some(CallRefused::NotAllowed(why)) => {
+                        self.signals.fail(why.clone());
+                        break;
+                    }
+                    _ => debug!(peer = %name, %error, "the request to join the group failed"),
+                },
             }
         }
         None

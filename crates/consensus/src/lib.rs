@@ -15,6 +15,7 @@ mod election_gate;
 mod errors;
 #[doc(hidden)]
 pub mod fuzzing;
+mod held_entries;
 mod join;
 mod leader_contact;
 mod levels;

@@ -35,6 +35,7 @@ enum ChangeError {
     /// Another change is not complete yet.
     InProgress,
     Impossible(String),
+    NotMember(NodeName),
 }
 
 impl From<ChangeError> for CallRefused {
@@ -45,6 +46,10 @@ impl From<ChangeError> for CallRefused {
                 Self::Unavailable("another change of the voters is in progress".to_owned())
             }
             ChangeError::Impossible(why) => Self::Failed(why),
+            ChangeError::NotMember(name) => Self::NotAllowed(format!(
+                "{name} is not a member: a cluster keeps the members of its creation. Remove {name} from \
+                 [[members]] in every trine.toml"
+            )),
         }
     }
 }
@@ -71,6 +76,11 @@ impl MembershipChanges {
         let level = self.state.borrow().level;
         if join.level < level {
             return Ok(JoinResponse::TooOld(level));
+        }
+        // A stranger that has a vote may be needed for the majority that removes this vote.
+        let has_vote = self.with_membership(|m| m.voter_ids().any(|id| id == join.id));
+        if self.is_stranger(&join.name) && !has_vote && !self.is_of_other_group(join) {
+            return Err(ChangeError::NotMember(join.name.clone()));
         }
         match self.with_membership(|m| m.membership().get_node(&join.id).map(|n| n.addr.clone())) {
             Some(name) if name != join.name.as_str() => {
@@ -102,6 +112,12 @@ impl MembershipChanges {
         }
         self.remove_learners(self.with_membership(|m| ids_of(m, &join.name, join.id))).await?;
         Ok(JoinResponse::Done)
+    }
+
+    /// Returns `true` if the cluster is created, and has no member of this name.
+    fn is_stranger(&self, name: &NodeName) -> bool {
+        let state = self.state.borrow();
+        !state.members.is_empty() && !state.members.contains_key(name)
     }
 
     /// Returns `true` if the node belongs to another group. A node that has voted in another group was not

@@ -5,6 +5,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 use trine_protocol::{ApplyOutcome, Command, FeatureLevel, NodeName};
 
+use crate::held_entries::EntryCounts;
 use crate::types::{SnapshotMeta, Types, Vote};
 
 pub(crate) const APPEND: &str = "consensus/append";
@@ -20,6 +21,9 @@ pub(crate) const HELLO: &str = "consensus/hello";
 pub(crate) struct AppendMessage {
     pub(crate) to: u64,
     pub(crate) request: AppendEntriesRequest<Types>,
+    /// Release 33c4ff34 neither sends nor reads this field.
+    #[serde(default)]
+    pub(crate) held: EntryCounts,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -36,6 +40,9 @@ pub(crate) struct SnapshotMessage {
     pub(crate) meta: SnapshotMeta,
     /// The state as JSON.
     pub(crate) state: String,
+    /// Release 33c4ff34 neither sends nor reads this field.
+    #[serde(default)]
+    pub(crate) held: EntryCounts,
 }
 
 /// A request to the leader to commit a command.

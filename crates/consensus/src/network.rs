@@ -19,8 +19,9 @@ use serde::de::DeserializeOwned;
 use trine_protocol::NodeName;
 use trine_transport::{CallError, Peers};
 
+use crate::held_entries::HeldEntries;
 use crate::messages::{APPEND, AppendMessage, SNAPSHOT, SnapshotMessage, VOTE, VoteMessage};
-use crate::types::{Types, Vote};
+use crate::types::{Types, Vote, next_index};
 
 /// The pause after a failed call to a voter. The voter may be back soon, and a refused connection costs
 /// little.
@@ -28,11 +29,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Creates a [`RemoteVoter`] for each voter.
 #[derive(Clone, Debug)]
-pub(crate) struct PeerNetwork(pub(crate) Arc<Peers>);
+pub(crate) struct PeerNetwork {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) own_id: u64,
+    pub(crate) held: Arc<HeldEntries>,
+}
 
 /// The connection to another voter.
 pub(crate) struct RemoteVoter {
-    peers: Arc<Peers>,
+    network: PeerNetwork,
     id: u64,
     name: Result<NodeName, trine_protocol::BadNodeName>,
 }
@@ -41,7 +46,7 @@ impl RaftNetworkFactory<Types> for PeerNetwork {
     type Network = RemoteVoter;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> RemoteVoter {
-        RemoteVoter { peers: self.0.clone(), id: target, name: node.addr.parse() }
+        RemoteVoter { network: self.clone(), id: target, name: node.addr.parse() }
     }
 }
 
@@ -59,7 +64,11 @@ impl RemoteVoter {
         // The call gets a little less time than openraft allows, so the call itself times out. A call that
         // openraft drops would tell nothing about the connection.
         let deadline = ttl.mul_f32(0.9);
-        self.peers.call(name, method, request, deadline).await.map_err(|e: CallError| Unreachable::new(&e))
+        self.network
+            .peers
+            .call(name, method, request, deadline)
+            .await
+            .map_err(|e: CallError| Unreachable::new(&e))
     }
 }
 
@@ -69,8 +78,17 @@ impl RaftNetwork<Types> for RemoteVoter {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RaftRpcError> {
-        let message = AppendMessage { to: self.id, request };
-        Ok(self.call(APPEND, &message, option.hard_ttl()).await?)
+        let PeerNetwork { own_id, held, .. } = &self.network;
+        let committed = next_index(request.leader_commit.as_ref());
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        // openraft has an entry on the leader's disk before it sends the entry.
+        held.record([(*own_id, committed)]);
+        let message = AppendMessage { to: self.id, request, held: held.counts() };
+        let response = self.call(APPEND, &message, option.hard_ttl()).await?;
+        if matches!(response, AppendEntriesResponse::Success) {
+            held.record([(self.id, committed.min(next_index(last.as_ref())))]);
+        }
+        Ok(response)
     }
 
     /// Never called: [`RaftNetwork::full_snapshot`] sends each snapshot as a whole.
@@ -99,7 +117,8 @@ impl RaftNetwork<Types> for RemoteVoter {
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         let state = String::from_utf8(snapshot.snapshot.into_inner()).map_err(|e| Unreachable::new(&e))?;
-        let message = SnapshotMessage { to: self.id, vote, meta: snapshot.meta, state };
+        let held = self.network.held.counts();
+        let message = SnapshotMessage { to: self.id, vote, meta: snapshot.meta, state, held };
         tokio::select! {
             answer = self.call(SNAPSHOT, &message, option.hard_ttl()) => Ok(answer?),
             closed = cancel => Err(StreamingError::Closed(closed)),

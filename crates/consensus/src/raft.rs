@@ -24,6 +24,7 @@ use crate::config::{ConsensusConfig, StartMode};
 use crate::consensus::Consensus;
 use crate::election_gate::ElectionGate;
 use crate::errors::{ConsensusError, RaftLogError};
+use crate::held_entries::EntryCounts;
 use crate::join::JoinTask;
 use crate::leader_contact::LeaderContact;
 use crate::levels;
@@ -120,7 +121,8 @@ impl RaftConsensus {
                 reason: format!("its snapshot can't be read: {e}"),
                 node: config.me.clone(),
             })?;
-        let raft = Raft::new(id, settings, PeerNetwork(peers.clone()), log, machine).await;
+        let network = PeerNetwork { peers: peers.clone(), own_id: id, held: store.held.clone() };
+        let raft = Raft::new(id, settings, network, log, machine).await;
         let raft = raft.map_err(|e| ConsensusError::Start(e.to_string()))?;
         raft.runtime_config().elect(false);
         create_group(&raft, id, &config, &peers).await?;
@@ -174,6 +176,13 @@ impl RaftConsensus {
             silent_after,
             tasks,
         }))
+    }
+
+    /// Whether consensus has stopped because this voter has lost entries that it had acknowledged. The node
+    /// must come back as a new voter, without its [`CONSENSUS_FILES`](crate::CONSENSUS_FILES).
+    #[must_use]
+    pub fn has_gone_back(&self) -> bool {
+        self.store.held.has_gone_back()
     }
 
     /// Asks the leader until the deadline, also if the leader changes.
@@ -311,11 +320,20 @@ impl RaftConsensus {
         matches!(timeout_at(until, progress.wait_for(|p| *p >= applied)).await, Ok(Ok(_)))
     }
 
-    fn check_recipient(&self, to: u64) -> Result<(), CallRefused> {
-        if to == self.id {
+    /// Refuses a message unless this node is the voter `to`, with all entries that the sender expects of it.
+    fn check_recipient(&self, to: u64, held: EntryCounts) -> Result<(), CallRefused> {
+        if to != self.id {
+            return Err(CallRefused::NotAllowed(format!("this is voter {}, not voter {to}", self.id)));
+        }
+        self.store.held.compare(self.id, held);
+        if !self.has_gone_back() {
             return Ok(());
         }
-        Err(CallRefused::NotAllowed(format!("this is voter {}, not voter {to}", self.id)))
+        let why = "this voter has gone back in time: its log lacks entries that it has acknowledged";
+        if !matches!(*self.signals.membership.borrow(), Membership::Failed(_)) {
+            self.signals.fail(why.to_owned());
+        }
+        Err(CallRefused::Failed(why.to_owned()))
     }
 
     /// Carries out a request of another node as the leader. Refuses if another node is the leader.
@@ -445,8 +463,8 @@ impl Consensus for RaftConsensus {
     async fn handle_call(&self, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
         match method {
             APPEND => {
-                let AppendMessage { to, request } = parse(&body)?;
-                self.check_recipient(to)?;
+                let AppendMessage { to, request, held } = parse(&body)?;
+                self.check_recipient(to, held)?;
                 // The leader is heard now. The answer waits for this node's disk, which may be slow: that
                 // says nothing about the leader.
                 if request.vote >= self.raft.metrics().borrow().vote {
@@ -460,12 +478,12 @@ impl Consensus for RaftConsensus {
             }
             VOTE => {
                 let VoteMessage { to, request } = parse(&body)?;
-                self.check_recipient(to)?;
+                self.check_recipient(to, EntryCounts::new())?;
                 raft_response(self.raft.vote(request).await)
             }
             SNAPSHOT => {
-                let SnapshotMessage { to, vote, meta, state } = parse(&body)?;
-                self.check_recipient(to)?;
+                let SnapshotMessage { to, vote, meta, state, held } = parse(&body)?;
+                self.check_recipient(to, held)?;
                 if let Some(level) = levels::unknown_in_state(state.as_bytes()) {
                     self.signals.fail(levels::explain(level));
                     return Err(CallRefused::Failed(levels::explain(level)));

@@ -12,8 +12,9 @@ use trine_protocol::{FeatureLevel, NodeName};
 
 use crate::backend::BoxedBackend;
 use crate::errors::RaftLogError;
+use crate::held_entries::{EntryCounts, HeldEntries};
 use crate::levels;
-use crate::types::{Entry, LogId, SnapshotMeta, Vote};
+use crate::types::{Entry, LogId, SnapshotMeta, Vote, next_index};
 
 /// The name of the log file.
 pub(crate) const LOG_FILE: &str = "consensus.redb";
@@ -32,6 +33,7 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const WAS_VOTER: &str = "was_voter";
+const HELD: &str = "held";
 const SNAPSHOT_META: &str = "snapshot_meta";
 const SNAPSHOT: &str = "snapshot";
 
@@ -75,6 +77,8 @@ pub(crate) struct RaftStore {
     /// `None` once it is closed.
     db: RwLock<Option<Database>>,
     blocking: Blocking,
+    /// Its counts go to disk with the next entries.
+    pub(crate) held: Arc<HeldEntries>,
 }
 
 /// An error of a read or a change. The caller decides what the error means.
@@ -197,7 +201,7 @@ impl RaftStore {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(!fresh);
         let db = builder.create_with_backend(BoxedBackend(backend))?;
-        let store = Self { db: RwLock::new(Some(db)), blocking };
+        let store = Self { db: RwLock::new(Some(db)), blocking, held: Arc::default() };
         let mut owner: Option<Owner> = None;
         if !fresh {
             owner = store.read(|meta, _| get(meta, OWNER))?;
@@ -225,12 +229,18 @@ impl RaftStore {
                 entries.insert(index.value(), entry);
             }
             let snapshot_meta: Option<SnapshotMeta> = get(meta, SNAPSHOT_META)?;
+            let in_snapshot = snapshot_meta.as_ref().and_then(|snapshot| snapshot.last_log_id);
+            let purged: Option<LogId> = get(meta, PURGED)?;
+            for last in [entries.values().next_back().map(|entry| entry.log_id), in_snapshot, purged] {
+                store.held.record_own_length(next_index(last.as_ref()));
+            }
+            store.held.record(get::<EntryCounts>(meta, HELD)?.unwrap_or_default());
             Ok(LoadedState {
                 id,
                 was_voter: get(meta, WAS_VOTER)?.unwrap_or(false),
                 vote: get(meta, VOTE)?,
                 committed: get(meta, COMMITTED)?,
-                purged: get(meta, PURGED)?,
+                purged,
                 log: entries,
                 snapshot: snapshot_meta.zip(data).map(|(meta, data)| StoredSnapshot { meta, data }),
             })
@@ -252,7 +262,9 @@ impl RaftStore {
         let done = self.change(|meta, log| {
             for (index, json) in entries {
                 log.insert(index, json.as_slice())?;
+                self.held.record_own_length(index.saturating_add(1));
             }
+            put(meta, HELD, &self.held.counts())?;
             put(meta, COMMITTED, &committed)
         });
         done.map_err(DbError::into_io)
@@ -269,6 +281,7 @@ impl RaftStore {
 
     /// Removes the entries up to and including `id`, which a snapshot contains.
     pub(crate) fn purge(&self, id: &LogId) -> io::Result<()> {
+        self.held.record_own_length(next_index(Some(id)));
         let done = self.change(|meta, log| {
             log.retain_in(..=id.index, |_, _| false)?;
             put(meta, PURGED, id)
@@ -277,6 +290,7 @@ impl RaftStore {
     }
 
     pub(crate) fn save_snapshot(&self, saved: &StoredSnapshot) -> io::Result<()> {
+        self.held.record_own_length(next_index(saved.meta.last_log_id.as_ref()));
         let done = self.change(|meta, _| {
             put(meta, SNAPSHOT_META, &saved.meta)?;
             meta.insert(SNAPSHOT, saved.data.as_slice())?;

@@ -8,6 +8,7 @@ use trine_config::Config;
 use trine_engine_core::{Finding, Severity};
 use trine_protocol::{ClusterSettings, ClusterState, NodeName};
 
+use super::votes::vote_problems;
 use crate::node::Node;
 
 /// The members' names and addresses, as one node's `trine.toml` lists them.
@@ -83,7 +84,13 @@ pub(crate) fn config_findings(node: &Node) -> Vec<Finding> {
         "The cluster keeps the [sync] and [timing] of its creation: changes in trine.toml have no effect.",
         "write the cluster's values into trine.toml.",
     );
-    lists.into_iter().chain(settings).collect()
+    let votes = finding(
+        "the voters are not those of trine.toml",
+        vote_problems(node).into_iter().map(|(_, text)| text).collect(),
+        "The loss of one more node may leave the cluster without a majority.",
+        "do what is said for each node. A change of trine.toml needs a restart of the agent.",
+    );
+    votes.into_iter().chain(lists).chain(settings).collect()
 }
 
 fn settings_differences(config: &Config, state: &ClusterState) -> Vec<String> {

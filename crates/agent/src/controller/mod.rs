@@ -1,15 +1,21 @@
-//! Runs the controller, and handles consensus groups that an operator has reformed.
+//! Runs the controller, and watches who belongs to the consensus group.
 
 mod incarnations;
 mod member_lists;
+mod new_vote;
 mod reform;
 mod runner;
+mod second_group;
 #[cfg(test)]
 mod tests;
+mod votes;
 
 pub(crate) use incarnations::{Greeting, own_greeting, wait_for_majority};
 pub(crate) use member_lists::{
     compare_member_list, config_findings, member_list_difference, own_member_list,
 };
+pub(crate) use new_vote::{announce_new_vote, awaits_new_vote, give_up_vote};
 pub(crate) use reform::{complete_reform, pending_reform, prepare_restart, run_peer_checks};
 pub(crate) use runner::run_controller;
+pub(crate) use second_group::own_group;
+pub(crate) use votes::{are_votes_settled, vote_problems};

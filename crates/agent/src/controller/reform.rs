@@ -9,7 +9,7 @@ use trine_platform::{Disk, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, EventKind, Evidence, FeatureLevel};
 
 use super::incarnations::IncarnationCheck;
-use super::member_lists;
+use super::{member_lists, second_group, votes};
 use crate::errors::AgentError;
 use crate::node::{Node, archive_events};
 use crate::restart::RestartReason;
@@ -102,7 +102,7 @@ pub(crate) async fn complete_reform(node: Arc<Node>, disk: Arc<dyn Disk>, pendin
 }
 
 /// Asks the other nodes for the generation of their consensus group, and restarts the agent when another node
-/// belongs to a newer group. Also compares the incarnations and the member lists.
+/// belongs to a newer group. Also compares the incarnations, the groups and the member lists.
 pub(crate) async fn run_peer_checks(node: Arc<Node>) {
     let mut incarnations = IncarnationCheck::default();
     loop {
@@ -122,7 +122,11 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
                 _ => error,
             };
             node.investigation.record_call(&member.name, error);
-            let Ok(theirs) = answer else { continue };
+            let Ok(theirs) = answer else {
+                node.investigation.record_group_problem(&member.name, None);
+                continue;
+            };
+            second_group::compare_group(&node, &member.name).await;
             let list = member_lists::own_member_list(&node.config);
             if let Ok(other) = node.peers.call(&member.name, "cluster/members", &list, POLL_INTERVAL).await {
                 member_lists::compare_member_list(&node, &member.name, &other);
@@ -141,6 +145,7 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
             }
         }
         readmit(&node).await;
+        votes::remove_stranger(&node).await;
         let led = node.consensus.leader().borrow().is_some();
         tokio::time::sleep(if led { SLOW_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }

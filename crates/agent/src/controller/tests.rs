@@ -1,12 +1,13 @@
 use std::time::Duration;
 
+use serde_json::json;
 use tokio::time::sleep;
-use trine_protocol::{ClusterState, Epoch};
+use trine_protocol::{ClusterState, Epoch, Member};
 
 use super::*;
 use crate::observe::own_report;
 use crate::restart::RestartReason;
-use crate::testing::{TestNode, finish, name, wait_for};
+use crate::testing::{TestNode, finish, name, wait_for, wait_until};
 
 #[tokio::test(start_paused = true)]
 async fn changes_are_proposed_only_by_the_leader_of_consensus() {
@@ -40,4 +41,70 @@ async fn a_reform_is_completed_after_the_restart() {
     assert_eq!((state.generation, state.members.len()), (1, 3));
     assert_eq!(state.voters().collect::<Vec<_>>(), [&name("n1")]);
     assert!(pending_reform(&*t.disk).unwrap().is_none());
+}
+
+/// Starts the checks of n2, and waits until they are done with n1 for the first time.
+async fn check_n1(t: &TestNode) {
+    tokio::spawn(run_peer_checks(t.node.clone()));
+    wait_until(|| t.node.investigation.broken_links().contains_key(&name("n3"))).await;
+}
+
+fn problem_in_status(t: &TestNode, row: usize) -> String {
+    crate::operator::status(&t.node).nodes.remove(row).problem.unwrap_or_default()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_joins_a_reformed_group_during_a_check_stays_in_it() {
+    let t = TestNode::with_answers("n2", |method, consensus| {
+        if method == "cluster/members" {
+            let member = Member { zone: "a".into(), address: "::1".into(), voter: true, priority: 100 };
+            consensus.edit(|state| (state.generation, state.members) = (1, [(name("n2"), member)].into()));
+        }
+        (method == "cluster/generation").then(|| json!(1))
+    })
+    .await;
+    t.consensus.edit(|state| *state = ClusterState::default());
+    check_n1(&t).await;
+    assert_eq!(t.node.state().generation, 1);
+    assert!(t.node.restart.borrow().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_an_older_generation_leaves_its_group() {
+    let t =
+        TestNode::with_answers("n2", |method, _| (method == "cluster/generation").then(|| json!(1))).await;
+    check_n1(&t).await;
+    assert!(matches!(*t.node.restart.borrow(), Some(RestartReason::Superseded)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_votes_of_strangers_are_shown_and_the_primary_removes_the_silent_ones_first() {
+    let t = TestNode::new("n1").await;
+    t.consensus.strangers.lock().unwrap().extend(["n4", "n5"].map(name));
+    assert!(!are_votes_settled(&t.node));
+    assert!(problem_in_status(&t, 0).contains("n4 votes in consensus"));
+    assert_eq!(config_findings(&t.node)[0].places.len(), 2);
+    votes::remove_stranger(&t.node).await;
+    assert!(t.consensus.removed().is_empty());
+
+    t.lead(2).await;
+    let mut view = t.node.record_report(name("n4"), own_report(&t.node));
+    view.at = Some(t.node.clock.now());
+    t.node.cluster_view.send_replace(view);
+    tokio::spawn(run_peer_checks(t.node.clone()));
+    wait_until(|| are_votes_settled(&t.node)).await;
+    assert_eq!(t.consensus.removed(), ["n5", "n4"].map(name));
+    assert!(t.node.state().events.iter().any(|e| e.text.starts_with("n5 has lost its vote")));
+    assert!(vote_problems(&t.node).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_adds_or_drops_a_voter_is_shown() {
+    let t = TestNode::new("n1").await;
+    t.consensus.edit(|state| {
+        let member = state.members.remove(&name("n3")).unwrap();
+        state.members.insert(name("n4"), member);
+    });
+    assert!(problem_in_status(&t, 0).contains("n4 is a voter, but not in trine.toml"));
+    assert!(problem_in_status(&t, 2).contains("n3 is not a member"));
 }

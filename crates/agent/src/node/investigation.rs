@@ -15,6 +15,7 @@ const MAX_WRITE_AGE: Duration = Duration::from_secs(4);
 pub(crate) struct Investigation {
     last_write: Mutex<Option<DiskWrite>>,
     broken_links: Mutex<BTreeMap<NodeName, String>>,
+    group_problems: Mutex<BTreeMap<NodeName, String>>,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }
@@ -46,6 +47,22 @@ impl Investigation {
     /// The nodes whose agents did not answer the latest call, with the errors.
     pub(crate) fn broken_links(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
         self.broken_links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The nodes that run outside the consensus group, with the reasons.
+    pub(crate) fn group_problems(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
+        self.group_problems.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records why `node` runs outside the consensus group. The log says each reason once.
+    pub(crate) fn record_group_problem(&self, node: &NodeName, problem: Option<String>) {
+        let before = match &problem {
+            Some(text) => self.group_problems().insert(node.clone(), text.clone()),
+            None => self.group_problems().remove(node),
+        };
+        if let Some(text) = problem.filter(|text| before.as_ref() != Some(text)) {
+            tracing::warn!(text, "not all nodes are in one consensus group");
+        }
     }
 
     /// Records the result of a call. `error`: the reason why `to` did not answer.

@@ -125,6 +125,11 @@ impl LocalVoter {
         Ok(Self { clock, blocking, voter, holder, file, promised, longest_ms })
     }
 
+    /// Removes the promise from disk. The next voter that is opened has to read it from consensus.
+    pub(crate) fn forget_promise(disk: &dyn Disk) -> Result<(), DiskError> {
+        disk.remove(PROMISE_FILE)
+    }
+
     /// The newest promise that is on disk.
     pub(crate) fn promised(&self) -> Epoch {
         *self.promised.borrow()

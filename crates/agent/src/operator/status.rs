@@ -10,6 +10,7 @@ use trine_config::{Config, MemberConfig};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{ClusterState, Durability, Event, NodeName, ProblemKind, SyncSetting, sync_setting};
 
+use crate::controller::{are_votes_settled, member_list_difference, vote_problems};
 use crate::node::{ClusterView, Node};
 
 /// The status of the whole cluster, from the controller's latest view and this node's own state.
@@ -26,13 +27,17 @@ pub(crate) fn status(node: &Node) -> Status {
     let answers = node.serving.admits_clients() && !node.serving.waits_for_store();
     let writable = answers && is_writable(&state, &cluster_view);
     let end = state.primary().and_then(|p| cluster_view.reports.get(p)).and_then(|a| a.report.position);
+    let votes = vote_problems(node);
     let mut nodes = Vec::new();
     for member in &node.config.members {
         let mut shown = match cluster_view.recent_report(now, &member.name) {
             Some(full_report) => full_report.status.clone(),
             None => unreachable_node(node, member),
         };
-        if let Some(differs) = crate::controller::member_list_difference(node, &member.name) {
+        // A node that is not in this node's file has no row of its own.
+        let is_here = |about| node.config.member(about).unwrap_or(&node.config.me).name == member.name;
+        let of_votes = votes.iter().filter(|(about, _)| is_here(about)).map(|(_, text)| text.clone());
+        for differs in member_list_difference(node, &member.name).into_iter().chain(of_votes) {
             let problem = shown.problem.map(|problem| format!("{problem}; ")).unwrap_or_default();
             shown.problem = Some(problem + &differs);
         }
@@ -74,6 +79,7 @@ pub(crate) fn status(node: &Node) -> Status {
     let mut reported = cluster_view.reports.values().flat_map(|a| &a.problems);
     let at_risk = short || held_up || stuck || !problems.is_empty() || reported.any(|p| is_risk(p.kind));
     let at_risk = at_risk || replicas.iter().any(|replica| replica.problem.is_some());
+    let at_risk = at_risk || !votes.is_empty() || !are_votes_settled(node);
     let health = health(&state, &nodes, writable, at_risk);
     Status {
         cluster: config.cluster.clone(),
@@ -156,7 +162,8 @@ const fn is_risk(problem: ProblemKind) -> bool {
 }
 
 /// The health of the cluster. `at_risk`: a disk is nearly full, the copies differ, the primary has a problem,
-/// a standby does not apply what it receives, or a node reports a problem that [`is_risk`].
+/// a standby does not apply what it receives, the votes are wrong, or a node reports a problem that
+/// [`is_risk`].
 fn health(state: &ClusterState, nodes: &[NodeStatus], writable: bool, at_risk: bool) -> Health {
     if !writable {
         return Health::Unavailable;

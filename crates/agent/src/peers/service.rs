@@ -15,7 +15,7 @@ use trine_transport::{CallRefused, GREETING, Service, parse, response_body};
 
 use super::engine_streams::EnginePreface;
 use crate::alarms::{CheckRequest, own_checks};
-use crate::controller::{compare_member_list, own_greeting, own_member_list};
+use crate::controller::{compare_member_list, own_greeting, own_group, own_member_list};
 use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
@@ -126,6 +126,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             compare_member_list(node, from, &parse(&body)?);
             response_body(&own_member_list(&node.config))
         }
+        "cluster/group" => response_body(&own_group(node)),
         "cluster/generation" => response_body(&node.state().generation),
         "engine/prepare-switchover" => {
             let to: Option<NodeName> = parse(&body)?;

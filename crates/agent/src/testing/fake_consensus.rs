@@ -27,6 +27,8 @@ pub(crate) struct FakeConsensus {
     membership: watch::Sender<Membership>,
     proposed: Mutex<Vec<Change>>,
     removed: Mutex<Vec<NodeName>>,
+    /// The voters that are not members.
+    pub(crate) strangers: Mutex<BTreeSet<NodeName>>,
 }
 
 impl FakeConsensus {
@@ -39,6 +41,7 @@ impl FakeConsensus {
             membership: watch::Sender::new(Membership::Voter),
             proposed: Mutex::default(),
             removed: Mutex::default(),
+            strangers: Mutex::default(),
         };
         let members = config.members.iter().map(|m| {
             let (zone, address) = (m.zone.clone(), m.address.to_string());
@@ -144,6 +147,7 @@ impl Consensus for FakeConsensus {
     async fn remove_voter(&self, name: &NodeName, within: Duration) -> Result<(), ConsensusError> {
         self.wait_for_leader(within).await?;
         self.removed.lock().unwrap().push(name.clone());
+        self.strangers.lock().unwrap().remove(name);
         Ok(())
     }
 
@@ -171,7 +175,7 @@ impl Consensus for FakeConsensus {
             leader: self.leader.borrow().clone(),
             logged: 0,
             applied: 0,
-            voters: self.state.borrow().voters().cloned().collect(),
+            voters: self.state.borrow().voters().chain(&*self.strangers.lock().unwrap()).cloned().collect(),
             learners: BTreeSet::new(),
             changing: false,
         }

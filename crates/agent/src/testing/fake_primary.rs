@@ -16,18 +16,25 @@ use trine_platform::{BoxStream, Listener, Network, RelayThreads};
 use trine_protocol::NodeName;
 use trine_transport::{CallRefused, Identity, PeerServer, Service, response_body};
 
-use super::FakeEngine;
+use super::{FakeConsensus, FakeEngine};
 use crate::peers::HistoryResponse;
+
+/// A test's own answer to a method. It may change the state of the node that calls.
+pub(super) type Answers = fn(&str, &FakeConsensus) -> Option<serde_json::Value>;
 
 /// A network in memory, on which every connection leads to the peer port of one primary.
 #[derive(Debug)]
-pub(super) struct FakePrimary(mpsc::UnboundedSender<DuplexStream>);
+pub(super) struct FakePrimary {
+    sender: mpsc::UnboundedSender<DuplexStream>,
+    answers: Answers,
+    caller: Arc<FakeConsensus>,
+}
 
 impl FakePrimary {
     /// Starts the peer port of the node with this identity.
-    pub(super) fn start(identity: Arc<Identity>) -> Arc<Self> {
+    pub(super) fn start(identity: Arc<Identity>, answers: Answers, caller: Arc<FakeConsensus>) -> Arc<Self> {
         let (sender, connections) = mpsc::unbounded_channel();
-        let primary = Arc::new(Self(sender));
+        let primary = Arc::new(Self { sender, answers, caller });
         tokio::spawn(PeerServer::run(
             Box::new(Connections(connections)),
             identity,
@@ -44,7 +51,7 @@ impl FakePrimary {
 impl Network for FakePrimary {
     async fn connect(&self, _: SocketAddr) -> io::Result<BoxStream> {
         let (near, far) = duplex(1 << 16);
-        self.0.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        self.sender.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(Box::new(near))
     }
 
@@ -56,6 +63,9 @@ impl Network for FakePrimary {
 #[async_trait]
 impl Service for FakePrimary {
     async fn call(&self, _: &NodeName, method: &str, _: Bytes) -> Result<Bytes, CallRefused> {
+        if let Some(answer) = (self.answers)(method, &self.caller) {
+            return response_body(&answer);
+        }
         if method != "engine/history" {
             return Err(CallRefused::UnknownMethod(method.to_owned()));
         }

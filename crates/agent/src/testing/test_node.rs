@@ -14,7 +14,7 @@ use trine_platform::{Clock, Disk, FileDisk, Network};
 use trine_protocol::{Epoch, Position};
 use trine_transport::{Authority, Identity, Peers};
 
-use super::fake_primary::FakePrimary;
+use super::fake_primary::{Answers, FakePrimary};
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
 use crate::node::{
     Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
@@ -50,12 +50,17 @@ impl TestNode {
 
     /// Like [`new`](Self::new), but n1 can be reached, and answers with the history of its log.
     pub(crate) async fn with_primary(me: &str) -> Self {
-        let new = Self::create(me, Some("n1")).await;
+        Self::with_answers(me, |_, _| None).await
+    }
+
+    /// Like [`with_primary`](Self::with_primary), with more answers of n1.
+    pub(crate) async fn with_answers(me: &str, answers: Answers) -> Self {
+        let new = Self::create(me, Some(answers)).await;
         new.node.voter.restore_promise(Epoch::ZERO).await.unwrap();
         new
     }
 
-    async fn create(me: &str, primary: Option<&str>) -> Self {
+    async fn create(me: &str, primary: Option<Answers>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let config = config(me, folder.path());
         let clock: Arc<dyn Clock> = Arc::new(TestClock::start());
@@ -71,7 +76,7 @@ impl TestNode {
             fencing: Fencing::of(engine.clone()),
             connections: Connections::of(engine.clone()),
             consensus: consensus.clone(),
-            peers: Arc::new(peers(&config, primary)),
+            peers: Arc::new(peers(&config, primary, consensus.clone())),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
             events: Arc::new(EventLog::open(disk.clone())),
             pulse: watch::Sender::new(clock.now()),
@@ -160,14 +165,14 @@ fn config(me: &str, folder: &Path) -> Config {
     Config::parse(Path::new("trine.toml"), &text).unwrap()
 }
 
-fn peers(config: &Config, primary: Option<&str>) -> Peers {
+fn peers(config: &Config, primary: Option<Answers>, consensus: Arc<FakeConsensus>) -> Peers {
     let authority = Authority::create(CLUSTER).unwrap();
     let identity = |node: &str| {
         let (cert, key) = authority.issue(&name(node), std::slice::from_ref(&config.me.address)).unwrap();
         Arc::new(Identity::load(&authority.to_pem().0, &cert, &key, CLUSTER).unwrap())
     };
     let network: Arc<dyn Network> = match primary {
-        Some(node) => FakePrimary::start(identity(node)),
+        Some(answers) => FakePrimary::start(identity("n1"), answers, consensus),
         None => Arc::new(NoNetwork),
     };
     let addresses = config.members.iter().map(|m| (m.name.clone(), m.socket_address(config.ports.peer)));

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::common::{Group, LONG, command, has, leader_of, name, until, until_voters};
+use crate::common::{Group, LONG, Node, command, has, leader_of, name, until, until_voters};
 use trine_consensus::{CONSENSUS_FILES, Consensus, ConsensusError, Membership, RaftLogError, StartMode};
 use trine_protocol::{Change, ClusterSettings, Command, FeatureLevel, Member, NodeName};
 use trine_transport::CallRefused;
@@ -281,30 +281,75 @@ async fn an_old_disk_does_not_come_back_beside_the_new_one() {
     }
 }
 
+/// The command with which the first of `members` creates a cluster.
+fn created(members: &[&str], at_ms: u64) -> Command {
+    let member = Member { zone: "a".into(), address: "::1".into(), voter: true, priority: 100 };
+    let change = Change::Create {
+        cluster: "main".to_owned(),
+        cluster_id: "c1".to_owned(),
+        engine: "postgres".to_owned(),
+        settings: ClusterSettings::default(),
+        members: members.iter().map(|n| (name(n), member.clone())).collect(),
+        seed: name(members[0]),
+    };
+    Command::new(name(members[0]), at_ms, change)
+}
+
+async fn until_failed(node: &Node, words: &str) {
+    until(|| matches!(node.consensus.status().membership, Membership::Failed(why) if why.contains(words)))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_members_get_a_vote() {
+    let group = Group::new(3).await;
+    let founder = group.start("n1", StartMode::ForceCreate).await;
+    founder.consensus.propose(created(&["n1", "n2"], 1), LONG).await.unwrap();
+    let member = group.start("n2", StartMode::Join).await;
+    let stranger = group.start("n3", StartMode::Join).await;
+    until_failed(&stranger, "n3 is not a member").await;
+    until_voters(&founder, [&founder.name, &member.name]).await;
+    for node in [founder, member, stranger] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_has_gone_back_stops_even_after_a_restart_of_all() {
+    let group = Group::new(3).await;
+    let mut nodes = group.start_all().await;
+    nodes.remove(2).stop().await;
+    let log = group.dirs[&name("n3")].path().join(CONSENSUS_FILES[0]);
+    let old = std::fs::read(&log).unwrap();
+    nodes.push(group.start("n3", StartMode::Join).await);
+    for i in 0..10 {
+        nodes[0].propose(i).await;
+        for node in &nodes {
+            node.until_has(i + 1).await;
+        }
+    }
+    for node in nodes.drain(..) {
+        node.stop().await;
+    }
+    std::fs::write(&log, old).unwrap();
+    for n in ["n1", "n2", "n3"] {
+        nodes.push(group.start(n, StartMode::Join).await);
+    }
+    until_failed(&nodes[2], "gone back in time").await;
+    nodes[0].propose(10).await;
+    for node in nodes {
+        assert_eq!(node.consensus.has_gone_back(), node.name == name("n3"));
+        node.stop().await;
+    }
+}
+
 /// One node has founded another group of the same cluster, which does not know about the votes in the first
 /// group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_of_one_group_is_not_put_out_by_another() {
-    let created = |by: &str, at_ms| Command {
-        by: name(by),
-        at_ms,
-        actor: None,
-        change: Change::Create {
-            cluster: "main".to_owned(),
-            cluster_id: "c1".to_owned(),
-            engine: "postgres".to_owned(),
-            settings: ClusterSettings::default(),
-            members: [(
-                name(by),
-                Member { zone: "a".into(), address: "::1".into(), voter: true, priority: 100 },
-            )]
-            .into(),
-            seed: name(by),
-        },
-    };
     let group = Group::new(3).await;
     let mut nodes = group.start_all().await;
-    nodes[0].consensus.propose(created("n1", 1), LONG).await.unwrap();
+    nodes[0].consensus.propose(created(&["n1"], 1), LONG).await.unwrap();
     for node in &nodes {
         node.consensus.state().wait_for(|s| s.group == 1).await.unwrap();
     }
@@ -313,7 +358,7 @@ async fn a_voter_of_one_group_is_not_put_out_by_another() {
     }
     group.wipe("n3");
     let other = group.start("n3", StartMode::ForceCreate).await;
-    other.consensus.propose(created("n3", 2), LONG).await.unwrap();
+    other.consensus.propose(created(&["n3"], 2), LONG).await.unwrap();
     let alone = group.start("n1", StartMode::Join).await;
     alone.until_membership(Membership::Voter).await;
     // A voter asks after two seconds without a leader.
