@@ -4,6 +4,8 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
+use trine_engine_core::common::password_hash;
+
 use super::template::Placeholder;
 
 /// The values of the placeholders on one node.
@@ -68,6 +70,8 @@ impl Placeholders {
             Placeholder::Port => self.port.to_string(),
             Placeholder::User => self.user.clone(),
             Placeholder::Password => self.password.clone(),
+            Placeholder::PasswordScram => password_hash::scram(&self.password),
+            Placeholder::PasswordNative => password_hash::native(&self.password),
             // These two occur only in URIs, which are not resolved here.
             Placeholder::Host | Placeholder::Hosts => String::new(),
         }

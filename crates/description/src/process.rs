@@ -19,8 +19,8 @@ use super::container::Containers;
 use super::container_spec::ContainerSpec;
 use super::spec::DatabaseSpec;
 
-/// How much of the database's log an error shows, in bytes.
-const MAX_LOG_SHOWN: u64 = 16 << 10;
+/// How much of the database's log is searched for the cause of a failed start, in bytes.
+const MAX_LOG_READ: u64 = 16 << 10;
 
 /// One database on this node. After a restart of the agent, [`attach`](Self::attach) takes over a database
 /// that still runs.
@@ -168,11 +168,8 @@ impl Instance {
     /// The error for a start that has failed, with the end of the database's log.
     pub async fn start_failed(&self, why: String) -> EngineError {
         let new =
-            bytes_added(self.log_length(), self.log_start.load(Ordering::Relaxed)).clamp(1, MAX_LOG_SHOWN);
-        let text = tail(&self.log, new).await;
-        let lines: Vec<&str> = text.lines().collect();
-        let log = lines.get(lines.len().saturating_sub(20)..).unwrap_or_default().join("\n");
-        EngineError::StartFailed { why, log }
+            bytes_added(self.log_length(), self.log_start.load(Ordering::Relaxed)).clamp(1, MAX_LOG_READ);
+        EngineError::StartFailed { why, log: tail(&self.log, new).await }
     }
 
     /// Why the database is not ready yet, if its start takes long. After the start the last reason stays.

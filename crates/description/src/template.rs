@@ -23,6 +23,10 @@ pub(super) enum Placeholder {
     User,
     /// The password of the clients' user.
     Password,
+    /// This password as PostgreSQL stores it.
+    PasswordScram,
+    /// This password as MariaDB stores it.
+    PasswordNative,
     /// The address of one node. Only allowed in `uri`.
     Host,
     /// The addresses of all nodes with the endpoint's port, separated by commas. Only allowed in `uri`.
@@ -30,7 +34,7 @@ pub(super) enum Placeholder {
 }
 
 impl Placeholder {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Data,
         Self::Dir,
         Self::Run,
@@ -39,6 +43,8 @@ impl Placeholder {
         Self::Port,
         Self::User,
         Self::Password,
+        Self::PasswordScram,
+        Self::PasswordNative,
         Self::Host,
         Self::Hosts,
     ];
@@ -53,6 +59,8 @@ impl Placeholder {
             Self::Port => "port",
             Self::User => "user",
             Self::Password => "password",
+            Self::PasswordScram => "password_scram",
+            Self::PasswordNative => "password_native",
             Self::Host => "host",
             Self::Hosts => "hosts",
         }
@@ -72,9 +80,9 @@ pub(super) enum TemplateContext {
 
 impl TemplateContext {
     fn allows(self, p: Placeholder) -> bool {
-        use Placeholder::{Host, Hosts, Password, Port, User};
+        use Placeholder::{Host, Hosts, Password, PasswordNative, PasswordScram, Port, User};
         match self {
-            Self::Argument => !matches!(p, Password | Host | Hosts),
+            Self::Argument => !matches!(p, Password | PasswordScram | PasswordNative | Host | Hosts),
             Self::Private => !matches!(p, Host | Hosts),
             Self::Uri => matches!(p, Host | Hosts | Port | User | Password),
         }
@@ -162,7 +170,11 @@ impl Template {
 fn placeholder(name: String, at: TemplateContext) -> Result<Placeholder, TemplateError> {
     match Placeholder::ALL.into_iter().find(|p| p.name() == name) {
         Some(p) if at.allows(p) => Ok(p),
-        Some(Placeholder::Password) => Err(TemplateError::PasswordVisible),
+        Some(Placeholder::Password | Placeholder::PasswordScram | Placeholder::PasswordNative)
+            if at == TemplateContext::Argument =>
+        {
+            Err(TemplateError::PasswordVisible)
+        }
         _ => Err(TemplateError::Unknown { name, at }),
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use trine_protocol::{CopyState, Epoch, NodeName};
 
+use crate::common::log_excerpt::deciding_lines;
 use crate::container_error::ContainerError;
 use crate::{CopyId, Role};
 
@@ -83,7 +84,7 @@ pub enum EngineError {
     #[error("the replica's database no longer serves: {0}")]
     ViewFailed(String),
     /// The database did not start, and its data may be the reason.
-    #[error("the database did not start: {why}{}{log}", if log.is_empty() { "" } else { "\n" })]
+    #[error("the database did not start: {why}{}", cause_in(log))]
     StartFailed {
         /// How the database process ended.
         why: String,
@@ -92,7 +93,7 @@ pub enum EngineError {
     },
     /// The database did not start, and its data is not the reason: a setting, a library or the machine is. A
     /// new copy would not help.
-    #[error("the database can't start on this node: {why}{}{log}", if log.is_empty() { "" } else { "\n" })]
+    #[error("the database can't start on this node: {why}{}", cause_in(log))]
     StartRefused {
         /// How the database process ended.
         why: String,
@@ -228,6 +229,12 @@ pub enum EngineError {
     /// The operation took too long.
     #[error("the database took too long to {0}")]
     Timeout(&'static str),
+}
+
+/// What the message of a failed start shows of the log.
+fn cause_in(log: &str) -> String {
+    let lines = deciding_lines(log);
+    if lines.is_empty() { lines } else { format!(": {lines}") }
 }
 
 impl EngineError {

@@ -16,6 +16,7 @@ use trine_protocol::Epoch;
 
 use super::dialect::Dialect;
 use super::dialect_info::{DialectInfo, SettingRules};
+use super::lifecycle::accounts::revealing_grants;
 use super::lifecycle::adopt::find_links;
 use super::session::{MysqlSession, column};
 use super::settings::same_value;
@@ -90,6 +91,7 @@ impl Mysql {
             }));
             found.extend(prepared_findings(prepared_for_long(session).await?));
             found.extend(account_findings(&privileged_accounts(session).await?, self.config.dialect));
+            found.extend(revealing_grants(session).await?);
             found.extend(refused_client_findings(self.client_login_error().await));
         } else {
             found.extend(replay_finding(self.inspections.last().and_then(|seen| seen.alarm)));

@@ -54,8 +54,6 @@ pub(super) struct DialectInfo {
     pub(super) forbid_writes: &'static str,
     /// Account options. With them only a person's statement can lock the account or make it expire.
     pub(super) never_expires: &'static str,
-    /// The words between `identified` and the password in `alter user`.
-    pub(super) by_password: &'static str,
     /// Statements that take from administrators the privilege to write to a standby.
     pub(super) admin_limits: &'static [&'static str],
     /// Global privileges of the user `app`, in addition to those on its own databases.

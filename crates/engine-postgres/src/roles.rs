@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trine_engine_core::common::password_hash::scram;
 use trine_engine_core::{EngineError, Finding};
 
 use super::Postgres;
@@ -34,6 +35,13 @@ const PRIVILEGED_ROLES: &str = "select r.rolname::text from pg_roles r where not
     '^pg_' and (r.rolcreaterole and current_setting('server_version_num')::int < 160000 or exists (select \
     from pg_roles g where g.rolname in ('pg_execute_server_program', 'pg_read_server_files', \
     'pg_write_server_files') and pg_has_role(r.oid, g.oid, 'member'))) order by 1";
+
+/// The parts of `pg_monitor` that show no statements of other roles.
+const GRANT_MONITORING: &str = "grant pg_read_all_settings, pg_stat_scan_tables to app";
+
+/// The grants through which `app` sees the statements of other roles. Release 33c4ff34 granted `pg_monitor`.
+const REVEALING_GRANTS: &str = "select roleid::regrole::text from pg_auth_members where member = \
+    to_regrole('app') and pg_has_role(roleid, 'pg_read_all_stats', 'member') order by 1";
 
 /// The query for the roles that are not as they must be. The first column is the role with which the agent
 /// itself is logged in.
@@ -74,7 +82,7 @@ fn create_role(role: &str) -> String {
 /// are missing, and gives all roles exactly the rights that they must have. The role `app` belongs to the
 /// users: they decide on its password, and on whether it exists.
 fn statements(superuser: &str) -> String {
-    let password = literal(superuser);
+    let password = literal(&scram(superuser));
     format!(
         "{}alter role trine superuser login valid until 'infinity' password {password};\n\
          {}{}alter role trine_admin superuser login valid until 'infinity' password {password};\n\
@@ -95,7 +103,7 @@ fn statements(superuser: &str) -> String {
 
 /// Creates the roles and the application's database, where they are missing.
 pub(super) async fn set_up(session: &PgSession, superuser: &str, app: &str) -> Result<(), EngineError> {
-    let rest = format!("alter role app login password {};\ngrant pg_monitor to app;\n", literal(app));
+    let rest = format!("alter role app login password {};\n{GRANT_MONITORING};\n", literal(&scram(app)));
     session.run("set up the roles", &(create_role("app") + &statements(superuser) + &rest)).await?;
     let there =
         session.client.query_opt("select from pg_catalog.pg_database where datname = 'app'", &[]).await;
@@ -139,7 +147,9 @@ impl Postgres {
         // This is one transaction. No client hears of the commit, so it may be lost with this primary. The
         // next primary then corrects the roles again.
         let alone = "set local synchronous_commit = local;\nset local lock_timeout = '500ms';\n";
-        session.run("correct the cluster's roles", &format!("{alone}{statements}")).await
+        // Even a hash helps to guess a password.
+        let untracked = "set local pg_stat_statements.track_utility = off;\n";
+        session.run("correct the cluster's roles", &format!("{alone}{untracked}{statements}")).await
     }
 
     /// Starts a check of the roles, unless the last check began less than `CHECK_INTERVAL` ago. Does not wait
@@ -218,6 +228,15 @@ impl Postgres {
             "write the new password into secrets.toml on every node and restart the agents, standbys first; \
              or: alter role app login valid until 'infinity' password '…'",
         );
-        Ok(powerful.into_iter().chain(refused).collect())
+        let rows =
+            session.client.query(REVEALING_GRANTS, &[]).await.map_err(EngineError::sql("be examined"))?;
+        let grants: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
+        let revealing = Finding::note(
+            "app sees the statements of other roles",
+            grants.iter().map(|role| format!("grant {role} to app")).collect(),
+            "pg_stat_activity and pg_stat_statements show them, with the passwords that they contain.",
+            &format!("revoke {} from app; {GRANT_MONITORING}", grants.join(", ")),
+        );
+        Ok(powerful.into_iter().chain(revealing).chain(refused).collect())
     }
 }

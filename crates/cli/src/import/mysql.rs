@@ -10,6 +10,7 @@ use std::path::Path;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder};
 use trine_config::EngineKind;
+use trine_engine::mysql::Dialect;
 
 use super::statements::{Statement, StatementReader};
 use crate::failure::{CliResult, Failure};
@@ -101,15 +102,14 @@ pub(super) async fn import(
 }
 
 fn account_statements(kind: EngineKind, password: &str) -> Vec<String> {
-    let (by, more) = match kind {
-        EngineKind::MySql => ("with caching_sha2_password by", ""),
-        _ => ("by", ", set user, delete history"),
+    let (dialect, more) = match kind {
+        EngineKind::MySql => (Dialect::MySql, ""),
+        _ => (Dialect::MariaDb, ", set user, delete history"),
     };
-    vec![
-        format!("create user if not exists {ACCOUNT} identified {by} '{password}'"),
-        format!("alter user {ACCOUNT} identified {by} '{password}' password expire never account unlock"),
-        format!("grant {RIGHTS}{more} on *.* to {ACCOUNT} with grant option"),
-    ]
+    let mut all = dialect.password_statements(ACCOUNT, password);
+    all.push(format!("alter user {ACCOUNT} password expire never account unlock"));
+    all.push(format!("grant {RIGHTS}{more} on *.* to {ACCOUNT} with grant option"));
+    all
 }
 
 async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSummary> {

@@ -8,6 +8,7 @@ use rustix::process::{Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::{sleep, timeout};
 
+use super::log_excerpt::deciding_lines;
 use crate::guard::process_tree::pid;
 use crate::guard::{DatabaseExit, GuardClient, tail};
 use crate::{EngineError, ProcessState, common::safe_fs};
@@ -54,7 +55,7 @@ where
 pub struct FailedStart {
     /// What the database has written to its log since the start, or the end of this text.
     pub text: String,
-    /// The last lines of the text, for people.
+    /// The same, for the error. Its message shows only the [`deciding_lines`].
     pub log: String,
     /// How the database ended. `None`: its guard ended.
     pub exit: Option<DatabaseExit>,
@@ -73,7 +74,7 @@ impl FailedStart {
             Some(DatabaseExit { signal: Some(signal), .. }) => format!("signal {signal} ended it"),
             _ => "its guard ended".to_owned(),
         };
-        Self { log: last_lines(&text, 20), text, exit, why }
+        Self { log: text.clone(), text, exit, why }
     }
 }
 
@@ -96,7 +97,7 @@ where
             sleep(poll_interval).await;
         }
     };
-    let failed = |why: String| EngineError::StartFailed { why, log: last_log_lines(log) };
+    let failed = |why: String| EngineError::StartFailed { why, log: log_end(log) };
     tokio::select! {
         session = connected => Ok(session),
         ended = server.wait() => Err(failed(format!("it ended: {ended:?}"))),
@@ -113,16 +114,14 @@ pub async fn stop_private_run(server: &mut Child, signal: Signal, log: &Path) ->
         Ok(Ok(status)) if status.success() => Ok(()),
         other => Err(EngineError::StopFailed(format!(
             "its private run did not end cleanly ({other:?}): {}",
-            last_log_lines(log)
+            deciding_lines(&log_end(log))
         ))),
     }
 }
 
-fn last_log_lines(log: &Path) -> String {
-    last_lines(&safe_fs::read_to_string(log).unwrap_or_default(), 10)
-}
-
-fn last_lines(text: &str, count: usize) -> String {
-    let lines: Vec<&str> = text.lines().collect();
-    lines.get(lines.len().saturating_sub(count)..).unwrap_or_default().join("\n")
+/// The end of the log of a private run. The database's user owns its folder, so no link is followed.
+fn log_end(log: &Path) -> String {
+    let text = safe_fs::read_to_string(log).unwrap_or_default();
+    let from = text.len().saturating_sub(MAX_LOG_BYTES as usize);
+    String::from_utf8_lossy(text.as_bytes().get(from..).unwrap_or_default()).into_owned()
 }

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::adoption::Adoption;
 use trine_engine_core::common::files::{give_tree, remove_file, sync_all};
+use trine_engine_core::common::log_excerpt::without_values;
 use trine_engine_core::common::{safe_fs, startup};
 use trine_store::LogReader;
 
@@ -218,7 +219,7 @@ impl Mysql {
                 let log = safe_fs::read_to_string(&self.private_log()).unwrap_or_default();
                 let logged = log.lines().rfind(|line| line.contains("[ERROR]") && line.contains("Worker "));
                 let why = logged.map(str::to_owned).or(text("Last_SQL_Error")).unwrap_or_default();
-                return Err(missed(reached, target, &why));
+                return Err(missed(reached, target, &without_values(&why)));
             }
             if session.value::<u64>(ACTION, BUSY_APPLIERS).await? > 0 {
                 busy_at = self.clock.now();

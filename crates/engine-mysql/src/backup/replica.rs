@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use tokio::net::UnixStream;
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::files::{give_tree, remove_file, remove_tree, sync_all};
+use trine_engine_core::common::log_excerpt::without_values;
 use trine_engine_core::{EngineError, ReplicaDatabase, ReplicaProgress};
 use trine_platform::BoxStream;
 use trine_store::LogReader;
@@ -132,7 +133,7 @@ impl ReplicaDatabase for MysqlReplica {
                 return Err(EngineError::RestoreFailed(format!(
                     "the database can't apply the log after {}: {}",
                     describe(copy.applied),
-                    text("Last_SQL_Error").unwrap_or_default()
+                    without_values(&text("Last_SQL_Error").unwrap_or_default())
                 )));
             }
         }

@@ -13,6 +13,7 @@ pub(crate) mod mysql;
 use std::collections::BTreeSet;
 
 use trine_engine_core::EngineError;
+use trine_engine_core::common::password_hash;
 use trine_protocol::Epoch;
 
 use super::binaries::RequiredPrograms;
@@ -60,6 +61,30 @@ impl KnownTransactions {
 }
 
 impl Dialect {
+    /// Returns the statements that create `account` if it is missing, and give it `password`. They contain
+    /// only a hash of the password.
+    #[must_use]
+    pub fn password_statements(self, account: &str, password: &str) -> Vec<String> {
+        let method = match self {
+            Self::MariaDb => format!("by password '{}'", password_hash::native(password)),
+            Self::MySql => {
+                format!("with caching_sha2_password as '{}'", password_hash::caching_sha2(password))
+            }
+        };
+        let create = format!("create user if not exists {account} identified {method}");
+        let alter = format!("alter user {account} identified {method}");
+        match self {
+            // If a plugin validates passwords, MariaDB refuses each hash in its strict mode.
+            Self::MariaDb => vec![
+                "set @strict = @@strict_password_validation, global strict_password_validation = 0".into(),
+                create,
+                alter,
+                "set global strict_password_validation = @strict".into(),
+            ],
+            Self::MySql => vec![create, alter],
+        }
+    }
+
     pub(super) const fn info(self) -> &'static DialectInfo {
         match self {
             Self::MariaDb => &mariadb::DIALECT_INFO,

@@ -6,10 +6,10 @@
 //! (`maintenance.rs`). The standbys get these repairs through the log.
 
 use mysql_async::{DriverError, Error};
-use trine_engine_core::EngineError;
+use trine_engine_core::{EngineError, Finding};
 
 use crate::dialect::Dialect;
-use crate::session::{ADMIN, MysqlSession, REPLICATION, USER, literal};
+use crate::session::{ADMIN, MysqlSession, REPLICATION, USER, column};
 use crate::state::Mysql;
 
 /// Returns whether the database refuses the login permanently: the account is missing, locked or expired, or
@@ -32,25 +32,37 @@ pub(crate) fn is_login_refused(error: &EngineError) -> bool {
     }
 }
 
+/// Returns the finding that `app` has the privilege `process`, which release 33c4ff34 granted.
+pub(crate) async fn revealing_grants(session: &mut MysqlSession) -> Result<Option<Finding>, EngineError> {
+    let asked = "select grantee from information_schema.user_privileges \
+                 where grantee like '''app''@%' and privilege_type = 'PROCESS' order by 1";
+    let rows = session.rows("report the privileges of app", asked).await?;
+    let accounts: Vec<String> = rows.iter().filter_map(|row| column(row, 0)).collect();
+    Ok(Finding::note(
+        "app sees the statements of other users",
+        accounts.iter().map(|account| format!("grant process on *.* to {account}")).collect(),
+        "The list of processes shows them, with the passwords that they contain.",
+        &format!("revoke process on *.* from {}", accounts.join(", ")),
+    ))
+}
+
 impl Mysql {
     /// Returns the statements that create or repair the accounts of the agent, of administrators and of the
     /// receivers, whatever state they are in.
     pub(crate) fn account_statements(&self) -> Vec<String> {
         let info = self.info();
-        let password = literal(&self.config.superuser_password);
+        let password = &self.config.superuser_password;
         let own = |name: &str, right: &str| {
-            [
-                format!("create user if not exists {name}@localhost identified by {password}"),
+            let mut all = self.config.dialect.password_statements(&format!("{name}@localhost"), password);
+            all.extend([
                 format!(
                     "alter user {name}@localhost require none with max_queries_per_hour 0 \
                      max_updates_per_hour 0 max_connections_per_hour 0 max_user_connections 0 {}",
                     info.never_expires
                 ),
-                // A statement of its own: if somebody has switched on password validation, the database may
-                // refuse the password. The account then keeps the password that it has.
-                format!("alter user {name}@localhost identified {} {password}", info.by_password),
                 format!("grant {right} on *.* to {name}@localhost"),
-            ]
+            ]);
+            all
         };
         let all = own(USER, "all").into_iter().chain(own(ADMIN, "all"));
         all.chain(own(REPLICATION, "replication slave"))

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use trine_engine_core::common::adoption::{Adoption, check_owner};
 use trine_engine_core::common::files::sync_all;
+use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::{AdoptionResult, EngineError};
 
@@ -98,8 +99,9 @@ impl Mysql {
                 return Err(refuse(format!(
                     "the database can't start with this directory: it was not shut down cleanly, is from \
                      another version, or needs a setting that is missing in [engine.parameters]. Start it \
-                     once with this {} outside trine, and stop it. The end of its log:\n{log}",
-                    self.info().product
+                     once with this {} outside trine, and stop it. Its log says: {}",
+                    self.info().product,
+                    deciding_lines(&log)
                 )));
             }
             seen => seen?.map_err(refuse)?,

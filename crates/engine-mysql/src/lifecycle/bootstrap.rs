@@ -104,10 +104,10 @@ impl Mysql {
             [USER, ADMIN, REPLICATION].map(|name| format!("drop user if exists {name}@localhost")).to_vec();
         all.push("create database if not exists app character set utf8mb4".into());
         for host in hosts {
-            let (app, password) = (format!("app@{}", literal(host)), literal(&self.config.app_password));
+            let app = format!("app@{}", literal(host));
+            all.extend(self.config.dialect.password_statements(&app, &self.config.app_password));
             all.extend([
-                format!("create user if not exists {app} identified by {password}"),
-                format!("alter user {app} identified by {password} password expire never"),
+                format!("alter user {app} password expire never"),
                 format!("grant all on app.* to {app}"),
                 // `app` gets only databases whose names begin with `app_`: a privilege on all databases would
                 // include the table of users.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_engine_core::common::files::remove_file;
+use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::replace_copy::finish_replacement;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::startup::{self, FailedStart};
@@ -172,7 +173,7 @@ impl Mysql {
                 Err(EngineError::StartFailed { why, log }) if cuts && self.mariadb_kept_log_end(&log)? => {
                     tracing::warn!(
                         why,
-                        log,
+                        log = deciding_lines(&log),
                         "the database can't cut off the end of its log, so it commits this part"
                     );
                     self.log_mark.store(self.log_length(), Ordering::Relaxed);

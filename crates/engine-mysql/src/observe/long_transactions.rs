@@ -87,11 +87,13 @@ fn statement((id, user, seconds, text): (u64, String, u64, String)) -> String {
 }
 
 /// As much of a statement as is shown. The text goes into events and notifications, so it ends before the
-/// first string, which may be a password.
+/// first string or number, which may be a password or a part of a row.
 pub(crate) fn shorten(statement: &str) -> String {
     let mut words = statement.split_whitespace().collect::<Vec<_>>().join(" ");
-    let is_end =
-        |(count, (_, letter)): &(usize, (usize, char))| *count == MAX_SHOWN || "'\"".contains(*letter);
+    let is_in_name = |at| words.split_at(at).0.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+    let is_end = |&(count, (at, letter)): &(usize, (usize, char))| {
+        count == MAX_SHOWN || "'\"".contains(letter) || (letter.is_ascii_digit() && !is_in_name(at))
+    };
     if let Some((_, (at, _))) = words.char_indices().enumerate().find(is_end) {
         words.truncate(at);
         words.push('…');
@@ -111,7 +113,8 @@ mod tests {
     }
 
     #[test]
-    fn no_string_is_shown() {
+    fn no_value_is_shown() {
+        assert_eq!(shorten("insert into t12 values (4111)"), "insert into t12 values (…");
         assert_eq!(shorten("create user x identified by 'secret'"), "create user x identified by …");
         assert_eq!(shorten("set password = \"secret\""), "set password = …");
     }

@@ -34,6 +34,8 @@ impl Mysql {
             address.port(),
             literal(&self.config.superuser_password)
         );
+        // This statement takes no hash, and unlike MySQL, MariaDB would log it with the password.
+        session.run("follow the new primary", "set session sql_log_off = 1, slow_query_log = 0").await?;
         session.run("follow the new primary", &change).await?;
         session.run("follow the new primary", "start slave").await
     }

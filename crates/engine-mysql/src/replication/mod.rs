@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 
 pub(super) use self::log_tail::binlogs_in;
 use trine_engine_core::EngineError;
+use trine_engine_core::common::log_excerpt::without_values;
 
 use super::dialect::mariadb::last_in_list;
 use super::dialect::mysql::executed;
@@ -87,7 +88,7 @@ impl Mysql {
             applies: text(applier).is_some_and(|r| r == "Yes"),
             received: received.map_err(|_| unreadable())?,
             receiver_error: text("Last_IO_Error"),
-            applier_error: text("Last_SQL_Error"),
+            applier_error: text("Last_SQL_Error").as_deref().map(without_values),
             behind: column(&row, behind),
         }))
     }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::{fs, io};
 
-use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
+use trine_engine_core::common::log_excerpt::{deciding_lines, without_values};
 use trine_engine_core::common::safe_fs;
-use trine_engine_core::common::tool::configure_command;
+use trine_engine_core::common::tool::{configure_command, read_output};
 use trine_engine_core::guard::blocking;
 
 use crate::dialect::mariadb::{binlog, log_ends};
@@ -130,21 +130,28 @@ impl Mysql {
         reader.current_dir(&self.paths.tools);
         configure_command(&mut reader, &self.account);
         let mut reader = reader.spawn().map_err(EngineError::io("run", self.binaries.tool(TOOL)))?;
-        let (Some(mut out), Some(mut into)) = (reader.stdout.take(), client.stdin.take()) else {
+        let pipes = (reader.stdout.take(), client.stdin.take(), reader.stderr.take(), client.stderr.take());
+        let (Some(mut out), Some(mut into), Some(of_reader), Some(of_client)) = pipes else {
             return Err(failed("it has no output".into()));
         };
-        let passed = tokio::io::copy(&mut out, &mut into).await;
-        drop(into);
-        let mut said = String::new();
-        for mut stderr in [reader.stderr.take(), client.stderr.take()].into_iter().flatten() {
-            let _ = stderr.read_to_string(&mut said).await;
-        }
+        // All at once, because a program that can't write its errors reads no input.
+        let pass = async move { tokio::io::copy(&mut out, &mut into).await };
+        let (passed, of_reader, of_client) =
+            tokio::join!(pass, read_output(of_reader), read_output(of_client));
         let ended = (reader.wait().await, client.wait().await);
         match (passed, ended) {
             (Ok(_), (Ok(read), Ok(applied))) if read.success() && applied.success() => Ok(()),
-            (passed, ended) => Err(failed(format!("{} ({passed:?}, {ended:?})", said.trim()))),
+            (passed, ended) => Err(failed(
+                client_error(&of_client)
+                    .unwrap_or_else(|| format!("{} ({passed:?}, {ended:?})", deciding_lines(&of_reader))),
+            )),
         }
     }
+}
+
+/// The error in the output of the client `mariadb`, which first repeats the failed statement with its rows.
+fn client_error(output: &str) -> Option<String> {
+    output.lines().rfind(|line| line.starts_with("ERROR ")).map(without_values)
 }
 
 /// For `map_err`: returns the error for a part of this copy's log that can't be read. This part may have
@@ -187,6 +194,16 @@ fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_replay_shows_no_rows() {
+        let output = "--------------\nBINLOG '\nc2VjcmV0\n'\n--------------\n\n\
+                      ERROR 1062 (23000) at line 9: Duplicate entry 'secret' for key 'k'\n";
+        assert_eq!(
+            client_error(output).unwrap(),
+            "ERROR 1062 (23000) at line 9: Duplicate entry '…' for key 'k'"
+        );
+    }
 
     #[test]
     fn only_the_received_log_is_taken() {

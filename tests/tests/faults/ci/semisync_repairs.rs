@@ -344,7 +344,7 @@ fn a_reader_with_the_agents_name_does_not_outlive_the_promotion() {
             let spin = "while @@global.read_only do call trine.begin_session(); end while";
             readers.push(std::thread::spawn(move || reader.rows(spin).is_ok()));
         }
-        let observer = open()?;
+        let observer = NodeSession::of(&s.cluster, &standby)?;
         wait_until("a reader to have the agent's name", SOON, || {
             let disguised =
                 "select id from information_schema.processlist where user = 'trine' and db = 'trine'";

@@ -56,11 +56,10 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
     forbid_writes: "set global super_read_only = ON",
     never_expires: "password expire never account unlock password history 0 password reuse interval 0 day \
         password require current optional failed_login_attempts 0 password_lock_time 0",
-    by_password: "with caching_sha2_password by",
     // Nobody can write while `super_read_only` is on.
     admin_limits: &[],
     // A transaction manager finds its prepared transactions with `xa recover`.
-    app_privileges: "process, show databases, xa_recover_admin",
+    app_privileges: "show databases, xa_recover_admin",
     app_upgrades: &[
         "alter user if exists app@'%' password expire never",
         "grant xa_recover_admin on *.* to app@'%'",

@@ -62,9 +62,10 @@ async fn only_the_socket_and_the_nodes_lead_in() {
     let node = Node::open(config.clone());
     let failed = node.engine.start().await;
     assert!(
-        matches!(&failed, Err(EngineError::StartRefused { log, .. }) if log.contains("in use")),
+        matches!(&failed, Err(e @ EngineError::StartRefused { .. }) if e.chain().contains("in use")),
         "{failed:?}"
     );
+    assert!(!failed.unwrap_err().chain().contains("starting PostgreSQL"), "only the cause is shown");
     drop(taken);
 
     // In `pg_hba.conf` the user's lines come after the agent's.
