@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, header};
+use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use trine_egress::{HttpProxy, ProxyRules};
 use trine_platform::{BoxStream, Network, strip_os_error_codes};
 
 use crate::formats::Post;
@@ -29,25 +30,42 @@ const MAX_ANSWER: usize = 16 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for a request with everything that it needs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest rest that a receiver gets. Even one that is gone is asked again: it may be the only way to
+/// reach a person.
+const MAX_REST: Duration = Duration::from_secs(3600);
+
+/// A delivery that has failed.
+pub(crate) struct Setback {
+    pub(crate) error: DeliveryError,
+    /// For how long the receiver wants no request.
+    pub(crate) rest: Duration,
+}
+
+impl From<DeliveryError> for Setback {
+    fn from(error: DeliveryError) -> Self {
+        Self { error, rest: Duration::ZERO }
+    }
+}
 
 /// Sends requests. Never follows a redirect: only the configuration says who is told.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpClient {
     network: Arc<dyn Network>,
     tls: Arc<TlsSettings>,
+    pub(crate) proxies: ProxyRules,
 }
 
 impl HttpClient {
     pub(crate) fn new(network: Arc<dyn Network>) -> Self {
-        Self { network, tls: Arc::default() }
+        Self { network, tls: Arc::default(), proxies: ProxyRules::from_env() }
     }
 
     /// Sends a JSON body. Succeeds when the server has accepted it and its answer is complete.
-    pub(crate) async fn post(&self, post: Post, ca_file: Option<&Path>) -> Result<(), DeliveryError> {
+    pub(crate) async fn post(&self, post: Post, ca_file: Option<&Path>) -> Result<(), Setback> {
         let Post { url, headers, body } = post;
         if body.len() > MAX_REQUEST {
             let reason = format!("it has {} bytes, and {MAX_REQUEST} are allowed", body.len());
-            return Err(DeliveryError::Request { server: url.to_string(), reason });
+            return Err(DeliveryError::Request { server: url.to_string(), reason }.into());
         }
         let mut request = Request::builder().method(Method::POST);
         for (name, value) in headers {
@@ -57,7 +75,7 @@ impl HttpClient {
     }
 
     /// Calls a URL, and ignores the content of its answer.
-    pub(crate) async fn get(&self, url: &HttpUrl) -> Result<(), DeliveryError> {
+    pub(crate) async fn get(&self, url: &HttpUrl) -> Result<(), Setback> {
         self.send(url, None, Request::builder().method(Method::GET), Bytes::new()).await
     }
 
@@ -65,29 +83,44 @@ impl HttpClient {
         &self,
         url: &HttpUrl,
         ca_file: Option<&Path>,
-        request: http::request::Builder,
+        mut request: http::request::Builder,
         body: Bytes,
-    ) -> Result<(), DeliveryError> {
+    ) -> Result<(), Setback> {
+        let proxy = self.proxies.proxy_for(url.tls, &url.host, url.port);
+        let proxy =
+            proxy.map_err(|e| DeliveryError::Connect { server: url.to_string(), reason: e.to_string() })?;
+        // Without TLS there is no tunnel: the proxy reads the request itself.
+        let forwarder = proxy.as_ref().filter(|_| !url.tls);
+        if let Some(login) = forwarder.and_then(|proxy| proxy.authorization.as_ref()) {
+            request = request.header(header::PROXY_AUTHORIZATION, login);
+        }
         let request = request
-            .uri(&url.path)
+            .uri(if forwarder.is_some() { format!("{url}{}", url.path) } else { url.path.clone() })
             .header(header::HOST, &url.authority)
             .header(header::USER_AGENT, "trine")
             .header(header::CONNECTION, "close")
             .body(Full::new(body))
             .map_err(|e| DeliveryError::Request { server: url.to_string(), reason: e.to_string() })?;
-        let sent = async { exchange(url, self.connect(url, ca_file).await?, request).await };
+        let sent = async { exchange(url, self.connect(url, proxy.as_ref(), ca_file).await?, request).await };
         timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(|_| {
-            Err(DeliveryError::Timeout { receiver: url.to_string(), seconds: REQUEST_TIMEOUT.as_secs() })
+            Err(DeliveryError::Timeout { receiver: url.to_string(), seconds: REQUEST_TIMEOUT.as_secs() }
+                .into())
         })
     }
 
-    async fn connect(&self, url: &HttpUrl, ca_file: Option<&Path>) -> Result<BoxStream, DeliveryError> {
+    async fn connect(
+        &self,
+        url: &HttpUrl,
+        proxy: Option<&HttpProxy>,
+        ca_file: Option<&Path>,
+    ) -> Result<BoxStream, DeliveryError> {
         let failed = |e: &dyn Display| DeliveryError::Connect {
-            server: url.to_string(),
+            server: proxy.map_or_else(|| url.to_string(), |proxy| format!("{url} through the proxy {proxy}")),
             reason: strip_os_error_codes(&e.to_string()),
         };
         let mut connected = Err(failed(&"its name has no address"));
-        for address in addresses(url).await? {
+        let (host, port) = proxy.map_or((&url.host, url.port), |proxy| (&proxy.host, proxy.port));
+        for address in addresses(host.trim_matches(['[', ']']), port).await? {
             connected = match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
                 Ok(Ok(stream)) => Ok(stream),
                 Ok(Err(e)) => Err(failed(&e)),
@@ -97,9 +130,12 @@ impl HttpClient {
                 break;
             }
         }
-        let stream = connected?;
+        let mut stream = connected?;
         if !url.tls {
             return Ok(stream);
+        }
+        if let Some(proxy) = proxy {
+            proxy.tunnel(&mut stream, &url.host, url.port).await.map_err(|e| failed(&e))?;
         }
         let config = self.tls.get(ca_file).await.map_err(|e| DeliveryError::Certificates {
             server: url.to_string(),
@@ -108,35 +144,37 @@ impl HttpClient {
         let name = ServerName::try_from(url.host.clone()).map_err(|e| failed(&e))?;
         match TlsConnector::from(config).connect(name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
+            Err(e) if e.to_string().contains("UnknownIssuer") => {
+                Err(failed(&"its certificate is not trusted: name a file with it or its CA in ca_file"))
+            }
             Err(e) => Err(failed(&e)),
         }
     }
 }
 
 /// The addresses of the server. They are looked up for each request, because a name can get new ones.
-async fn addresses(url: &HttpUrl) -> Result<Vec<SocketAddr>, DeliveryError> {
-    if let Ok(address) = url.host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(address, url.port)]);
+async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, DeliveryError> {
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(address, port)]);
     }
-    let found = tokio::net::lookup_host((url.host.as_str(), url.port)).await;
+    let found = tokio::net::lookup_host((host, port)).await;
     found.map(Iterator::collect).map_err(|e: io::Error| DeliveryError::Resolve {
-        host: url.host.clone(),
+        host: host.to_owned(),
         reason: strip_os_error_codes(&e.to_string()),
     })
 }
 
-async fn exchange(
-    url: &HttpUrl,
-    stream: BoxStream,
-    request: Request<Full<Bytes>>,
-) -> Result<(), DeliveryError> {
+async fn exchange(url: &HttpUrl, stream: BoxStream, request: Request<Full<Bytes>>) -> Result<(), Setback> {
     let lost = |e: hyper::Error| DeliveryError::Answer { server: url.to_string(), reason: e.to_string() };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
     let exchange = async {
         let response = sender.send_request(request).await.map_err(lost)?;
         let status = response.status();
         if !status.is_success() {
-            return Err(DeliveryError::Refused { server: url.to_string(), status });
+            let rest =
+                if status == StatusCode::GONE { Some(MAX_REST) } else { retry_after(response.headers()) };
+            let error = DeliveryError::Refused { server: url.to_string(), status };
+            return Err(Setback { error, rest: rest.unwrap_or_default().min(MAX_REST) });
         }
         // A receiver that dies while it answers may also have lost the notification.
         let (mut body, mut read) = (response.into_body(), 0);
@@ -154,4 +192,14 @@ async fn exchange(
         done = &mut exchange => done,
         _ = &mut connection => exchange.await,
     }
+}
+
+/// `Retry-After` has seconds, or a time on the receiver's clock, which `Date` shows.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name: header::HeaderName| headers.get(name)?.to_str().ok();
+    if let Ok(seconds) = text(header::RETRY_AFTER)?.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let time = |name| jiff::fmt::rfc2822::parse(text(name)?).ok();
+    time(header::RETRY_AFTER)?.duration_since(&time(header::DATE)?).try_into().ok()
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trine_egress::ProxyRules;
 use trine_platform::{BoxFuture, Clock, Network};
 use trine_protocol::Moment;
 
-use crate::client::HttpClient;
+use crate::client::{HttpClient, Setback};
 use crate::{DeliveryError, DeliveryMethod, HttpUrl, Notification, NotificationTarget, formats, program};
 
 /// How often the heartbeat URL is called.
@@ -32,6 +33,13 @@ impl Courier {
         Self { clock, client: HttpClient::new(network) }
     }
 
+    /// Uses these proxies instead of those that the variables name.
+    #[must_use]
+    pub fn with_proxies(mut self, proxies: ProxyRules) -> Self {
+        self.client.proxies = proxies;
+        self
+    }
+
     /// Tries once to tell `target` about `notification`, whether the target wants to hear of it or not.
     ///
     /// # Errors
@@ -41,27 +49,33 @@ impl Courier {
         target: &'a NotificationTarget,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<(), DeliveryError>> {
-        Box::pin(async move {
-            let notification = &notification.bounded();
-            let now = self.clock.wall();
-            let post = match &target.method {
-                DeliveryMethod::Webhook { url, secrets } => formats::webhook(url, secrets, notification, now),
-                DeliveryMethod::CloudEvents { url, authorization } => {
-                    formats::cloudevents(url, authorization.as_ref(), notification)
-                }
-                DeliveryMethod::Alertmanager { url, authorization, every } => {
-                    formats::alertmanager(url, authorization.as_ref(), *every, notification, now)
-                }
-                DeliveryMethod::PagerDuty { url, routing_key } => {
-                    formats::pagerduty(url, routing_key, notification)
-                }
-                DeliveryMethod::Slack { url } => formats::slack(url, notification),
-                DeliveryMethod::Exec { program, args } => {
-                    return program::run(program, args, &notification.to_json()).await;
-                }
-            };
-            self.client.post(post, target.ca_file.as_deref()).await
-        })
+        Box::pin(async move { self.attempt(target, notification).await.map_err(|setback| setback.error) })
+    }
+
+    pub(crate) async fn attempt(
+        &self,
+        target: &NotificationTarget,
+        notification: &Notification,
+    ) -> Result<(), Setback> {
+        let notification = &notification.bounded();
+        let now = self.clock.wall();
+        let post = match &target.method {
+            DeliveryMethod::Webhook { url, secrets } => formats::webhook(url, secrets, notification, now),
+            DeliveryMethod::CloudEvents { url, authorization } => {
+                formats::cloudevents(url, authorization.as_ref(), notification)
+            }
+            DeliveryMethod::Alertmanager { url, authorization, every } => {
+                formats::alertmanager(url, authorization.as_ref(), *every, notification, now)
+            }
+            DeliveryMethod::PagerDuty { url, routing_key } => {
+                formats::pagerduty(url, routing_key, notification)
+            }
+            DeliveryMethod::Slack { url } => formats::slack(url, notification),
+            DeliveryMethod::Exec { program, args } => {
+                return Ok(program::run(program, args, &notification.to_json()).await?);
+            }
+        };
+        self.client.post(post, target.ca_file.as_deref()).await
     }
 
     /// Calls `url` every minute, until the future is dropped. A service at this URL raises an alarm when the
@@ -76,8 +90,8 @@ impl Courier {
             let result = self.client.get(url).await;
             let is_called = result.is_ok();
             match result {
-                Err(e) if was_called => {
-                    tracing::warn!(error = %e, "the heartbeat URL can't be called; more attempts follow");
+                Err(Setback { error, .. }) if was_called => {
+                    tracing::warn!(%error, "the heartbeat URL can't be called; more attempts follow");
                 }
                 Ok(()) if !was_called => tracing::info!("the heartbeat URL can be called again"),
                 _ => {}

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::client::Setback;
 use crate::queue::{Queue, Step};
 use crate::{Courier, Notification, NotificationTarget};
 
@@ -182,12 +183,12 @@ impl Lane {
                     continue;
                 }
             };
-            let result = self.courier.deliver(&self.target, &job.notification).await;
+            let result = self.courier.attempt(&self.target, &job.notification).await;
             let id = job.notification.id();
             match &result {
                 Ok(()) => tracing::debug!(name, id, "notification delivered"),
-                Err(e) => {
-                    tracing::warn!(name, id, error = %e, "can't deliver a notification; more attempts follow")
+                Err(Setback { error, .. }) => {
+                    tracing::warn!(name, id, %error, "can't deliver a notification; more attempts follow")
                 }
             }
             self.observer.attempted(name, result.is_ok());
@@ -196,6 +197,9 @@ impl Lane {
                 self.report_dropped(&dropped, DropReason::TooOld);
             }
             self.progressed.notify_one();
+            if let Err(setback) = result {
+                sleep(setback.rest).await;
+            }
         }
     }
 

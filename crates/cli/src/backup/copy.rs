@@ -11,7 +11,7 @@ use crate::progress::bytes_bar;
 use crate::{local_time, print};
 
 pub(super) async fn copy(args: &CopyStoreArgs) -> CliResult {
-    let (source, target) = (open(&args.store).await?, args.to.bucket()?);
+    let (source, target) = (open(&args.store).await?, args.to.patient_bucket()?);
     let copy = StoreCopy::plan(&source, &*target).await?;
     let bar = bytes_bar("copying", Some(copy.bytes()));
     let copied = copy.carry_out(&|bytes| bar.inc(bytes)).await;

@@ -1,6 +1,8 @@
 //! `trine store`: the file with the keys of a store.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
 
 use trine_config::load_store_keys;
 use trine_store::Keyring;
@@ -25,10 +27,7 @@ pub(crate) fn create_key(args: &KeyFileArgs) -> CliResult {
 pub(crate) fn rotate_key(args: &KeyFileArgs) -> CliResult {
     let mut keys = load_store_keys(&args.file)?;
     keys.rotate()?;
-    // The file has the old or the new keys at any moment.
-    let fresh = args.file.with_extension(format!("new-{}", keys.current_id()));
-    create_file(&fresh, &keys.to_file(), 0o600)?;
-    fs::rename(&fresh, &args.file).map_err(|e| io_failure("write", &args.file, &e))?;
+    replace_key_file(&args.file, &keys)?;
     print::line(format!(
         "Added the key {} to {}.\nNext: replace your copy outside the cluster first, then the file on \
          each node.",
@@ -36,4 +35,18 @@ pub(crate) fn rotate_key(args: &KeyFileArgs) -> CliResult {
         args.file.display()
     ));
     Ok(())
+}
+
+/// The file has the old or the new keys at any moment. It keeps its owner, who may be the agent's user.
+pub(super) fn replace_key_file(file: &Path, keys: &Keyring) -> CliResult {
+    let fresh = file.with_extension(format!("new-{}", keys.current_id()));
+    create_file(&fresh, &keys.to_file(), 0o600)?;
+    let replace = || {
+        let old = fs::metadata(file)?;
+        if fs::metadata(&fresh)?.uid() != old.uid() {
+            lchown(&fresh, Some(old.uid()), Some(old.gid()))?;
+        }
+        fs::rename(&fresh, file)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&fresh))).map_err(|e| io_failure("write", file, &e))
 }

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
+use trine_egress::ProxyRules;
 use trine_notify::{
     Deliverer, DeliveryMethod, DeliveryObserver, DeliveryProgress, DropReason, HttpUrl, Notification,
     NotificationKind, NotificationSeverity, Origin,
@@ -174,4 +175,36 @@ async fn the_heartbeat_url_is_called_every_minute_and_sooner_after_a_failure() {
         assert_eq!(accepted.len(), calls, "{behaviour:?}");
         assert!(accepted.iter().all(|request| request.line == "GET /hook?x=1 HTTP/1.1"), "{accepted:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_gets_the_rest_that_it_asks_for() {
+    let until = "HTTP/1.1 503 X\r\ndate: Mon, 28 Dec 2026 12:00:00 GMT\r\n\
+                 retry-after: Mon, 28 Dec 2026 12:02:00 GMT\r\n\r\n";
+    for (answer, seconds) in
+        [("HTTP/1.1 429 X\r\nretry-after: 30\r\n\r\n", 30), (until, 120), ("HTTP/1.1 410 X\r\n\r\n", 3600)]
+    {
+        let first = Mutex::new(Some(Behaviour::Say(answer)));
+        let receiver = Receiver::new(move || first.lock().unwrap().take().unwrap_or(Behaviour::Accept));
+        let observer: Arc<dyn DeliveryObserver> = Arc::new(Store::default());
+        let progress = DeliveryProgress::default();
+        let deliverer =
+            Deliverer::start(&receiver.courier(), vec![target(webhook())], &progress, 1, &observer);
+        (1..=2).for_each(|number| deliverer.send(&notification(number)));
+        sleep(Duration::from_secs(seconds - 1)).await;
+        assert_eq!(receiver.accepted().len(), 0, "{answer}");
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(receiver.accepted().len(), 2, "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_proxy_gets_the_whole_url_and_its_login() {
+    let (receiver, url) = (Receiver::new(|| Behaviour::Accept), HttpUrl::parse("http://10.0.0.7/a").unwrap());
+    let proxies = ProxyRules { http: Some("a:b@10.0.0.9".to_owned()), ..ProxyRules::default() };
+    let courier = receiver.courier().with_proxies(proxies);
+    courier.deliver(&target(DeliveryMethod::Slack { url }), &notification(1)).await.unwrap();
+    let Received { line, headers, .. } = &receiver.accepted()[0];
+    assert_eq!(line, "POST http://10.0.0.7/a HTTP/1.1");
+    assert_eq!(headers["proxy-authorization"], "Basic YTpi");
 }

@@ -35,6 +35,8 @@ pub(crate) enum Behaviour {
     CloseBeforeAnswer,
     /// The connection ends in the middle of the answer. The request was accepted.
     CloseInAnswer,
+    /// The answer is this text.
+    Say(&'static str),
 }
 
 impl Behaviour {
@@ -70,7 +72,7 @@ impl Receiver {
     /// A courier whose clock moves with tokio's time.
     pub(crate) fn courier(self: &Arc<Self>) -> Courier {
         let network = MemoryNetwork(Arc::clone(self));
-        Courier::new(Arc::new(TestClock(Instant::now())), Arc::new(network))
+        Courier::new(Arc::new(TestClock(Instant::now())), Arc::new(network)).with_proxies(Default::default())
     }
 }
 
@@ -103,6 +105,7 @@ impl Network for MemoryNetwork {
 async fn serve(mut stream: DuplexStream, behaviour: Behaviour, accepted: Arc<Mutex<Vec<Received>>>) {
     let Some(request) = read(&mut stream).await else { return };
     let answer = match behaviour {
+        Behaviour::Say(text) => text,
         Behaviour::Fail => "HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n",
         Behaviour::Redirect => "HTTP/1.1 307 X\r\nlocation: http://10.0.0.66/\r\ncontent-length: 0\r\n\r\n",
         _ => {

@@ -1,6 +1,9 @@
 //! The HTTP client for object stores. It consists of the libraries that the agent contains anyway.
 
-use std::sync::Arc;
+mod dialer;
+mod stalls;
+
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -8,19 +11,24 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http_body_util::BodyExt;
+use hyper::header::PROXY_AUTHORIZATION;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{Client, connect};
+use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use md5::{Digest as _, Md5};
-use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use rustls::{ClientConfig, RootCertStore};
+use object_store::{ClientConfigKey, ClientOptions};
+use rustls::ClientConfig;
+use tokio::time::{Instant, sleep, timeout};
+use trine_egress::{ProxyRules, machine_certificates, read_certificates, trusting};
 
-/// How long opening a connection may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+use self::dialer::Dialer;
+use self::stalls::{Progress, Upload};
+
+/// The pause between two attempts during an outage.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request may take. The largest object has about 9 MiB, so 80 KB a second are enough.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an unused connection is kept. S3 closes such a connection after about 20 s.
@@ -29,39 +37,61 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The header with the checksum of an upload to S3.
 const S3_CHECKSUM: &str = "x-amz-checksum-sha256";
 
-/// Creates the HTTP clients of a bucket. They trust the machine's CA certificates.
+type Connections = Client<HttpsConnector<Dialer>, Upload>;
+
+/// Creates the HTTP clients of a bucket.
 #[derive(Debug)]
-pub(super) struct HyperConnector;
+pub(super) struct HyperConnector {
+    tls: ClientConfig,
+    patience: Duration,
+}
+
+impl HyperConnector {
+    /// The clients trust the machine's certificates and those of `ca_file`. Once their server has worked,
+    /// they wait out an outage of the length `patience`. This blocks.
+    pub(super) fn new(ca_file: Option<&str>, patience: Duration) -> io::Result<Self> {
+        let mut certificates = machine_certificates();
+        if let Some(path) = ca_file {
+            certificates.extend(read_certificates(path.as_ref())?);
+        }
+        Ok(Self { tls: trusting(certificates)?, patience })
+    }
+}
 
 impl HttpConnector for HyperConnector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| object_store::Error::Generic { store: "HTTP", source: Box::new(error) })?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let mut tcp = connect::HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let mut proxies = ProxyRules::from_env();
+        if let Some(url) = options.get_config_value(&ClientConfigKey::ProxyUrl) {
+            (proxies.http, proxies.https) = (Some(url.clone()), Some(url));
+        }
+        let dialer = Dialer(proxies);
         let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
+            .with_tls_config(self.tls.clone())
             .https_or_http()
             .enable_http1()
-            .wrap_connector(tcp);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(connector);
-        Ok(HttpClient::new(HyperService { client, needs_md5: AtomicBool::new(false) }))
+            .wrap_connector(dialer.clone());
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+        Ok(HttpClient::new(HyperService {
+            pooled: builder.build(connector.clone()),
+            fresh: builder.pool_max_idle_per_host(0).build(connector),
+            dialer,
+            patience: self.patience,
+            has_worked: AtomicBool::new(false),
+            needs_md5: AtomicBool::new(false),
+        }))
     }
 }
 
 #[derive(Debug)]
 struct HyperService {
-    client: Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>,
+    pooled: Connections,
+    /// Opens a connection for each request. What has broken one connection may have broken the whole pool.
+    fresh: Connections,
+    dialer: Dialer,
+    patience: Duration,
+    /// Whether the server has answered since the patience last ran out. A wrong address is no outage.
+    has_worked: AtomicBool,
     /// Whether the server has accepted an upload only with `Content-MD5`.
     needs_md5: AtomicBool,
 }
@@ -97,19 +127,57 @@ async fn with_md5(mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
 }
 
 impl HyperService {
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // The body is read here, so that the time limit and the retries apply to the body, too.
-        let exchange = async {
-            let response = self.client.request(request).await.map_err(|error| {
-                let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
-                HttpError::new(kind, error)
-            })?;
-            let (head, body) = response.into_parts();
-            let body =
-                body.collect().await.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))?;
-            Ok(HttpResponse::from_parts(head, body.to_bytes().into()))
-        };
-        let answered = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
-        answered.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(login) = self.dialer.forwarder(request.uri()).and_then(|proxy| proxy.authorization) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, login);
+        }
+        let begun = Instant::now();
+        loop {
+            let answer = self.send_past_stalls(&request).await;
+            let works = answer.as_ref().is_ok_and(|response| !is_outage(response));
+            if works || begun.elapsed() >= self.patience || !self.has_worked.load(Ordering::Relaxed) {
+                self.has_worked.store(works, Ordering::Relaxed);
+                return answer;
+            }
+            sleep(OUTAGE_PAUSE).await;
+        }
     }
+
+    /// Each request may arrive twice: to the store's callers, this looks like a reply that was lost.
+    async fn send_past_stalls(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
+        let progress = Progress::default();
+        let repeat = || async {
+            tracing::debug!(path = request.uri().path(), "a request has stalled, and is repeated");
+            // A conflict may be one with the first attempt.
+            let answer = exchange(&self.fresh, request, &progress).await.ok();
+            answer.filter(|response| !is_outage(response) && response.status() != 409).map(Ok)
+        };
+        let answer = progress.outrun(exchange(&self.pooled, request, &progress), repeat);
+        timeout(REQUEST_TIMEOUT, answer).await.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?
+    }
+}
+
+fn is_outage(response: &HttpResponse) -> bool {
+    matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504)
+}
+
+/// The body is read here, so that the time limits and the retries apply to the body, too.
+async fn exchange(
+    connections: &Connections,
+    request: &HttpRequest,
+    progress: &Progress,
+) -> Result<HttpResponse, HttpError> {
+    let rest = request.body().clone().collect().await?.to_bytes();
+    let request = request.clone().map(|_| Upload { rest, progress: progress.clone() });
+    let response = connections.request(request).await.map_err(|error| {
+        let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
+        HttpError::new(kind, error)
+    })?;
+    let (head, body) = response.into_parts();
+    let body = body.map_frame(|frame| {
+        progress.note();
+        frame
+    });
+    let body = body.collect().await.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))?;
+    Ok(HttpResponse::from_parts(head, body.to_bytes().into()))
 }

@@ -1,8 +1,13 @@
 //! The storage below the store: named objects that are created once.
 
+mod aws_profile;
+mod credentials;
+mod directory;
+mod explain;
 mod http;
 mod object_bucket;
 mod probe;
+mod providers;
 mod url;
 
 use std::fmt;

@@ -1,102 +1,70 @@
 //! A bucket in an object store or in a directory.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3Builder, Checksum};
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
-use trine_platform::{error_chain, shorten};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use trine_platform::{Blocking, error_chain};
 
-use super::http::HyperConnector;
+use super::directory::{Directory, inherit_owner};
+use super::explain::{bucket_error, is_not_implemented};
 use super::{Bucket, BucketError, ObjectInfo};
-
-/// How often a request is repeated after a failure that may pass. The pauses add up to a few seconds.
-const MAX_RETRIES: usize = 5;
-/// After this time, a request is not repeated any more.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum length of a server's error message, in bytes. Some servers send whole pages.
-const MAX_MESSAGE_BYTES: usize = 400;
-
-/// A place in an object store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BucketLocation {
-    /// Azure calls this a container.
-    pub(super) bucket: String,
-    pub(super) prefix: Path,
-    /// Only for S3. `None`: the variable `AWS_REGION`, or `us-east-1`.
-    pub(super) region: Option<String>,
-    /// Only for Azure. `None`: the variable `AZURE_STORAGE_ACCOUNT_NAME`.
-    pub(super) account: Option<String>,
-    /// The URL of the server. `None`: the provider's own.
-    pub(super) endpoint: Option<String>,
-}
+use crate::claims::CLAIMS;
 
 /// A [`Bucket`] that the crate `object_store` provides.
 #[derive(Debug)]
 pub(super) struct ObjectBucket {
     objects: Box<dyn ObjectStore>,
-    is_directory: bool,
+    directory: Option<Arc<Directory>>,
+    /// Whether the first upload that succeeded had the condition that its name is free.
+    takes_condition: OnceLock<bool>,
 }
 
 impl ObjectBucket {
-    pub(super) fn directory(path: &std::path::Path) -> Result<Self, Error> {
+    pub(super) fn directory(path: &std::path::Path) -> Result<Self, Box<dyn std::error::Error>> {
         let objects = Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true));
-        Ok(Self { objects, is_directory: true })
+        let directory = Some(Arc::new(Directory::new(path.canonicalize()?)));
+        Ok(Self { objects, directory, takes_condition: true.into() })
     }
 
-    pub(super) fn s3(location: &BucketLocation) -> Result<Self, Error> {
-        let mut builder = AmazonS3Builder::from_env()
-            .with_bucket_name(&location.bucket)
-            .with_http_connector(HyperConnector)
-            // A bucket with an object lock accepts no object without a checksum.
-            .with_checksum_algorithm(Checksum::SHA256)
-            // Only a single deletion says that it was denied.
-            .with_disable_bulk_delete(true)
-            .with_retry(retry());
-        if let Some(region) = &location.region {
-            builder = builder.with_region(region);
-        }
-        if let Some(endpoint) = &location.endpoint {
-            builder = builder.with_endpoint(endpoint).with_allow_http(true);
-        }
-        Ok(Self::below_prefix(builder.build()?, location))
+    pub(super) fn below(prefix: &Path, objects: impl ObjectStore) -> Self {
+        let objects = Box::new(PrefixStore::new(objects, prefix.clone()));
+        Self { objects, directory: None, takes_condition: OnceLock::new() }
     }
 
-    pub(super) fn azure(location: &BucketLocation) -> Result<Self, Error> {
-        let mut builder = MicrosoftAzureBuilder::from_env()
-            .with_container_name(&location.bucket)
-            .with_http_connector(HyperConnector)
-            .with_retry(retry());
-        if let Some(account) = &location.account {
-            builder = builder.with_account(account);
+    /// A server that rejects the condition is treated like one that ignores it, which the probe finds. A
+    /// claim is worthless without the condition.
+    async fn put(&self, path: &Path, content: Bytes) -> Result<(), Error> {
+        let is_claim = path.parts().any(|part| part.as_ref() == CLAIMS);
+        let known = if is_claim { Some(true) } else { self.takes_condition.get().copied() };
+        let put = |is_conditional: bool| {
+            let mode = if is_conditional { PutMode::Create } else { PutMode::Overwrite };
+            let sent = self.objects.put_opts(path, content.clone().into(), mode.into());
+            sent.map_ok(move |_| _ = self.takes_condition.set(is_conditional))
+        };
+        match put(known.unwrap_or(true)).await {
+            Err(error) if known.is_none() && is_not_implemented(&error) => put(false).await,
+            done => done,
         }
-        if let Some(endpoint) = &location.endpoint {
-            builder = builder.with_endpoint(endpoint.clone()).with_allow_http(true);
-        }
-        Ok(Self::below_prefix(builder.build()?, location))
     }
 
-    pub(super) fn gcs(location: &BucketLocation) -> Result<Self, Error> {
-        let mut builder = GoogleCloudStorageBuilder::from_env()
-            .with_bucket_name(&location.bucket)
-            .with_http_connector(HyperConnector)
-            .with_retry(retry());
-        if let Some(endpoint) = &location.endpoint {
-            builder = builder.with_base_url(endpoint.trim_end_matches('/'));
-        }
-        Ok(Self::below_prefix(builder.build()?, location))
-    }
-
-    fn below_prefix(objects: impl ObjectStore, location: &BucketLocation) -> Self {
-        Self { objects: Box::new(PrefixStore::new(objects, location.prefix.clone())), is_directory: false }
+    /// Root writes to a directory on behalf of its owner. An NFS server may deny root the change of an
+    /// owner, so only the write itself decides the result.
+    async fn put_for_owner(&self, path: &Path, content: Bytes) -> Result<(), Error> {
+        let Some(directory) = self.directory.clone().filter(|_| rustix::process::geteuid().is_root()) else {
+            return self.put(path, content).await;
+        };
+        let (name, file) = (path.to_string(), path.filename().unwrap_or_default().to_owned());
+        let folder = Blocking::Threads.run(move || directory.make_folders(&name)).await;
+        self.put(path, content).await?;
+        let _ = Blocking::Threads.run(move || inherit_owner(&folder?, &file)).await;
+        Ok(())
     }
 
     async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Error> {
@@ -112,24 +80,20 @@ impl ObjectBucket {
     }
 }
 
-fn retry() -> RetryConfig {
-    RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() }
-}
-
 #[async_trait]
 impl Bucket for ObjectBucket {
     async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
         let path = Path::from(name);
-        match self.objects.put_opts(&path, content.into(), PutMode::Create.into()).await {
+        match self.put_for_owner(&path, content).await {
             // S3 answers 409 while another request for this name is under way, and writes nothing. A caller
             // that reads the object back would take its absence for damage.
             Err(Error::AlreadyExists { .. })
-                if !self.is_directory
+                if self.directory.is_none()
                     && matches!(self.objects.head(&path).await, Err(Error::NotFound { .. })) =>
             {
                 Err(BucketError::Failed("the server reports a conflict with another request".to_owned()))
             }
-            created => created.map(drop).map_err(bucket_error),
+            created => created.map_err(bucket_error),
         }
     }
 
@@ -143,6 +107,11 @@ impl Bucket for ObjectBucket {
 
     async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError> {
         let folder = Path::from(folder);
+        if let Some(directory) = self.directory.clone() {
+            let after = Path::from(after);
+            let listed = Blocking::Threads.run(move || directory.list(folder.as_ref(), after.as_ref())).await;
+            return listed.map_err(|error| BucketError::Failed(error_chain(&error)));
+        }
         let objects = match after {
             "" => self.objects.list(Some(&folder)),
             after => self.objects.list_with_offset(Some(&folder), &Path::from(after)),
@@ -168,7 +137,7 @@ impl Bucket for ObjectBucket {
     }
 
     fn may_vanish(&self) -> bool {
-        self.is_directory
+        self.directory.is_some()
     }
 }
 
@@ -177,23 +146,5 @@ fn object_info(object: ObjectMeta) -> ObjectInfo {
         name: object.location.into(),
         size: object.size,
         created_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
-    }
-}
-
-fn bucket_error(error: Error) -> BucketError {
-    let text = error_chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
-    match error {
-        Error::AlreadyExists { .. } => BucketError::Exists,
-        Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => {
-            BucketError::Failed("the bucket does not exist: create it".to_owned())
-        }
-        Error::NotFound { .. } => BucketError::NotFound,
-        _ if text.contains("RequestTimeTooSkewed") => BucketError::Failed(
-            "the server says that this machine's clock is wrong: set the clock".to_owned(),
-        ),
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-            BucketError::Denied(shorten(&text, MAX_MESSAGE_BYTES))
-        }
-        _ => BucketError::Failed(shorten(&text, MAX_MESSAGE_BYTES)),
     }
 }

@@ -55,11 +55,7 @@ impl BucketFeatures {
             }
         };
         let tested = tested.await;
-        let can_delete = match bucket.delete(&name).await {
-            Ok(()) => Ok(true),
-            Err(BucketError::Denied(_)) => Ok(false),
-            Err(error) => Err(StoreError::bucket("delete", &name)(error)),
-        };
+        let can_delete = try_delete(bucket, &name).await.map_err(StoreError::bucket("delete", &name));
         let (is_conditional, time_ms) = tested?;
         Ok(Self { is_conditional, can_delete: can_delete?, time_ms })
     }
@@ -77,4 +73,20 @@ impl BucketFeatures {
         }
         Err(StoreError::ClockSkew { minutes: (skew.as_secs() + 30) / 60, is_ahead: own > storage })
     }
+}
+
+/// Returns whether the storage allows deleting. Azure and directories refuse in the same way as they fail. So
+/// a deletion that fails twice, while reading works, counts as refused.
+async fn try_delete(bucket: &dyn Bucket, name: &str) -> Result<bool, BucketError> {
+    match bucket.delete(name).await {
+        Ok(()) => return Ok(true),
+        Err(BucketError::Denied(_)) => return Ok(false),
+        Err(_) => {}
+    }
+    let Err(why) = bucket.delete(name).await else { return Ok(true) };
+    match bucket.read(name, None).await {
+        Ok(_) => tracing::warn!(%why, "the store refuses to delete, so nothing expires"),
+        Err(_) => return Err(why),
+    }
+    Ok(false)
 }

@@ -4,12 +4,17 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use url::Url;
 
 use super::Bucket;
-use super::object_bucket::{BucketLocation, ObjectBucket};
+use super::object_bucket::ObjectBucket;
+use super::providers::BucketLocation;
 use crate::StoreError;
+
+/// The longest outage that a patient client waits out.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The address of a store:
 /// - `file:///PATH`, or an absolute path,
@@ -18,7 +23,7 @@ use crate::StoreError;
 /// - `gs://BUCKET/PREFIX?endpoint=URL`.
 ///
 /// The credentials are not a part of the address. They come from the provider's usual variables (`AWS_…`,
-/// `AZURE_…`, `GOOGLE_…`), or from the role of the machine.
+/// `AZURE_…`, `GOOGLE_…`), from an AWS profile, or from the role of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreUrl {
     text: String,
@@ -124,15 +129,28 @@ impl StoreUrl {
     /// [`StoreError::Unusable`]: the directory does not exist, or the settings are wrong. A missing
     /// directory is not created, because it may be a file system that is not mounted.
     pub fn bucket(&self) -> Result<Arc<dyn Bucket>, StoreError> {
+        self.bucket_with(Duration::ZERO)
+    }
+
+    /// Like [`bucket`](Self::bucket), for long work that one failed request would end. Once the server has
+    /// answered, the client waits out an outage of up to two minutes.
+    ///
+    /// # Errors
+    /// Those of [`bucket`](Self::bucket).
+    pub fn patient_bucket(&self) -> Result<Arc<dyn Bucket>, StoreError> {
+        self.bucket_with(PATIENCE)
+    }
+
+    fn bucket_with(&self, patience: Duration) -> Result<Arc<dyn Bucket>, StoreError> {
         let unusable = |why: String| StoreError::Unusable { url: self.text.clone(), why };
         let bucket = match &self.location {
             Location::Directory(path) if !path.is_dir() => {
                 return Err(unusable("the directory does not exist: create or mount it".to_owned()));
             }
             Location::Directory(path) => ObjectBucket::directory(path),
-            Location::S3(location) => ObjectBucket::s3(location),
-            Location::Azure(location) => ObjectBucket::azure(location),
-            Location::Gcs(location) => ObjectBucket::gcs(location),
+            Location::S3(location) => location.s3(patience),
+            Location::Azure(location) => location.azure(patience),
+            Location::Gcs(location) => location.gcs(patience),
         };
         Ok(Arc::new(bucket.map_err(|error| unusable(error.to_string()))?))
     }
