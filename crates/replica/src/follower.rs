@@ -24,6 +24,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(4);
 /// After this time without new log, the replica says so, and lists the log thoroughly.
 const SILENCE: Duration = Duration::from_secs(15);
+/// The time between two polls, unless the cluster's interval or the limit of the staleness asks for another.
+/// A provider charges as much for a listing as for an upload.
+const POLL_INTERVAL: Duration = Duration::from_millis(1400);
+/// How often the replica asks for a newer history, although no piece belongs to one.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
 /// After this time without room for new log, the replica says that its database is slow.
 const MAX_TIME_FULL: Duration = Duration::from_secs(5);
 /// The copy is replaced when the database has failed this often without getting further.
@@ -41,6 +46,7 @@ pub(crate) struct Follower {
     pub(crate) folder: Arc<ReplicaFolder>,
     pub(crate) store: Store,
     pub(crate) config: StoreConfig,
+    pub(crate) max_staleness: Option<Duration>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) attempts: Attempts,
 }
@@ -63,6 +69,8 @@ pub(crate) struct Attempts {
 /// When the store is asked next.
 struct Polling {
     due: Moment,
+    /// When the store is next asked for a newer history.
+    history_due: Moment,
     /// When the last new log was found, or the last thorough poll began.
     silent_since: Moment,
     /// When the follower may look for a base backup beyond a gap, and how often it has done so.
@@ -108,7 +116,8 @@ impl Follower {
         self.database.open(backup).await?;
         let now = self.clock.now();
         let mut had_room = now;
-        let mut polling = Polling { due: now, silent_since: now, search: (now, 0), failures: 0 };
+        let mut polling =
+            Polling { due: now, history_due: now, silent_since: now, search: (now, 0), failures: 0 };
         loop {
             let progress = self.database.progress().await?;
             self.handle.set_visible(progress.visible);
@@ -174,8 +183,15 @@ impl Follower {
                 self.store.check_present().await?;
                 polling.silent_since = now;
             }
-            tail.poll(from, is_silent || polling.failures > 0).await?;
+            let is_thorough = is_silent || polling.failures > 0;
+            if is_thorough || now >= polling.history_due {
+                tail.poll(from, is_thorough).await?;
+                polling.history_due = now + HISTORY_INTERVAL;
+            } else {
+                tail.glance(from).await?;
+            }
         }
+        let due = now + poll_interval(self.config.interval, self.max_staleness, self.clock.now().since(now));
         if !tail.history().contains(record.limit) {
             return Ok(false);
         }
@@ -191,7 +207,7 @@ impl Follower {
                 self.handle.set_problem(None);
                 (polling.silent_since, polling.search.1) = (self.clock.now(), 0);
                 if !matches!(tail.read(end.offset), TailRead::Log(_)) {
-                    polling.due = now + self.config.interval / 2;
+                    polling.due = due;
                 }
             }
             TailRead::End => {
@@ -201,7 +217,7 @@ impl Follower {
                     let is_old = self.handle.condition().borrow().staleness.is_none_or(|age| age > SILENCE);
                     self.handle.set_problem(is_old.then(|| NO_NEW_LOG.to_owned()));
                 }
-                polling.due = now + self.config.interval / 2;
+                polling.due = due;
             }
             TailRead::Gap(to) => {
                 let unit = OffsetUnit::of_store(self.store.descriptor());
@@ -274,7 +290,29 @@ impl Follower {
     }
 }
 
+/// The time from the start of a poll that `took` so long to the next one. A directory reads all its names for
+/// each listing, so a replica lists for only a quarter of its time. Its freshness comes before any saving.
+fn poll_interval(shipping: Duration, max_staleness: Option<Duration>, took: Duration) -> Duration {
+    let thrifty = POLL_INTERVAL.min(shipping * 3 / 2).max((took * 4).min(MAX_POLL_PAUSE));
+    thrifty.min(max_staleness.unwrap_or(Duration::MAX) / 8).max(shipping / 2)
+}
+
 /// The pause after a failure that follows this many others.
 fn pause(earlier_failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(MAX_PAUSE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn polls_are_saved_only_where_the_replica_stays_fresh() {
+        let ms = Duration::from_millis;
+        let interval = |shipping, limit, took| poll_interval(ms(shipping), Some(ms(limit)), ms(took));
+        assert_eq!(interval(1000, 60_000, 25), ms(1400));
+        assert_eq!(interval(1000, 60_000, 800), ms(3200));
+        assert_eq!(interval(1000, 2000, 800), ms(500));
+        assert_eq!(interval(30_000, 60_000, 25), ms(15_000));
+    }
 }

@@ -97,6 +97,7 @@ impl Replica {
             folder: folder.clone(),
             store: store.clone(),
             config: store_config.clone(),
+            max_staleness: settings.max_staleness,
             clock,
             attempts: Attempts::default(),
         };

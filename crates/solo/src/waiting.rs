@@ -82,7 +82,9 @@ impl WaitingInstance {
     async fn attempt(&mut self) -> Result<Option<(ClaimHolder, ClaimRecord)>, StoreError> {
         let asked = self.clock.now();
         let known = self.newest.as_ref().map_or(0, |(number, _)| *number);
-        if let Some(number) = self.store.newest_claim(known).await? {
+        // A listing costs a dozen reads, and reads alone keep up with a holder that renews.
+        let may_claim_soon = self.watcher.time_left(asked).is_none_or(|left| left <= self.own.lease / 2);
+        if may_claim_soon && let Some(number) = self.store.newest_claim(known).await? {
             let Some(record) = self.store.read_claim(number).await? else { return Ok(None) };
             self.newest = Some((number, record));
         }
@@ -171,6 +173,21 @@ mod tests {
         }
         waiting.follow_chain().await.unwrap();
         assert_eq!(waiting.newest.map(|(number, _)| number), Some(3));
+    }
+
+    #[tokio::test]
+    async fn the_claims_are_listed_only_when_the_holder_seems_silent() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut waiting = instance(dir.path(), Duration::from_secs(60)).await;
+        // Only a listing leads from 1 to 9.
+        for number in [1, 9] {
+            assert!(waiting.store.create_claim(number, &waiting.own).await.unwrap());
+            assert!(waiting.attempt().await.unwrap().is_none());
+            assert_eq!(waiting.newest.as_ref().map(|(number, _)| *number), Some(1));
+        }
+        while waiting.attempt().await.unwrap().is_none() {}
+        assert!(waiting.store.read_claim::<ClaimRecord>(2).await.unwrap().is_none());
+        assert_eq!(waiting.store.newest_claim(0).await.unwrap(), Some(10));
     }
 
     #[tokio::test]

@@ -5,14 +5,16 @@ mod history;
 mod join;
 mod marks;
 mod piece;
+mod read_ahead;
 mod reader;
 mod tail;
 mod time_search;
 mod transactions;
 
+use bytes::Bytes;
 use trine_protocol::{Epoch, Position};
 
-use crate::{Store, StoreError};
+use crate::{ObjectInfo, Store, StoreError};
 
 pub(crate) use cover::{Cover, PieceSpan};
 pub use history::LogHistory;
@@ -113,23 +115,29 @@ impl Store {
 
     /// Like [`list_pieces`](Self::list_pieces), and returns the size of the listed objects in bytes.
     pub(crate) async fn list_pieces_with_size(&self, from: u64) -> Result<(Vec<PieceName>, u64), StoreError> {
-        let max_length = if self.descriptor().counts_transactions() {
-            MAX_PIECE_TRANSACTIONS
-        } else {
-            MAX_PIECE_BYTES as u64
-        };
-        let objects = self.list(LOG, &PieceName::before_all_that_reach(from, max_length)).await?;
+        let objects = self.list_log(from).await?;
         let size = objects.iter().map(|object| object.size).fold(0, u64::saturating_add);
         Ok((objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect(), size))
     }
 
+    async fn list_log(&self, from: u64) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.list(LOG, &PieceName::before_all_that_reach(from, self.max_piece_length())).await
+    }
+
+    /// The greatest distance between the two offsets of a piece, apart from the jump to a new epoch.
+    pub(crate) fn max_piece_length(&self) -> u64 {
+        if self.descriptor().counts_transactions() { MAX_PIECE_TRANSACTIONS } else { MAX_PIECE_BYTES as u64 }
+    }
+
     pub(crate) async fn read_piece(&self, piece: PieceName) -> Result<Piece, StoreError> {
-        let name = piece.path();
-        let decoded = Piece::decode(&self.read(&name).await?);
+        self.decode_piece(piece, &self.read(&piece.path()).await?)
+    }
+
+    fn decode_piece(&self, piece: PieceName, content: &Bytes) -> Result<Piece, StoreError> {
         let is_whole = |p: &Piece| {
             self.descriptor().counts_transactions() || p.log.len() as u64 == piece.to - piece.from
         };
-        decoded.filter(is_whole).ok_or_else(|| self.undecodable(&name))
+        Piece::decode(content).filter(is_whole).ok_or_else(|| self.undecodable(&piece.path()))
     }
 
     /// The history of the newest epoch. `None`: the store has no log.

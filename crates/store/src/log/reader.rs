@@ -7,9 +7,8 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::transactions::count_transactions;
-use super::{LogHistory, PieceSpan, TransactionBatch};
+use super::{LogHistory, Piece, PieceSpan, TransactionBatch};
 use crate::object_cache::ObjectCache;
-use crate::store::PARALLEL_REQUESTS;
 use crate::{Store, StoreError};
 
 /// Returns the bytes or the transactions of a range of the log, in their order and without a gap.
@@ -23,7 +22,7 @@ pub struct LogReader {
     /// The number of transactions. `None`: the offsets of the log count bytes.
     pub transactions: Option<u64>,
     /// What the reader was made of.
-    source: (Store, Vec<PieceSpan>),
+    pub(crate) source: (Store, Vec<PieceSpan>),
     parts: BoxStream<'static, Result<Bytes, StoreError>>,
     batches: BoxStream<'static, Result<TransactionBatch, StoreError>>,
 }
@@ -39,17 +38,12 @@ impl LogReader {
             let (parts, batches) = (stream::empty().boxed(), store.read_transactions(spans));
             return Self { history, from, to, transactions, source, parts, batches };
         }
-        let store = store.clone();
-        let read = move |span: PieceSpan| {
-            let store = store.clone();
-            async move {
-                let log = store.read_piece(span.piece).await?.log;
-                // A span is within its piece, and `read_piece` has checked the length of the piece.
-                let index = |offset: u64| usize::try_from(offset - span.piece.from).unwrap_or(log.len());
-                Ok(log.slice(index(span.from)..index(span.to)))
-            }
+        let cut = |(span, Piece { log, .. }): (PieceSpan, Piece)| {
+            // A span is within its piece, and `read_pieces` has checked the length of the piece.
+            let index = |offset: u64| usize::try_from(offset - span.piece.from).unwrap_or(log.len());
+            log.slice(index(span.from)..index(span.to))
         };
-        let parts = stream::iter(spans).map(read).buffered(PARALLEL_REQUESTS).boxed();
+        let parts = store.read_pieces(spans).map_ok(cut).boxed();
         Self { history, from, to, transactions: None, source, parts, batches: stream::empty().boxed() }
     }
 
@@ -60,7 +54,7 @@ impl LogReader {
     }
 
     /// Begins anew, and keeps the fetched pieces in `folder`, up to `room` further bytes. A later reader with
-    /// this folder does not fetch them again. Nobody else may have access to the folder.
+    /// this folder does not fetch the large ones again. Nobody else may have access to the folder.
     #[must_use]
     pub fn with_cache(self, folder: PathBuf, room: u64) -> Self {
         let (store, spans) = self.source;

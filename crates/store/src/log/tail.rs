@@ -15,6 +15,8 @@ pub struct LogTail {
     store: Store,
     history: LogHistory,
     cover: Cover,
+    /// What the last listing has found.
+    pieces: Vec<PieceName>,
 }
 
 /// What a [`LogTail`] has after an offset.
@@ -35,7 +37,7 @@ impl LogTail {
     /// [`StoreError::NothingRestorable`]: the store has no log. Or the storage fails.
     pub async fn open(store: &Store) -> Result<Self, StoreError> {
         let history = store.newest_history().await?.ok_or(StoreError::NothingRestorable)?;
-        Ok(Self { store: store.clone(), history, cover: Cover::default() })
+        Ok(Self { store: store.clone(), history, cover: Cover::default(), pieces: Vec::new() })
     }
 
     /// The newest history at the time of the last poll.
@@ -53,31 +55,63 @@ impl LogTail {
     /// # Errors
     /// The storage fails, or the new history is damaged. Nothing has changed then.
     pub async fn poll(&mut self, from: u64, is_thorough: bool) -> Result<(), StoreError> {
-        let last = self.cover.spans().iter().rfind(|span| span.from < from).filter(|_| !is_thorough);
-        if let Some(start) = last.map(|span| PieceName::before_all_that_reach(span.piece.from, 0)) {
-            let objects = self.store.list(LOG, &start).await?;
-            let pieces: Vec<_> = objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect();
-            let (history, cover) = self.newest_cover(&pieces).await?;
-            if cover.spans().iter().find(|span| span.to > from).is_none_or(|span| span.from <= from) {
-                (self.history, self.cover) = (history, cover);
+        let near = if is_thorough { None } else { self.list_near(from).await? };
+        self.complete_poll(from, near).await
+    }
+
+    /// Like [`poll`](Self::poll), but usually with one request: it looks for a newer history only if a piece
+    /// belongs to one. So it misses a history that has no log yet, or whose log ends before `from`.
+    ///
+    /// # Errors
+    /// Those of [`poll`](Self::poll).
+    pub async fn glance(&mut self, from: u64) -> Result<(), StoreError> {
+        let near = self.list_near(from).await?;
+        if let Some(pieces) = &near
+            && pieces.iter().all(|piece| piece.epoch <= self.history.epoch)
+            && goes_on(&Cover::new(&self.history, pieces), from)
+        {
+            self.accept(self.history.clone(), pieces.clone());
+            return Ok(());
+        }
+        self.complete_poll(from, near).await
+    }
+
+    /// Lists from the last known piece that begins before `from`. The cover may have a joined piece there,
+    /// whose beginning is an hour of names away.
+    async fn list_near(&self, from: u64) -> Result<Option<Vec<PieceName>>, StoreError> {
+        let Some(span) = self.cover.spans().iter().rfind(|span| span.from < from) else { return Ok(None) };
+        let ends_alike = |piece: &&PieceName| (piece.epoch, piece.to) == (span.piece.epoch, span.piece.to);
+        let last = self.pieces.iter().filter(ends_alike).rfind(|piece| piece.from < from);
+        let start = PieceName::before_all_that_reach(last.unwrap_or(&span.piece).from, 0);
+        let objects = self.store.list(LOG, &start).await?;
+        Ok(Some(objects.iter().filter_map(|object| PieceName::parse(&object.name)).collect()))
+    }
+
+    async fn complete_poll(&mut self, from: u64, near: Option<Vec<PieceName>>) -> Result<(), StoreError> {
+        if let Some(pieces) = near {
+            let history = self.newest_history().await?;
+            if goes_on(&Cover::new(&history, &pieces), from) {
+                self.accept(history, pieces);
                 return Ok(());
             }
         }
         let pieces = self.store.list_pieces(from).await?;
-        (self.history, self.cover) = self.newest_cover(&pieces).await?;
+        self.accept(self.newest_history().await?, pieces);
         Ok(())
     }
 
+    fn accept(&mut self, history: LogHistory, pieces: Vec<PieceName>) {
+        (self.cover, self.history, self.pieces) = (Cover::new(&history, &pieces), history, pieces);
+    }
+
     /// A history is written before its pieces, so it is listed after them.
-    async fn newest_cover(&self, pieces: &[PieceName]) -> Result<(LogHistory, Cover), StoreError> {
+    async fn newest_history(&self) -> Result<LogHistory, StoreError> {
         let objects = self.store.list(EPOCHS, &format!("{:010}", self.history.epoch.0)).await?;
         let newest = objects.iter().filter_map(|object| object.name.parse().ok()).max().map(Epoch);
-        let history = match newest.filter(|epoch| *epoch > self.history.epoch) {
-            Some(epoch) => self.store.read_history(epoch).await?,
-            None => self.history.clone(),
-        };
-        let cover = Cover::new(&history, pieces);
-        Ok((history, cover))
+        match newest.filter(|epoch| *epoch > self.history.epoch) {
+            Some(epoch) => self.store.read_history(epoch).await,
+            None => Ok(self.history.clone()),
+        }
     }
 
     /// The log after the offset `from`, as far as the last poll has found it. Sends no request.
@@ -118,6 +152,11 @@ impl LogTail {
         let spans = self.cover.spans();
         spans.get(spans.partition_point(|span| span.to < offset)..).unwrap_or_default()
     }
+}
+
+/// Whether no gap follows the offset `from`.
+fn goes_on(cover: &Cover, from: u64) -> bool {
+    cover.spans().iter().find(|span| span.to > from).is_none_or(|span| span.from <= from)
 }
 
 /// The time in the name of a piece may belong to a part that the history does not contain.

@@ -126,8 +126,16 @@ impl Store {
         let to = batch.transactions.last().map_or(from, |last| last.number);
         let marks = marks.between(from, to);
         let piece = PieceName::new(epoch, from, to, marks);
-        self.create_transaction_piece(piece, marks, &PieceContent { batch, parts: None }).await?;
-        Ok(to)
+        self.create_batch_piece(piece, marks, batch).await.map(|()| to)
+    }
+
+    pub(super) async fn create_batch_piece(
+        &self,
+        piece: PieceName,
+        marks: &[Mark],
+        batch: TransactionBatch,
+    ) -> Result<(), StoreError> {
+        self.create_transaction_piece(piece, marks, &PieceContent { batch, parts: None }).await
     }
 
     async fn create_transaction_piece(
@@ -148,21 +156,37 @@ impl Store {
         spans: Vec<PieceSpan>,
     ) -> BoxStream<'static, Result<TransactionBatch, StoreError>> {
         let store = self.clone();
-        let read = move |span| store.clone().read_span(span);
-        stream::iter(spans).map(read).buffered(PARALLEL_REQUESTS).try_flatten().boxed()
+        let unpack = move |(span, piece)| std::future::ready(store.clone().batches_of(span, &piece));
+        self.read_pieces(spans).and_then(unpack).try_flatten().boxed()
     }
 
-    async fn read_span(
-        self,
-        span: PieceSpan,
-    ) -> Result<BoxStream<'static, Result<TransactionBatch, StoreError>>, StoreError> {
-        let content = postcard::from_bytes::<PieceContent>(&self.read_piece(span.piece).await?.log).ok();
+    /// What a piece has of a span.
+    fn content_of(&self, span: PieceSpan, piece: &Piece) -> Result<PieceContent, StoreError> {
+        let content = postcard::from_bytes::<PieceContent>(&piece.log).ok();
         let PieceContent { mut batch, parts } = content
             .filter(|content| fills(span.piece, &content.batch.transactions))
             .ok_or_else(|| self.undecodable(&span.piece.path()))?;
         batch
             .transactions
             .retain(|transaction| span.from < transaction.number && transaction.number <= span.to);
+        Ok(PieceContent { batch, parts })
+    }
+
+    /// The transactions of a span. `None`: the piece only names their parts.
+    pub(super) fn whole_batch(
+        &self,
+        span: PieceSpan,
+        piece: &Piece,
+    ) -> Result<Option<TransactionBatch>, StoreError> {
+        self.content_of(span, piece).map(|content| content.parts.is_none().then_some(content.batch))
+    }
+
+    fn batches_of(
+        self,
+        span: PieceSpan,
+        piece: &Piece,
+    ) -> Result<BoxStream<'static, Result<TransactionBatch, StoreError>>, StoreError> {
+        let PieceContent { batch, parts } = self.content_of(span, piece)?;
         let Some(parts) = parts.filter(|_| !batch.transactions.is_empty()) else {
             return Ok(stream::iter([Ok(batch)]).boxed());
         };
@@ -211,7 +235,7 @@ pub(super) fn count_transactions(span: &PieceSpan) -> u64 {
     if is_jump { u64::from(span.to == span.piece.to) } else { span.to - span.from }
 }
 
-fn size_of_all(transactions: &[LoggedTransaction]) -> usize {
+pub(super) fn size_of_all(transactions: &[LoggedTransaction]) -> usize {
     transactions.iter().map(|transaction| transaction.bytes.len()).sum()
 }
 

@@ -27,8 +27,7 @@ impl Compaction {
         log: &[ObjectInfo],
         next: Option<&Boundary>,
     ) -> Self {
-        // Only pieces of bytes can be joined.
-        if janitor.hold_on_everything().is_some() || catalog.store.descriptor().counts_transactions() {
+        if janitor.hold_on_everything().is_some() {
             return Self::default();
         }
         let is_due =
@@ -36,11 +35,17 @@ impl Compaction {
         let due: BTreeSet<_> = log.iter().filter(is_due).filter_map(|o| PieceName::parse(&o.name)).collect();
         let mut pieces: Vec<_> = log.iter().filter_map(|object| PieceName::parse(&object.name)).collect();
         pieces.retain(|piece| !janitor.deletes_piece(piece));
-        let mut replaced = contained_pieces(pieces, |long| due.contains(long));
+        // A longer piece spans the jump to a new epoch, and has only one transaction.
+        let max_length = catalog.store.max_piece_length();
+        let mut replaced =
+            contained_pieces(pieces, |long| due.contains(long) && long.to - long.from <= max_length);
         // A running restore reads the pieces that it has listed at its start.
         let held: Vec<_> = janitor.inventory.holds.iter().flat_map(|hold| &hold.value.pins).collect();
         replaced.retain(|(long, _)| !held.iter().any(|pin| pin.needs_piece(long)));
-        let mut joins = Join::find(&catalog.cover, janitor.now_ms);
+        // Large pieces of transactions may not fit together, and each round would read them in vain.
+        let spans =
+            if catalog.store.descriptor().counts_transactions() { &[] } else { catalog.cover.spans() };
+        let mut joins = Join::find(spans, max_length, janitor.now_ms);
         joins.retain(|join| next.is_none_or(|next| join.pieces().any(|piece| next.keeps_piece(piece))));
         Self { joins, replaced }
     }

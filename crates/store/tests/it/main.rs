@@ -14,6 +14,7 @@ mod joining;
 mod log;
 mod memory_bucket;
 mod opening;
+mod requests;
 mod resuming;
 mod retention;
 mod simulation;

@@ -11,6 +11,7 @@ use trine_store::{
 
 use crate::fixture::{Fixture, history, one_file, series};
 use crate::memory_bucket::MemoryBucket;
+use crate::retention::RETENTION;
 
 /// The first numbers of the epochs 2 and 3.
 const TWO: u64 = 2 << 40;
@@ -116,4 +117,34 @@ async fn parts_expire_with_their_log() {
     assert!(count("/log/") < 8);
     assert_eq!(count("/parts/"), 4 * count("/log/"));
     assert_eq!(Catalog::read(&f.store).await.unwrap().verify(&|_| {}).await.problems, [""; 0]);
+}
+
+#[tokio::test]
+async fn joining_keeps_headers_large_transactions_and_epochs_apart() {
+    let (f, newest, day_ms) = (fixture().await, history(&[(2, TWO + 30)], 3), 86_400_000);
+    for from in TWO..TWO + 31 {
+        match from - TWO {
+            20 => begin_large(&f, 2, from).await.finish(vec![2]).await.unwrap(),
+            n => drop(ship(&f, if n < 10 { 1 } else { 2 }, (2, from), &[from + 1]).await.unwrap()),
+        }
+    }
+    f.store.write_history(&newest).await.unwrap();
+    ship(&f, 2, (3, TWO + 30), &[THREE]).await.unwrap();
+    // Four of these fill a piece.
+    for number in THREE + 1..=THREE + 6 {
+        let transactions = vec![LoggedTransaction { number, bytes: vec![0; 1 << 20] }];
+        let batch = TransactionBatch { header: vec![2], transactions };
+        f.store.write_transactions(Epoch(3), number - 1, batch, &Marks::default()).await.unwrap();
+    }
+    f.back_up(&one_file(1), (2, TWO..TWO + 1), None, None).await.unwrap();
+    let expected = restore(&f, RestoreTarget::Latest).await.unwrap();
+
+    f.store.join_small_pieces(&newest, day_ms).await.unwrap();
+    f.bucket.state().now_ms = day_ms;
+    f.back_up(&one_file(1), (2, TWO..TWO + 1), None, None).await.unwrap();
+    f.store.expire(&RETENTION, day_ms).await.unwrap();
+    assert!(restore(&f, RestoreTarget::Latest).await.unwrap() == expected);
+    assert_eq!(restore(&f, RestoreTarget::Offset(TWO + 15)).await.unwrap().1, expected.1[..15]);
+    // Five joined pieces, the large transaction, the dead tail, and the jump.
+    assert_eq!(f.bucket.names().iter().filter(|name| name.contains("/log/")).count(), 8);
 }

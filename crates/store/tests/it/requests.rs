@@ -1,0 +1,108 @@
+//! How many requests the store makes, and how many at once.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use trine_store::{
+    Bucket, BucketError, BucketFeatures, Catalog, LogTail, ObjectInfo, RestoreTarget, TailRead,
+};
+
+use crate::fixture::{Fixture, history, log_bytes, noise, one_file};
+use crate::memory_bucket::MemoryBucket;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Counts the requests to a bucket. Each deletion fails, as in an immutable container of Azure.
+#[derive(Debug, Default)]
+struct Meter {
+    inner: Arc<MemoryBucket>,
+    lists: AtomicUsize,
+    reads: AtomicUsize,
+    open_reads: AtomicUsize,
+    most_open_reads: AtomicUsize,
+}
+
+#[async_trait]
+impl Bucket for Meter {
+    async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        self.inner.create(name, content).await
+    }
+
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
+        self.reads.fetch_add(usize::from(name.contains("/log/")), Relaxed);
+        self.most_open_reads.fetch_max(self.open_reads.fetch_add(1, Relaxed) + 1, Relaxed);
+        tokio::task::yield_now().await;
+        self.open_reads.fetch_sub(1, Relaxed);
+        self.inner.read(name, range).await
+    }
+
+    async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError> {
+        self.lists.fetch_add(1, Relaxed);
+        self.inner.list(folder, after).await
+    }
+
+    async fn top_folders(&self) -> Result<Vec<String>, BucketError> {
+        self.inner.top_folders().await
+    }
+
+    async fn delete(&self, _: &str) -> Result<(), BucketError> {
+        Err(BucketError::Failed("409 BlobImmutableDueToPolicy".into()))
+    }
+}
+
+/// A backup, and a piece for each ten seconds of this many hours.
+async fn metered(hours: u64) -> (Fixture, Arc<Meter>) {
+    let f = Fixture::new().await;
+    for from in (0..hours * 3600).step_by(10) {
+        f.ship(&history(&[], 1), from..from + 10).await;
+    }
+    f.back_up(&one_file(1), (1, 0..10), None, None).await.unwrap();
+    let meter = Arc::new(Meter { inner: f.bucket.clone(), ..Meter::default() });
+    (Fixture { store: f.store.in_bucket(meter.clone()), ..f }, meter)
+}
+
+#[tokio::test]
+async fn many_small_pieces_are_read_at_once_and_a_large_one_among_them_whole() {
+    let ((f, meter), line, large) = (metered(1).await, history(&[], 1), noise(1, 100_000));
+    f.store.write_log(line.epoch, 3600, large.clone(), &Default::default()).await.unwrap();
+    assert!(f.restore(RestoreTarget::Latest).await.unwrap().2 == [log_bytes(&line, 0..3600), large].concat());
+    assert_eq!(meter.reads.load(Relaxed), 360 + 2);
+    assert!((128..=136).contains(&meter.most_open_reads.load(Relaxed)), "{:?}", meter.most_open_reads);
+}
+
+#[tokio::test]
+async fn an_hour_is_joined_once_and_then_costs_a_restore_one_request() {
+    let ((f, meter), line) = (metered(2).await, history(&[], 1));
+    for (hour, reads) in [(1, 359), (2, 360), (3, 0)] {
+        f.store.join_small_pieces(&line, hour * HOUR_MS).await.unwrap();
+        assert_eq!(meter.reads.swap(0, Relaxed), reads);
+    }
+    assert!(f.restore(RestoreTarget::Latest).await.unwrap().2 == log_bytes(&line, 0..7200));
+    assert_eq!(meter.reads.load(Relaxed), 3);
+    let plan = Catalog::read(&f.store).await.unwrap().plan(&RestoreTarget::Time(4_005_000)).await;
+    assert_eq!(plan.unwrap().point.position.offset, 4000);
+}
+
+#[tokio::test]
+async fn a_glance_is_one_listing_until_a_new_epoch_has_log() {
+    let ((f, meter), first, second) = (metered(0).await, history(&[], 1), history(&[(1, 25)], 2));
+    f.ship(&first, 0..10).await;
+    let mut tail = LogTail::open(&f.store).await.unwrap();
+    tail.poll(0, false).await.unwrap();
+    for (line, from, lists) in [(&first, 10, 1), (&second, 20, 2), (&second, 30, 1)] {
+        f.ship(&first, from..from + 10).await;
+        f.ship(line, from..from + 10).await;
+        meter.lists.store(0, Relaxed);
+        tail.glance(from).await.unwrap();
+        assert_eq!((meter.lists.load(Relaxed), tail.history()), (lists, line));
+        assert!(matches!(tail.read(from), TailRead::Log(log) if log.to == from + 10));
+    }
+}
+
+#[tokio::test]
+async fn a_storage_whose_deletions_fail_is_usable() {
+    assert!(!BucketFeatures::probe(&Meter::default(), "probes").await.unwrap().can_delete);
+}
