@@ -26,7 +26,7 @@ const MIN_DURATION: Duration = Duration::from_secs(2);
 /// How long a trouble must be away before it is over. A trouble that comes and goes is one trouble.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
-/// The pause between two changes of a trouble's text, unless the trouble becomes an alarm.
+/// The pause between two changes of the figures in a trouble's text, unless the trouble becomes an alarm.
 const TEXT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The time that counts between two steps at most. After a longer pause, nobody knows what was in between.
@@ -163,7 +163,9 @@ fn changes_of(
     let (id, since_ms) = (trouble.id.clone(), known.since_ms);
     let mut changes = Vec::new();
     let is_due = known.alarm_since_ms.is_none() && seen.lasted >= trouble.alarm_after;
-    if known.text != trouble.text && (is_due || now.since(seen.told) >= TEXT_INTERVAL) {
+    let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let pause = if words(&known.text) == words(&trouble.text) { TEXT_INTERVAL } else { MIN_DURATION };
+    if known.text != trouble.text && (is_due || now.since(seen.told) >= pause) {
         seen.told = now;
         let text = Some(trouble.text.clone());
         changes.push(Change::UpdateTrouble { id: id.clone(), since_ms, text, checks: Vec::new() });

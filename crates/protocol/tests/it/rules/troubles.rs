@@ -400,3 +400,18 @@ fn what_was_delivered_is_not_forgotten() {
     let next = state.last_event + 1;
     assert!(is_refused(&mut state, delivered(next)));
 }
+
+#[test]
+fn an_alarm_shows_a_new_reason_at_once_and_new_figures_later() {
+    let mut c = Monitored::new();
+    let mut shown_after = |text: &str, seconds| {
+        let problem = NodeProblem { kind: ProblemKind::Store, other: None, text: text.to_owned() };
+        c.problems.insert(name(1), vec![problem]);
+        c.pass(seconds);
+        c.trouble("store/n1").unwrap().text.clone()
+    };
+    assert_eq!(shown_after("it is away", 70), "n1: it is away");
+    assert_eq!(shown_after("it is slow", 1), "n1: it is slow");
+    assert_eq!(shown_after("it lacks 9 s", 2), "n1: it lacks 9 s");
+    assert_eq!(shown_after("it lacks 10 s", 20), "n1: it lacks 9 s");
+}
