@@ -52,6 +52,33 @@ impl TestStore {
         self.dir.join("store.key")
     }
 
+    /// The objects whose paths within the store contain `part`, sorted.
+    ///
+    /// # Errors
+    /// There is no such object.
+    pub fn objects_with(&self, part: &str) -> Result<Vec<PathBuf>> {
+        let (mut open, mut found) = (vec![self.objects()], Vec::new());
+        while let Some(path) = open.pop() {
+            let name = path.strip_prefix(self.objects())?.to_string_lossy().into_owned();
+            match fs::read_dir(&path) {
+                Ok(entries) => open.extend(entries.flatten().map(|entry| entry.path())),
+                // The name of an upload that is under way has a `#`.
+                Err(_) => found.extend((name.contains(part) && !name.contains('#')).then_some(path)),
+            }
+        }
+        ensure!(!found.is_empty(), "the store has no object with {part}");
+        found.sort();
+        Ok(found)
+    }
+
+    /// Deletes the [objects with](Self::objects_with) `part`.
+    ///
+    /// # Errors
+    /// There is no such object.
+    pub fn delete(&self, part: &str) -> Result<()> {
+        Ok(self.objects_with(part)?.iter().try_for_each(fs::remove_file)?)
+    }
+
     /// Adds the settings for this store to the options of a cluster.
     #[must_use]
     pub fn options(&self, options: Options) -> Options {
@@ -188,6 +215,23 @@ pub fn wait_restorable(cluster: &Cluster) -> Result<String> {
         })?;
     }
     Ok(jiff::Timestamp::from_millisecond(time_ms.try_into()?)?.to_string())
+}
+
+/// Damages the store. Waits until the cluster has raised its alarm, has repaired the store, and has ended the
+/// alarm.
+///
+/// # Errors
+/// One of these does not happen.
+pub fn damage_and_wait(cluster: &Cluster, damage: impl FnOnce() -> Result<()>) -> Result<()> {
+    let has_alarm = || Ok(cluster.status()?.alarms.iter().any(|alarm| alarm.contains("the store")));
+    let wait_quiet = || {
+        wait_until("the end of the alarm", STORED_WITHIN, || has_alarm().map(|is_raised: bool| !is_raised))?;
+        wait_restorable(cluster).map(drop)
+    };
+    wait_quiet()?;
+    damage()?;
+    wait_until("the alarm for the store", Duration::from_secs(120), has_alarm)?;
+    wait_quiet()
 }
 
 /// The program moto, with one bucket. Dropping the value ends the program.

@@ -60,7 +60,7 @@ pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
 pub use node::StoreClaim;
 pub use restart::RestartReason;
-pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder};
+pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{
     AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
     Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,

@@ -34,7 +34,9 @@ pub(crate) use operate::{
 pub(crate) use replica::ReplicaArgs;
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
 pub(crate) use solo::SoloArgs;
-pub(crate) use store::{AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, RemoveHoldArgs, StoreCommand};
+pub(crate) use store::{
+    AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, InitStoreArgs, RemoveHoldArgs, StoreCommand,
+};
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
 use clone::CLONE_HELP;

@@ -112,9 +112,10 @@ impl From<StoreError> for Failure {
             StoreError::NoSuchHold(_) | StoreError::HoldExists(_) | StoreError::InvalidHoldName(_) => {
                 Self::wrong_use(message)
             }
-            StoreError::Held { .. } | StoreError::NoDescriptor(_) | StoreError::CopyInUse(_) => {
-                Self::not_safe(message)
-            }
+            StoreError::Held { .. }
+            | StoreError::NoDescriptor(_)
+            | StoreError::OtherPlace { .. }
+            | StoreError::CopyInUse(_) => Self::not_safe(message),
             _ => Self::failed(message),
         }
     }

@@ -84,6 +84,8 @@ pub(crate) fn unset(table: &mut Table, path: &[String]) -> bool {
     match path {
         [] => false,
         [name] => table.remove(name).is_some(),
+        // The other settings of a store mean nothing without its URL.
+        [store, url] if store == "store" && url == "url" => table.remove(store).is_some(),
         [name, below @ ..] => match table.get_mut(name) {
             Some(Value::Table(inner)) => unset(inner, below),
             _ => false,
@@ -201,6 +203,8 @@ mod tests {
         let key = parse_key("engine.parameters.shared_bufers").unwrap();
         assert!(unset(&mut table, &key) && !unset(&mut table, &key));
         assert_eq!(table.to_string(), "[engine.parameters]\nwork_mem = \"8MB\"\n");
+        let mut table: Table = toml::from_str("[store]\nurl = \"/s\"\nretention_days = 3\n").unwrap();
+        assert!(unset(&mut table, &parse_key("store.url").unwrap()) && table.is_empty());
         for wrong in ["", "a=1", "a b", "node", "engine.parameters.x = 1 #"] {
             assert!(parse_key(wrong).is_err(), "{wrong}");
         }

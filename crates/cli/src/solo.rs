@@ -106,14 +106,28 @@ fn configure(args: &SoloArgs, file: Option<&Path>, dir: &Path) -> CliResult<(Con
     let (cluster, engine, nodes) =
         (args.cluster.as_deref().unwrap_or("main"), &*args.engine, std::slice::from_ref(&node));
     let wanted = ClusterSpec { cluster, engine, nodes, overrides: &overrides, file };
-    // Each instance must find the same folder in the store.
-    let text = wanted.config_text(&format!("solo-{cluster}"), &node, &SoloFolder::node_dir(dir))?;
+    let text = wanted.config_text(&series_name(cluster)?, &node, &SoloFolder::node_dir(dir))?;
     let config = settings::check_config(&text, file)?;
     if config.store.as_ref().is_some_and(|store| store.allow_unconditional) {
         let message = "store.allow_unconditional can't be set: two instances could both get the claim";
         return Err(Failure::not_safe(message));
     }
     Ok((Config { file: config.dir.join(CONFIG_FILE), ..config }, text))
+}
+
+/// The group's folder in the store, which each instance must find. Refuses a name that no cluster can have.
+pub(crate) fn series_name(cluster: &str) -> CliResult<String> {
+    let node: NodeSpec = format!("{NODE}=127.0.0.1,zone={NODE}").parse().map_err(Failure::wrong_use)?;
+    let (series, nodes) = (format!("solo-{cluster}"), std::slice::from_ref(&node));
+    let plain = ClusterSpec { cluster, engine: "postgres", nodes, overrides: &Table::new(), file: None };
+    settings::check_config(&plain.config_text(&series, &node, Path::new("/var/lib/trine"))?, None)?;
+    Ok(series)
+}
+
+/// The configuration of the instance in `dir`. `None`: this is not the folder of an instance.
+pub(crate) fn config_in(dir: &Path) -> CliResult<Option<Config>> {
+    let file = SoloFolder::node_dir(dir).join(CONFIG_FILE);
+    Ok(SoloFolder::is_at(dir).then(|| Config::load(&file)).transpose()?)
 }
 
 /// The machine's address on its default route.

@@ -182,7 +182,7 @@ fn backups(store: &StoreStatus) -> String {
             format!("backups: restorable to {}, {behind}, {verified}", local_time::from_ms(time_ms))
         }
         (None, Some(node)) => format!("backups: {node} makes a base backup, {behind}"),
-        (None, None) => format!("backups: no base backup is known yet, {behind}"),
+        (None, None) => format!("backups: not known to be restorable, {behind}"),
     }
 }
 

@@ -14,7 +14,7 @@ use trine_config::{Config, VolumeSection, load_store_keys};
 use trine_engine::OffsetUnit;
 use trine_platform::{Clock, error_chain};
 use trine_protocol::Position;
-use trine_store::{BucketError, Descriptor, NewSeries, Store, StoreError};
+use trine_store::{BucketError, GroupPlace, NewSeries, Store, StoreError};
 
 use crate::keeper::{ClaimKeeper, PromotionRequest};
 use crate::origin::{DataOrigin, OriginFacts, has_inherited_commits, is_behind_store};
@@ -153,7 +153,13 @@ impl SoloInstance {
         let wanted = describe(&new.engine, &new.preset);
         let settings = config.store.as_ref().ok_or(SoloError::NoStore)?;
         let (bucket, keys) = (settings.url.bucket()?, load_store_keys(&settings.key_file)?);
-        Descriptor::check_not_missing(&*bucket, &new.series).await?;
+        GroupPlace { bucket: &*bucket, series: &new.series, keys: &keys }.check().await?;
+        if keys.binding().is_none() {
+            tracing::warn!(
+                "with this key file, a wrong --store or --cluster creates an empty database: bind it with \
+                 `trine store init`"
+            );
+        }
         new.check_may_begin(&*bucket).await?;
         let (store, features) = match Store::open_or_create(bucket, new, keys, false).await {
             Err(StoreError::Unconditional) => return Err(SoloError::Unconditional),
@@ -191,7 +197,8 @@ impl SoloInstance {
     /// Gives the node's folder its data and its files. Returns the store if the data is from an earlier run.
     async fn prepare(&self, keeper: &ClaimKeeper) -> Result<Option<Store>, SoloError> {
         let (config, epoch) = (&self.config, keeper.first_epoch());
-        let store = open_store(config).await?;
+        let bucket = config.store.as_ref().ok_or(SoloError::NoStore)?.url.patient_bucket()?;
+        let store = open_store(config).await?.in_bucket(bucket);
         let disk = self.folder.record()?.filter(|_| config.copy_dir().exists());
         let served = keeper.served();
         let facts =

@@ -88,7 +88,7 @@ impl OriginFacts<'_> {
 
     /// An empty database must never take the place of one that clients have used.
     async fn begin_anew(&self, store: &Store) -> Result<DataOrigin, SoloError> {
-        if self.served.is_none() && store.backups().await?.is_empty() {
+        if self.served.is_none() && store.backups().await?.is_empty() && store.allows_new_database().await? {
             return Ok(DataOrigin::Nowhere);
         }
         Err(SoloError::NothingRestorable)

@@ -1,14 +1,17 @@
 //! What a store can restore, and how.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use trine_protocol::Position;
 
-use crate::base::DATA;
+use crate::base::{DATA, ListedData};
+use crate::damage_notes::DamageNotes;
 use crate::inventory::Inventory;
 use crate::log::{Cover, PARTS, PieceName, PieceSpan, TimeSearch};
-use crate::{BackupVerification, Descriptor, Hold, LogHistory, LogReader, Manifest, Store, StoreError};
+use crate::{
+    BackupId, BackupVerification, Descriptor, Hold, LogHistory, LogReader, Manifest, Store, StoreError,
+};
 
 /// The content of a store at one time, without what has expired.
 #[derive(Debug)]
@@ -22,7 +25,10 @@ pub struct Catalog {
     pub backups: Vec<Manifest>,
     pub(crate) inventory: Inventory,
     /// The errors of the manifests, holds, verifications and boundaries that can't be read.
+    /// [`read_with_sizes`](Self::read_with_sizes) adds those of the packs, indexes and pieces.
     pub damaged: Vec<StoreError>,
+    /// The backups that are known to lack blocks.
+    broken: BTreeSet<BackupId>,
     /// The size of all pieces in the storage, in bytes. Pieces count until they are deleted.
     pub log_stored_bytes: u64,
     /// The size of all packs and indexes in the storage, in bytes. Only
@@ -94,15 +100,32 @@ impl Catalog {
 
     /// Like [`read`](Self::read), and also lists the packs, the indexes and the parts of large transactions.
     /// A pack can outlive the backup that has stored it, so the manifests do not know the size of the store.
+    /// What lacks an object, or has failed a check, does not count as restorable in such a catalog.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
     pub async fn read_with_sizes(store: &Store) -> Result<Self, StoreError> {
         let mut this = Self::read(store).await?;
-        for (folder, bytes) in [(DATA, &mut this.data_stored_bytes), (PARTS, &mut this.log_stored_bytes)] {
-            let objects = store.list(folder, "").await?;
-            *bytes = objects.iter().map(|object| object.size).fold(*bytes, u64::saturating_add);
+        let (data, notes) = (ListedData::of_folder(store, DATA).await?, DamageNotes::read(store).await?);
+        let parts = store.list(PARTS, "").await?;
+        this.log_stored_bytes =
+            parts.iter().map(|part| part.size).fold(this.log_stored_bytes, u64::saturating_add);
+        this.data_stored_bytes = data.bytes();
+        for mut backup in this.backups.clone() {
+            match data.check(store, &mut backup).await.and_then(|()| notes.check_backup(store, &backup)) {
+                Err(error) if error.is_damage() => {
+                    this.broken.insert(backup.id);
+                    this.damaged.push(error);
+                }
+                checked => checked?,
+            }
         }
+        // The backups of a chain share their packs.
+        this.damaged.dedup_by_key(|error| error.to_string());
+        let noted = notes.pieces();
+        let lost = this.pieces.extract_if(.., |piece| noted.contains(piece));
+        this.damaged.extend(lost.map(|piece| DamageNotes::error(store, &piece.path())));
+        this.cover = Cover::new(&this.history, &this.pieces);
         Ok(this)
     }
 
@@ -130,6 +153,7 @@ impl Catalog {
             backups,
             inventory,
             damaged: Vec::new(),
+            broken: BTreeSet::new(),
             log_stored_bytes: 0,
             data_stored_bytes: 0,
         })
@@ -160,10 +184,20 @@ impl Catalog {
         restorable.find_map(|backup| Some((backup, self.verification(backup)?)))
     }
 
-    /// Whether the backup is a part of the newest history, and the store has the log that the backup needs.
+    /// Whether the backup is a part of the newest history, and the store has all that the backup needs.
     #[must_use]
     pub fn is_restorable(&self, backup: &Manifest) -> bool {
-        self.history.contains(backup.end) && self.cover.between(backup.start, backup.end.offset).is_some()
+        self.is_usable(backup) && self.cover.between(backup.start, backup.end.offset).is_some()
+    }
+
+    /// Whether [`read_with_sizes`](Self::read_with_sizes) has found that the backup lacks blocks.
+    #[must_use]
+    pub fn is_broken(&self, backup: &Manifest) -> bool {
+        self.broken.contains(&backup.id)
+    }
+
+    fn is_usable(&self, backup: &Manifest) -> bool {
+        self.history.contains(backup.end) && !self.is_broken(backup)
     }
 
     /// Whether a position is a part of the newest history.
@@ -178,8 +212,7 @@ impl Catalog {
         let window = |run: &[PieceSpan]| {
             let (first, last) = (run.first()?, run.last()?);
             let within = |backup: &&Manifest| first.from <= backup.start && backup.end.offset <= last.to;
-            let backups =
-                self.backups.iter().filter(within).filter(|backup| self.history.contains(backup.end));
+            let backups = self.backups.iter().filter(within).filter(|backup| self.is_usable(backup));
             let oldest = backups.min_by_key(|backup| backup.end.offset)?;
             // The time in the name of a piece may belong to a part that the history does not contain.
             let whole = run.iter().rev().find(|span| span.to == span.piece.to);
@@ -232,7 +265,7 @@ impl Catalog {
         };
         let point = point.ok_or(StoreError::OutsideWindows)?;
         let to = point.position.offset;
-        let usable = |backup: &&Manifest| backup.end.offset <= to && self.history.contains(backup.end);
+        let usable = |backup: &&Manifest| backup.end.offset <= to && self.is_usable(backup);
         let plan = |backup: &Manifest| {
             let log = LogReader::new(&self.store, &self.history, self.cover.between(backup.start, to)?);
             Some(RestorePlan { backup: backup.clone(), point, log })
@@ -252,6 +285,7 @@ impl Catalog {
             self.store.read_history(backup.end.epoch).await?
         };
         let spans = Cover::new(&history, &self.pieces).between(backup.start, backup.end.offset);
+        let spans = spans.filter(|_| !self.is_broken(&backup));
         let log = LogReader::new(&self.store, &history, spans.ok_or(StoreError::OutsideWindows)?);
         let point = RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) };
         Ok(RestorePlan { backup, point, log })

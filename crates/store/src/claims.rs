@@ -6,7 +6,11 @@ use serde::de::DeserializeOwned;
 use crate::{Store, StoreError};
 
 pub(crate) const CLAIMS: &str = "claims";
-const SECRETS: &str = "secrets/solo";
+pub(crate) const SECRETS: &str = "secrets/solo";
+/// Empty objects with the numbers of some claims. This folder sorts before the claims.
+const SIGNPOSTS: &str = "claims/0-signposts";
+/// How many claims lie between two signposts.
+const SIGNPOST_DISTANCE: u64 = 16_384;
 
 impl Store {
     /// Creates the claim with this number. `true`: the store has exactly `claim` under this number, perhaps
@@ -28,6 +32,17 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn newest_claim(&self, after: u64) -> Result<Option<u64>, StoreError> {
+        // A bucket with versions keeps a marker for each deleted claim, and a listing walks past all of them.
+        if after == 0
+            && let Some(start) = self.list(SIGNPOSTS, "").await?.pop().and_then(|last| last.name.parse().ok())
+            && let Some(newest) = self.newest_listed_claim(start).await?
+        {
+            return Ok(Some(newest));
+        }
+        self.newest_listed_claim(after).await
+    }
+
+    async fn newest_listed_claim(&self, after: u64) -> Result<Option<u64>, StoreError> {
         let objects = self.list(CLAIMS, &format!("{after:020}")).await?;
         Ok(objects.iter().filter_map(|object| object.name.parse().ok()).max().filter(|last| *last > after))
     }
@@ -48,6 +63,9 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn delete_claim(&self, number: u64) -> Result<(), StoreError> {
+        if number.is_multiple_of(SIGNPOST_DISTANCE) {
+            self.create_json(&format!("{SIGNPOSTS}/{number:020}"), &()).await?;
+        }
         self.delete(&claim_name(number)).await
     }
 

@@ -6,6 +6,7 @@ use futures::{StreamExt, stream};
 
 use crate::base::BASES;
 use crate::claims::CLAIMS;
+use crate::damage_notes::DAMAGED;
 use crate::descriptor::DESCRIPTOR;
 use crate::inventory::{BOUNDARIES, HOLDS, VERIFIED};
 use crate::log::LOG;
@@ -62,9 +63,10 @@ impl<'a> StoreCopy<'a> {
         }
         let is_early = |object: &ObjectInfo| {
             let folder = object.name.split_once('/').map(|(folder, _)| folder);
-            // A claim holds in its own storage only.
-            folder
-                .is_some_and(|folder| ![PROBES, CLAIMS].contains(&folder) && !LATE_FOLDERS.contains(&folder))
+            // Claims and notes on damage hold in their own storage only.
+            folder.is_some_and(|folder| {
+                ![PROBES, CLAIMS, DAMAGED].contains(&folder) && !LATE_FOLDERS.contains(&folder)
+            })
         };
         this.add_stage(source.list_all().await?.into_iter().filter(is_early), &sizes)?;
         Ok(this)

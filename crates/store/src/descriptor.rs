@@ -5,7 +5,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::damage_notes::DAMAGED;
 use crate::keyring::random_hex;
+use crate::place::PLACE;
 use crate::store::PROBES;
 use crate::{Bucket, BucketError, BucketFeatures, Keyring, StoreError};
 
@@ -16,17 +18,19 @@ pub(crate) const DESCRIPTOR: &str = "store.json";
 const FORMAT: u32 = 1;
 
 /// What the folder of a series contains. The crate's documentation describes these entries.
-const SERIES_ENTRIES: [&str; 13] = [
+const SERIES_ENTRIES: [&str; 15] = [
     DESCRIPTOR,
     "access",
     "bases",
     "boundaries",
     "claims",
+    DAMAGED,
     "data",
     "epochs",
     "holds",
     "log",
     "parts",
+    PLACE,
     PROBES,
     "secrets",
     "verified",
@@ -132,8 +136,7 @@ impl Descriptor {
             return Ok(());
         }
         let listed = bucket.list(series, "").await.map_err(StoreError::bucket("list", series))?;
-        let probes = format!("{series}/{PROBES}/");
-        let is_unused = listed.iter().all(|object| object.name.starts_with(&probes));
+        let is_unused = listed.iter().all(|o| matches!(o.name.split('/').nth(1), Some(PROBES | PLACE)));
         // Another node may have begun the series meanwhile.
         if is_unused || Self::read(bucket, series).await?.is_some() {
             return Ok(());
@@ -141,11 +144,28 @@ impl Descriptor {
         Err(StoreError::NoDescriptor(series.to_owned()))
     }
 
+    /// The folders that have the log of a series, but no descriptor.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn list_missing(bucket: &dyn Bucket) -> Result<Vec<String>, StoreError> {
+        let mut missing = Vec::new();
+        for folder in top_folders(bucket).await? {
+            if matches!(Self::read(bucket, &folder).await, Ok(None))
+                && bucket.list_some(&format!("{folder}/log"), 1).await.is_ok_and(|log| !log.is_empty())
+            {
+                missing.push(folder);
+            }
+        }
+        Ok(missing)
+    }
+
     /// Checks that the storage is not that of another program: it has a series, or no folder with objects.
     /// The folder of `series` may have any objects.
     ///
     /// # Errors
-    /// [`StoreError::OtherProgram`], or the storage fails.
+    /// [`StoreError::OtherProgram`], [`StoreError::UrlTooShort`], [`StoreError::UrlTooLong`], or the
+    /// storage fails.
     pub async fn check_not_foreign(bucket: &dyn Bucket, series: &str) -> Result<(), StoreError> {
         let mut folders = top_folders(bucket).await?;
         folders.retain(|folder| folder != series && folder != PROBES);
@@ -153,7 +173,10 @@ impl Descriptor {
         for folder in &folders {
             match Self::read_if_intact(bucket, folder).await {
                 Ok(Some(_)) => return Ok(()),
-                Ok(None) => refusal = refusal.or(check_sample(bucket, folder).await.err()),
+                Ok(None) => match check_sample(bucket, folder).await {
+                    Err(error @ StoreError::UrlTooShort(_)) => refusal = Some(error),
+                    checked => refusal = refusal.or(checked.err()),
+                },
                 // The folder may be that of a cluster with other credentials.
                 Err(StoreError::Bucket { source: BucketError::Denied(_), .. }) => {}
                 Err(error) => refusal = refusal.or(Some(error)),
@@ -178,7 +201,6 @@ impl Descriptor {
         new: NewSeries,
         keys: &Keyring,
     ) -> Result<(), StoreError> {
-        let name = object_name(&new.series);
         let NewSeries { series, cluster, engine, preset, is_customized, created_ms } = new;
         let (key_id, instance) = (keys.current_id(), random_hex(8)?);
         let mut descriptor = Self {
@@ -194,7 +216,13 @@ impl Descriptor {
             signature: None,
         };
         descriptor.signature = descriptor.sign(keys);
-        let text = serde_json::to_vec_pretty(&descriptor).map_err(|_| StoreError::Encode(name.clone()))?;
+        descriptor.write(bucket).await
+    }
+
+    /// Writes the descriptor, unless the storage has one.
+    pub(crate) async fn write(&self, bucket: &dyn Bucket) -> Result<(), StoreError> {
+        let name = object_name(&self.series);
+        let text = serde_json::to_vec_pretty(self).map_err(|_| StoreError::Encode(name.clone()))?;
         match bucket.create(&name, text.into()).await {
             Ok(()) | Err(BucketError::Exists) => Ok(()),
             Err(error) => Err(StoreError::bucket("write", &name)(error)),
@@ -220,7 +248,7 @@ impl Descriptor {
 
     /// `None`: the first key is missing. The signed text is a part of the format: a new field must not change
     /// it, because older versions check it, too.
-    fn sign(&self, keys: &Keyring) -> Option<String> {
+    pub(crate) fn sign(&self, keys: &Keyring) -> Option<String> {
         let Self {
             format, series, cluster, engine, preset, is_customized, created_ms, key_id, instance, ..
         } = self;
@@ -235,8 +263,23 @@ async fn check_sample(bucket: &dyn Bucket, folder: &str) -> Result<(), StoreErro
     let sample =
         bucket.list_some(folder, SAMPLE_OBJECTS).await.map_err(StoreError::bucket("list", folder))?;
     let is_own = |name: &str| name.split('/').nth(1).is_some_and(|entry| SERIES_ENTRIES.contains(&entry));
-    let foreign = sample.into_iter().find(|object| !is_own(&object.name));
-    foreign.map_or(Ok(()), |object| Err(StoreError::OtherProgram(object.name)))
+    let Some(foreign) = sample.into_iter().find(|object| !is_own(&object.name)) else { return Ok(()) };
+    // The object may belong to a series on another level. The advice for another program's files would then
+    // lead to an empty database.
+    let mut path = String::new();
+    for part in foreign.name.split('/') {
+        if SERIES_ENTRIES.contains(&part)
+            && let Ok(text) = bucket.read(&format!("{path}{DESCRIPTOR}"), None).await
+            && let Ok(Descriptor { series, .. }) = serde_json::from_slice(&text)
+        {
+            return Err(match path.trim_end_matches('/').rsplit_once('/') {
+                Some((store, _)) => StoreError::UrlTooShort(store.to_owned()),
+                None => StoreError::UrlTooLong(series),
+            });
+        }
+        path = format!("{path}{part}/");
+    }
+    Err(StoreError::OtherProgram(foreign.name))
 }
 
 /// The folders of a storage, without those of its file system, such as `lost+found` and `.snapshot`.

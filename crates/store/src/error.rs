@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use trine_protocol::Epoch;
 
 use crate::BucketError;
+use crate::log::PARTS;
 
 /// Why an operation on the store did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -172,6 +173,20 @@ pub enum StoreError {
     /// An object can't be encoded, compressed or encrypted.
     #[error("can't encode {0} for the store")]
     Encode(String),
+    /// The keys are bound to another place.
+    #[error("the key file is bound to the folder {series}/, {why}")]
+    OtherPlace {
+        /// The series that the keys are bound to.
+        series: String,
+        /// What differs, and what to do.
+        why: String,
+    },
+    /// The URL ends above a store. The text is the path from there to the store.
+    #[error("trine's backups are further down: add /{0} to the path of the store's URL")]
+    UrlTooShort(String),
+    /// The URL ends within a store. The text is the name of the series.
+    #[error("this is the folder of one cluster, not the store: remove /{0} from the store's URL")]
+    UrlTooLong(String),
 }
 
 impl StoreError {
@@ -195,12 +210,25 @@ impl StoreError {
         matches!(self, Self::Bucket { source: BucketError::Failed(_), .. } | Self::NoSeries(_))
     }
 
+    /// Whether a rule of the bucket has moved the object into a class from which it must be thawed.
+    fn is_archived(&self) -> bool {
+        let Self::Bucket { source, .. } = self else { return false };
+        ["InvalidObjectState", "BlobArchived"].iter().any(|code| source.to_string().contains(code))
+    }
+
+    /// Whether this is damage for each reader, whatever its keys are, and no listing shows it.
+    pub(crate) fn needs_note(&self) -> bool {
+        match self {
+            Self::Bucket { name, source: BucketError::NotFound, .. } => name.split('/').nth(1) == Some(PARTS),
+            _ => matches!(self, Self::Damaged { .. }) || self.is_archived(),
+        }
+    }
+
     /// Whether an object is missing or unreadable, so that another attempt does not help.
     #[must_use]
     pub fn is_damage(&self) -> bool {
-        matches!(
-            self,
-            Self::Damaged { .. } | Self::WrongKey { .. } | Self::Bucket { source: BucketError::NotFound, .. }
-        )
+        matches!(self, Self::Damaged { .. } | Self::WrongKey { .. })
+            || self.is_missing()
+            || self.is_archived()
     }
 }

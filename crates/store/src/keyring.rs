@@ -28,11 +28,16 @@ const KEY_FILE_HEADER: &str = "\
 # objects. Older objects need the older keys, so never remove a line.
 ";
 
+/// The beginning of the line that binds the keys. To a version that knows no binding, it is a comment.
+const BOUND_TO: &str = "# bound to the folder: ";
+
 /// The keys of a store, oldest first. There is at least one.
 #[derive(Clone)]
 pub struct Keyring {
     older: Vec<Key>,
     current: Key,
+    /// The rest of the line [`BOUND_TO`].
+    binding: Option<String>,
 }
 
 #[derive(Clone)]
@@ -83,7 +88,7 @@ impl Keyring {
     /// # Errors
     /// The operating system gives no random numbers.
     pub fn generate() -> Result<Self, StoreError> {
-        Ok(Self { older: Vec::new(), current: Key::generate()? })
+        Ok(Self { older: Vec::new(), current: Key::generate()?, binding: None })
     }
 
     /// Adds a new key, which encrypts all new objects.
@@ -98,9 +103,24 @@ impl Keyring {
     /// The text of the key file. It contains the keys.
     #[must_use]
     pub fn to_file(&self) -> String {
-        self.keys().fold(KEY_FILE_HEADER.to_owned(), |text, key| {
+        let binding = self.binding.as_ref().map(|place| format!("{BOUND_TO}{place}\n")).unwrap_or_default();
+        self.keys().fold(format!("{KEY_FILE_HEADER}{binding}"), |text, key| {
             format!("{text}{} {}\n", hex(&key.id()), hex(&key.0))
         })
+    }
+
+    /// Binds the keys to the [place](crate::GroupPlace) of a group of one. Keys that were in use before may
+    /// open several series of one name, so they also need the [instance](crate::Descriptor::instance).
+    pub fn bind(&mut self, series: &str, instance: Option<&str>) {
+        let place = instance.map_or_else(|| series.to_owned(), |instance| format!("{series} {instance}"));
+        self.binding = Some(place);
+    }
+
+    /// The arguments of [`bind`](Self::bind). `None`: the keys are not bound.
+    #[must_use]
+    pub fn binding(&self) -> Option<(&str, Option<&str>)> {
+        let mut words = self.binding.as_ref()?.split_whitespace();
+        Some((words.next()?, words.next()))
     }
 
     /// The id of the key that encrypts new objects. An id is not secret.
@@ -171,7 +191,8 @@ impl FromStr for Keyring {
             .map(|(line, number)| Key::parse(line).ok_or(InvalidKeyFile::Line(number)));
         let mut older = keys.collect::<Result<Vec<_>, _>>()?;
         let current = older.pop().ok_or(InvalidKeyFile::Empty)?;
-        Ok(Self { older, current })
+        let binding = text.lines().find_map(|line| line.trim().strip_prefix(BOUND_TO)).map(str::to_owned);
+        Ok(Self { older, current, binding })
     }
 }
 

@@ -12,10 +12,12 @@
 //! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
+//! | `damaged/…` | an empty note that a check has found a backup or a piece damaged |
 //! | `holds/NAME.ID` | a [`Hold`] |
 //! | `boundaries/ID` | what lies before this boundary has expired |
 //! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
 //! | `claims/NUMBER`, `secrets/solo` | only in a group of one: who may lead, and the passwords |
+//! | `place` | only until a group of one has served: its [`GroupPlace`] may get a new database |
 //!
 //! # Invariants
 //! - No object is ever changed. An epoch has one primary, so its number and two offsets determine the bytes
@@ -27,11 +29,13 @@
 //! - Nothing is deleted before a boundary has taken it out of the [`Catalog`], or a longer piece has its log.
 
 mod access;
+mod audit;
 mod base;
 mod bucket;
 mod catalog;
 mod claims;
 mod copy;
+mod damage_notes;
 mod descriptor;
 mod error;
 mod fetch;
@@ -41,11 +45,13 @@ mod inventory;
 mod keyring;
 mod log;
 mod object_cache;
+mod place;
 mod retention;
 mod store;
 mod verify;
 
 pub use access::AccessRules;
+pub use audit::{StoreAuditor, StoreLoss};
 pub use base::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
 pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
@@ -58,6 +64,7 @@ pub use inventory::{BackupVerification, Hold, ReplayTime};
 pub use keyring::{InvalidKeyFile, Keyring};
 pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, TailRead};
 pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
+pub use place::GroupPlace;
 pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
 pub use store::Store;
 pub use verify::StoreReport;

@@ -126,6 +126,14 @@ impl Store {
         if self.bucket.may_vanish() { self.check_present().await } else { Ok(()) }
     }
 
+    pub(crate) fn bucket(&self) -> &dyn Bucket {
+        &*self.bucket
+    }
+
+    pub(crate) fn keys(&self) -> &Keyring {
+        &self.keys
+    }
+
     pub(crate) fn full_name(&self, name: &str) -> String {
         format!("{}/{name}", self.descriptor.series)
     }

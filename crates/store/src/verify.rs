@@ -5,10 +5,14 @@ use std::collections::BTreeSet;
 use futures::{StreamExt, stream};
 use trine_platform::error_chain;
 
+use crate::damage_notes::DamageNotes;
 use crate::inventory::Pin;
 use crate::log::{EPOCHS, LOG, PieceSpan};
 use crate::store::PARALLEL_REQUESTS;
 use crate::{Catalog, Manifest, StoreError};
+
+/// At most this many pieces get a note, the newest ones. So one request lists all notes.
+const MAX_NOTED_PIECES: usize = 500;
 
 /// The result of [`Catalog::verify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -34,6 +38,29 @@ impl Catalog {
     /// Reads, decrypts and checks each block of each base backup, and each piece of the log. Starts no
     /// database. `progress` is called with the number of bytes that were read since its last call.
     pub async fn verify(&self, progress: &(dyn Fn(u64) + Sync)) -> StoreReport {
+        self.read_all(progress).await.0
+    }
+
+    /// Like [`verify`](Self::verify), and notes the damage in the store, where the agents and the list of
+    /// backups find it. Removes the notes on what is intact again, or has expired.
+    pub async fn verify_and_note(&self, progress: &(dyn Fn(u64) + Sync)) -> StoreReport {
+        let earlier = DamageNotes::read(&self.store).await.unwrap_or_default();
+        let (mut report, notes, is_complete) = self.read_all(progress).await;
+        if let Err(error) = notes.write(&self.store).await {
+            report
+                .problems
+                .push(format!("the agents will not learn of this damage: {}", error_chain(&error)));
+        }
+        if is_complete {
+            // Without the right to delete, a note stays, and costs at most one full backup.
+            let _ = earlier.delete_except(&self.store, &notes).await;
+        }
+        report
+    }
+
+    /// Also returns the notes on the damage, and whether no other error may hide further damage.
+    async fn read_all(&self, progress: &(dyn Fn(u64) + Sync)) -> (StoreReport, DamageNotes, bool) {
+        let (mut notes, mut is_complete) = (DamageNotes::default(), self.damaged.is_empty());
         let problems = self.damaged.iter().map(|error| error_chain(error)).collect();
         let mut report = StoreReport { problems, ..StoreReport::default() };
         report.problems.extend(self.gaps().into_iter().chain(self.lost_manifests()));
@@ -43,21 +70,34 @@ impl Catalog {
         for backup in &self.backups {
             match self.store.read_backup(backup, None, progress).await {
                 Ok(()) => report.intact_backups += 1,
-                Err(error) => report.problems.push(format!("backup {}: {}", backup.id, error_chain(&error))),
+                Err(error) => {
+                    if error.needs_note() {
+                        let last = self.backups.iter().rfind(|other| other.chain == backup.chain);
+                        notes.add_backup(backup, last == Some(backup));
+                    }
+                    is_complete &= error.needs_note();
+                    report.problems.push(format!("backup {}: {}", backup.id, error_chain(&error)));
+                }
             }
         }
-        let read = |span: PieceSpan| self.store.check_span(span);
+        let read = |span: PieceSpan| async move { (span.piece, self.store.check_span(span).await) };
+        let mut damaged = Vec::new();
         let mut pieces = stream::iter(self.cover.spans().to_vec()).map(read).buffered(PARALLEL_REQUESTS);
-        while let Some(result) = pieces.next().await {
+        while let Some((piece, result)) = pieces.next().await {
             match result {
                 Ok(bytes) => {
                     report.intact_log_bytes += bytes;
                     progress(bytes);
                 }
-                Err(error) => report.problems.push(error_chain(&error)),
+                Err(error) => {
+                    damaged.extend(error.needs_note().then_some(piece));
+                    is_complete &= error.needs_note();
+                    report.problems.push(error_chain(&error));
+                }
             }
         }
-        report
+        damaged.into_iter().rev().take(MAX_NOTED_PIECES).for_each(|piece| notes.add_piece(piece));
+        (report, notes, is_complete)
     }
 
     /// Reads the last piece of the log, which has the newest key that the cluster uses.

@@ -21,8 +21,8 @@ use self::expected::ExpectedList;
 use self::stored_log::StoredLog;
 use self::targets::Target;
 use super::engine::TestedEngine;
-use super::record::RestoreResult;
-use crate::store::{TestStore, wait_restorable};
+use super::record::{RestoreResult, TargetKind};
+use crate::store::{TestStore, damage_and_wait, wait_restorable};
 use crate::wait::now_ns;
 use crate::{Cluster, Options};
 
@@ -36,6 +36,9 @@ const CLUSTER_EVERY: usize = 20;
 /// Faults delay the marks, and no fault lasts as long.
 const MAX_LACK_MS: u64 = 15_000;
 
+/// The kinds of objects that are deleted, one after the other.
+const DELETED_OBJECTS: [&str; 6] = ["/pack-", "/log/", "/epochs/", "/index-", "/store.json", "/bases/"];
+
 /// The store of a run, and the restores from it.
 #[derive(Clone, Copy, Debug)]
 pub struct Restores<'a> {
@@ -46,7 +49,8 @@ pub struct Restores<'a> {
     /// The number of ends of epochs that are restored, each with the positions before and after it. `None`:
     /// all of them.
     pub epoch_ends: Option<usize>,
-    /// Whether the plan has faults of the store and of the shipper, and base backups.
+    /// Whether the plan has faults of the store and of the shipper, and base backups. The run then ends
+    /// with deleted objects.
     pub has_faults: bool,
 }
 
@@ -105,9 +109,43 @@ impl Restores<'_> {
                     }
                 });
             }
-            results.into_iter().for_each(report);
+            results.into_iter().for_each(&mut *report);
         });
+        // This fault comes last, because it destroys the times that were restored above.
+        for (part, number) in DELETED_OBJECTS.into_iter().zip(targets.len()..).filter(|_| self.has_faults) {
+            report(
+                self.delete_and_restore(cluster, run, part, number)
+                    .with_context(|| format!("{part} deleted")),
+            );
+        }
         Ok(())
+    }
+
+    /// Deletes all objects of one kind. After the cluster's own repair, a restore must have the whole list.
+    fn delete_and_restore(
+        self,
+        cluster: &Cluster,
+        run: &FinishedRun<'_>,
+        part: &str,
+        number: usize,
+    ) -> Result<RestoreResult> {
+        damage_and_wait(cluster, || self.store.delete(part))?;
+        let copy = RestoredCopy::make(self.store, cluster, run.engine, "latest", number, false)?;
+        let (length, kind) = (run.list.len(), TargetKind::Position);
+        ensure!(
+            copy.list == run.list,
+            "the restored list has {} values, not these {length}",
+            copy.list.len()
+        );
+        let target = format!("latest, after {part} was deleted");
+        Ok(RestoreResult {
+            kind,
+            target,
+            length,
+            allowed: (length, length),
+            lack_ms: None,
+            is_refused: false,
+        })
     }
 
     /// Checks that a restore to `time` is refused, and names both `sides`.

@@ -62,8 +62,8 @@ pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
 pub use store_claim::StoreClaim;
 pub(crate) use store_state::{
-    BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreState,
-    StoreTask,
+    Audit, BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping,
+    StoreState, StoreTask,
 };
 pub(crate) use survivor_state::{SurvivorState, SurvivorTask};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};

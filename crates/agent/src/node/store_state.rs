@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use trine_api::{BackupRequest, BackupStatus, StoreStatus};
 use trine_engine_core::{BackupSource, OffsetUnit};
 use trine_platform::RelayThreads;
 use trine_protocol::{Epoch, Moment, NodeName, Position};
-use trine_store::{LogHistory, Mark, Marks, Store};
+use trine_store::{LogHistory, Manifest, Mark, Marks, Store, StoreAuditor, StoreLoss};
 
 use super::catalog_cache::CatalogCache;
 use super::log_witness::LogWitness;
@@ -37,6 +37,8 @@ pub(crate) struct StoreState {
     pub(crate) shipped: watch::Sender<Option<ShipProgress>>,
     /// On the shipper: which base backup the log in the store continues.
     pub(crate) survey: watch::Sender<Option<BackupSurvey>>,
+    /// On the shipper: the auditor of the store, and its last result.
+    pub(crate) audit: Mutex<(StoreAuditor, Option<Audit>)>,
     /// When a backup was last verified, as this node has read it, in milliseconds since the Unix epoch.
     pub(crate) verified_ms: watch::Sender<Option<u64>>,
     /// Whether this node makes a base backup now.
@@ -57,6 +59,7 @@ pub(crate) struct StoreState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StoreTask {
     Connection,
+    Loss,
     Coordinator,
     Shipper,
     Database,
@@ -116,6 +119,15 @@ pub(crate) struct ShipOrder {
     pub(crate) settings_differ: bool,
 }
 
+impl ShipOrder {
+    /// The end of the log in the store, if it is in the order's own epoch. The store has then got this
+    /// epoch's history, so the late pieces of an earlier primary no longer count.
+    pub(crate) fn stored_in_epoch(&self) -> Option<Position> {
+        let begin = self.history.earlier.last().map_or(0, |end| end.offset);
+        self.stored.filter(|stored| *stored > begin).map(|offset| Position { epoch: self.log.epoch, offset })
+    }
+}
+
 /// How far a node has come with an order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ShipProgress {
@@ -167,6 +179,17 @@ pub(crate) struct BackupSurvey {
     /// When the newest base backup without a name began, in milliseconds since the Unix epoch. `None`: there
     /// is no backup from which the log in the store leads to the present.
     pub(crate) started_ms: Option<u64>,
+}
+
+/// What the store had when the shipper last compared it with the needs of a restore.
+#[derive(Clone, Debug)]
+pub(crate) struct Audit {
+    pub(crate) log: LogId,
+    /// The newest base backup without a name, if it leads to the newest state.
+    pub(crate) backup: Option<Manifest>,
+    pub(crate) loss: Option<Arc<StoreLoss>>,
+    /// When the next audit is due.
+    pub(crate) until: Moment,
 }
 
 /// The state of the shipping on the primary.

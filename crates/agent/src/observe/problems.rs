@@ -18,6 +18,20 @@ const MAX_PROBE_FAILURES: Duration = Duration::from_secs(60);
 /// The maximum length of a problem's text in a report, in bytes. Each report goes to every node.
 const MAX_TEXT_BYTES: usize = 500;
 
+/// Why a group of one can't renew its claim.
+fn claim_problem(node: &Node) -> Option<String> {
+    node.claim.as_ref()?.problem()
+}
+
+/// Leaves out the problems of a database that has only stopped because the claim is not renewed.
+fn without_effects(node: &Node, mut problems: Vec<NodeProblem>) -> Vec<NodeProblem> {
+    use ProblemKind::{CannotLead, GoalFails, Lag, NotReady, WriterEndpoint};
+    if claim_problem(node).is_some() {
+        problems.retain(|p| !matches!(p.kind, CannotLead | GoalFails | Lag | NotReady | WriterEndpoint));
+    }
+    problems
+}
+
 /// Says why the answers of a group of one wait for the store. `None`: they do not wait.
 fn waiting_answers(node: &Node) -> Option<String> {
     let shipping = node.store.shipping.borrow();
@@ -44,7 +58,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     // The only alarms of a standby are about its replay.
     let alarm =
         if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };
-    let claim = node.claim.as_ref().and_then(|claim| claim.problem());
+    let claim = claim_problem(node);
     let waiting = waiting_answers(node);
     let clone = node.clone_problem.borrow().clone();
     let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
@@ -66,7 +80,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let problem = |(kind, text): (ProblemKind, Option<&String>)| {
         Some(NodeProblem { kind, other: None, text: strip_os_error_codes(text?) })
     };
-    all.into_iter().filter_map(problem).collect()
+    without_effects(node, all.into_iter().filter_map(problem).collect())
 }
 
 /// A finding of `trine doctor` about the problems that this node reports. Leaves out what the findings in
@@ -103,7 +117,8 @@ pub(crate) fn store_finding(node: &Node) -> Option<Finding> {
     } else {
         "Clients notice nothing. But the newest changes may be lost with the nodes."
     };
-    (!places.is_empty()).then(|| Finding {
+    // The finding about the claim has the same cause, and the right effect.
+    (!places.is_empty() && claim_problem(node).is_none()).then(|| Finding {
         severity: Severity::Warning,
         what: "the backups are at risk".to_owned(),
         places,
@@ -134,7 +149,7 @@ pub(crate) fn expiry_finding(node: &Node) -> Option<Finding> {
 
 /// A finding of `trine doctor` about a group of one that can't renew its claim.
 pub(crate) fn claim_finding(node: &Node) -> Option<Finding> {
-    node.claim.as_ref()?.problem().map(|problem| Finding {
+    claim_problem(node).map(|problem| Finding {
         severity: Severity::Warning,
         what: "the claim in the store is not renewed".to_owned(),
         places: vec![strip_os_error_codes(&problem)],
@@ -159,6 +174,8 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     all.extend(node.investigation.broken_links().iter().map(|link| with(ProblemKind::Link, link)));
     let lists = node.member_list_differences.lock().unwrap_or_else(PoisonError::into_inner).clone();
     all.extend(lists.iter().map(|list| with(ProblemKind::MemberLists, list)));
+    let votes = crate::controller::vote_problems(node).into_iter();
+    all.extend(votes.map(|(_, text)| NodeProblem { kind: ProblemKind::MemberLists, other: None, text }));
     // Only the primary compares the copies.
     if let Some(compared) = node.verification.borrow().as_ref().filter(|_| reconciler.leading.is_some()) {
         all.extend(compared.problems.iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
@@ -191,5 +208,5 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     for problem in &mut all {
         problem.text = shorten(&problem.text, MAX_TEXT_BYTES);
     }
-    all
+    without_effects(node, all)
 }

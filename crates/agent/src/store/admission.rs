@@ -9,9 +9,9 @@ use tokio::time::{sleep, timeout};
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, EventKind, Evidence, Position};
 
-use super::Context;
 use super::coordinator::next_sample;
 use super::stored_time::StoredTime;
+use super::{Context, audit};
 use crate::lease::fence;
 use crate::node::{FenceReason, Node, ShipOrder, StoreClaim};
 
@@ -19,6 +19,8 @@ use crate::node::{FenceReason, Node, ShipOrder, StoreClaim};
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long the rest of the log may take on its way to the store.
 const SHIP_REST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much longer a stop waits for a base backup that runs. Without it, the database is lost with its disk.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Admits the clients. Then tells the claim how far the store has the log, and the endpoints how long they
 /// may answer.
@@ -42,11 +44,11 @@ pub(super) async fn admit_clients(cx: &Context) {
         if order.log.begun_at.is_some() && order.log.begun_at != begun_at {
             (begun_at, has_backup) = (order.log.begun_at, false);
         }
-        let Some(stored) = stored_in_epoch(&order) else { continue };
+        let Some(stored) = order.stored_in_epoch() else { continue };
         claim.record_stored(stored, false);
         // After a gap, a backup may take hours. The orders tell of its end without a listing.
         if !has_backup && (node.serving.awaits_admission() || order.last_backup_ms.is_some()) {
-            has_backup = is_restorable(node, &order, stored, None).await;
+            has_backup = is_restorable(node, &order, stored).await;
         }
         if !has_backup {
             sleep(RETRY_PAUSE).await;
@@ -63,25 +65,20 @@ pub(super) async fn admit_clients(cx: &Context) {
             node.serving.admit();
             tracing::info!(epoch = %stored.epoch, "clients are served");
             node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+            if let Ok(open) = node.store.store_of(&order.log) {
+                // If the reservation stays, the claims still keep an empty database out.
+                tokio::spawn(async move { drop(open.store.end_reservation().await) });
+            }
         }
     }
 }
 
-/// The end of the log in the store, if it is in the order's own epoch. The store then has this epoch's
-/// history, so the late pieces of an earlier instance no longer count.
-fn stored_in_epoch(order: &ShipOrder) -> Option<Position> {
-    let begin = order.history.earlier.last().map_or(0, |end| end.offset);
-    order.stored.filter(|stored| *stored > begin).map(|offset| Position { epoch: order.log.epoch, offset })
-}
-
-/// Whether the store has a base backup, and its log up to `stored`. A backup that has begun before
-/// `barrier_ms` does not count.
-async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position, barrier_ms: Option<u64>) -> bool {
+/// Whether the store has a base backup, and its log up to `stored`.
+async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position) -> bool {
     let Ok(open) = node.store.store_of(&order.log) else { return false };
     let look = async {
         let backups = open.store.backups().await?;
-        let newest = backups.iter().rfind(|backup| order.history.contains(backup.end));
-        match newest.filter(|backup| Some(backup.started_ms) >= barrier_ms) {
+        match backups.iter().rfind(|backup| order.history.contains(backup.end)) {
             Some(backup) => open.store.has_log(&order.history, backup.start, stored.offset).await,
             None => Ok(false),
         }
@@ -102,42 +99,48 @@ pub(crate) async fn fence_when_lost(node: Arc<Node>, claim: Arc<dyn StoreClaim>)
 }
 
 /// Ends the clients' sessions, and waits until the store can restore each commit that a client was told of.
-pub(crate) async fn ship_rest(node: &Node) {
+pub(crate) async fn ship_rest(node: &Arc<Node>) {
     let Some(claim) = &node.claim else { return };
     let had_clients = node.serving.dismiss();
     let Some(epoch) = node.serving.epoch().filter(|_| had_clients) else { return };
     let mut serving = node.serving.changes();
     let complete = async {
         let end = ship_up_to_barrier(node, epoch).await;
-        if wait_restorable(node, end).await {
+        if wait_restorable(node).await {
             claim.record_stored(end, true);
         }
     };
-    let shipped = async {
-        tokio::select! {
-            () = complete => {}
-            _ = serving.wait_for(|now| *now != epoch) => {}
+    let patience = async {
+        sleep(SHIP_REST_TIMEOUT).await;
+        let mut is_backing_up = node.store.is_backing_up.subscribe();
+        if *is_backing_up.borrow() {
+            tracing::warn!("the stop waits for a base backup");
+            let _ = timeout(BACKUP_TIMEOUT, async { drop(is_backing_up.wait_for(|runs| !runs).await) }).await;
+            sleep(SHIP_REST_TIMEOUT).await;
         }
     };
     // The claim's owner reports a log that is not complete.
-    let _ = timeout(SHIP_REST_TIMEOUT, shipped).await;
+    tokio::select! {
+        () = complete => {}
+        () = patience => {}
+        _ = serving.wait_for(|now| *now != epoch) => {}
+    }
 }
 
-/// Waits until the store can restore the log up to `end`. After a gap, this takes a new base backup. Returns
-/// `false` if no backup can help.
-async fn wait_restorable(node: &Node, end: Position) -> bool {
+/// Waits until a new audit finds that the store can restore all that was shipped. After a gap or a loss, this
+/// takes a new base backup. Returns `false` if no backup can help.
+async fn wait_restorable(node: &Arc<Node>) -> bool {
     let Some(source) = &node.store.source else { return false };
+    audit::forget(node).await;
     loop {
         if let Some(why) = source.restore_blocker().await {
             tracing::error!(%why, "the store can't restore this database");
             return false;
         }
-        // A time in the future would make each backup useless.
-        let barrier_ms = source.last_replay_barrier().await.filter(|ms| *ms <= node.clock.wall_ms());
-        let order = node.store.shipping.borrow().as_ref().map(|now| now.order.clone());
-        let Some(order) = order else { return false };
-        if is_restorable(node, &order, end, barrier_ms).await {
-            return true;
+        match audit::look(node).await {
+            Ok(Some(audit)) if audit.backup.is_some() => return true,
+            Ok(_) => {}
+            Err(error) => tracing::warn!(error = error_chain(&error), "can't see what the store can restore"),
         }
         sleep(RETRY_PAUSE).await;
     }
@@ -157,7 +160,7 @@ async fn ship_up_to_barrier(node: &Node, epoch: Epoch) -> Position {
     };
     node.store.ship_now.notify_one();
     let mut shipping = node.store.shipping.subscribe();
-    while shipping.borrow_and_update().as_ref().and_then(|now| stored_in_epoch(&now.order)) < Some(end) {
+    while shipping.borrow_and_update().as_ref().and_then(|now| now.order.stored_in_epoch()) < Some(end) {
         // The sender belongs to `node`, so it outlives this call.
         let _ = shipping.changed().await;
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trine_api::BackupRequest;
 use trine_engine_core::EngineError;
 use trine_platform::error_chain;
@@ -39,6 +39,8 @@ pub(super) enum BackupError {
     NoPrimary,
     #[error("the primary has changed during the backup")]
     PrimaryChanged,
+    #[error("the new backup can't be restored either: {0}")]
+    Lost(String),
 }
 
 /// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
@@ -120,7 +122,7 @@ async fn store_with_resume(
             BackupError::Store(error) => error.is_outage() || store.check_present().await.is_err(),
             BackupError::Engine(_) if writer.size() == 0 => wait.allows_failure(),
             BackupError::Engine(_) => node.state().epoch != epoch,
-            BackupError::NoStore(_) | BackupError::NoLog => false,
+            BackupError::NoStore(_) | BackupError::NoLog | BackupError::Lost(_) => false,
         };
         if !may_pass {
             return Err(error);
@@ -175,11 +177,25 @@ pub(super) fn describe_damage(backup: &Manifest) -> Option<String> {
     ))
 }
 
-/// A standby's backup begins at the primary's last checkpoint. After a gap, only a new checkpoint helps.
-async fn request_checkpoint(node: &Node) {
-    if let Some(primary) = node.state().primary().filter(|primary| *primary != node.me()) {
-        let _: Result<(), _> = node.peers.call(primary, "store/checkpoint", &(), CHECKPOINT_TIMEOUT).await;
+/// Asks the primary to [`move_log_on`]. If this fails, the next backup says so.
+pub(super) async fn request_checkpoint(node: &Node) {
+    match node.state().primary() {
+        None => {}
+        Some(primary) if primary == node.me() => drop(timeout(CHECKPOINT_TIMEOUT, move_log_on(node)).await),
+        Some(primary) => {
+            let _: Result<(), _> =
+                node.peers.call(primary, "store/checkpoint", &(), CHECKPOINT_TIMEOUT).await;
+        }
     }
+}
+
+/// On the primary: lets the next backup begin after all log so far, of which the store may lack a part. A
+/// backup needs the last commit of an idle database, and a standby's backup begins at the last checkpoint.
+pub(crate) async fn move_log_on(node: &Node) -> Result<(), EngineError> {
+    let open = node.store.shipping.borrow().as_ref().map(|now| now.order.log.epoch);
+    let Some((epoch, source)) = open.zip(node.store.source.as_ref()) else { return Ok(()) };
+    node.fencing.barrier(epoch).await?;
+    source.checkpoint().await.map(drop)
 }
 
 /// Asks the primary to send its next order at once. After a failure, the order only comes later.

@@ -4,11 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_config::{ConfigError, VolumeSection, load_store_keys};
+use trine_config::{Config, ConfigError, VolumeSection, load_store_keys};
 use trine_platform::{Blocking, error_chain};
 use trine_protocol::Moment;
 use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError};
 
+use super::audit::report_put_back;
 use super::{Context, series_name};
 use crate::node::{OpenStore, StoreTask};
 
@@ -21,6 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after the storage has failed its test. Each test leaves an object if the agent may not delete.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a group of one looks whether its claim is renewed.
+const CLAIM_INTERVAL: Duration = Duration::from_millis(500);
 /// How long opening or checking may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the storage is tested anew, because its rights may change.
@@ -70,9 +73,30 @@ pub(super) async fn keep_open(cx: &Context) {
         cx.node.store.set_problem(StoreTask::Clock, opened.as_ref().and_then(|o| clock_problem(cx, o)));
         tokio::select! {
             () = sleep(pause) => {}
+            () = wait_for_claim_problem(cx), if pause == CHECK_INTERVAL => {}
             () = async { drop(states.wait_for(|state| series_name(state) != series).await) } => {}
         }
     }
+}
+
+/// A directory without its descriptor takes no renewal, so it must get it back before the lease ends.
+async fn wait_for_claim_problem(cx: &Context) {
+    let Some(claim) = &cx.node.claim else { return std::future::pending().await };
+    loop {
+        sleep(CLAIM_INTERVAL).await;
+        if claim.problem().is_some() {
+            return;
+        }
+    }
+}
+
+/// The folder that a node has last used in the store of its configuration. `None`: it has not used this
+/// store. This blocks.
+#[must_use]
+pub fn used_series(config: &Config) -> Option<String> {
+    let text = fs::read_to_string(config.dir.join(USED_STORE_FILE)).ok()?;
+    let (url, series) = text.strip_suffix('\n')?.rsplit_once(' ')?;
+    (url == config.store.as_ref()?.url.to_string()).then(|| series.to_owned())
 }
 
 fn clock_problem(cx: &Context, opened: &Opened) -> Option<String> {
@@ -88,9 +112,12 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
     let interval =
         if cx.node.store.has_problem(StoreTask::Clock) { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
     if let Some(Opened { store, key_id, at, .. }) = opened {
-        let is_there = match store.check_present().await {
+        let is_there = match store.keep_descriptor().await {
             Err(StoreError::NoSeries(_)) => false,
-            present => present.map(|()| store.descriptor().series == series)?,
+            loss => {
+                report_put_back(&cx.node, loss?);
+                store.descriptor().series == series
+            }
         };
         if !is_there {
             *opened = None;
@@ -101,6 +128,9 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
     }
     let key_id = keys.current_id();
     let (store, features) = open(cx, series, keys).await?;
+    if cx.node.claim.is_some() {
+        report_put_back(&cx.node, cx.node.store.audit.lock().await.0.keep_secrets(&store).await?);
+    }
     let open = OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional };
     tracing::info!(url = %cx.config.url, series, key_id, can_delete = open.can_delete, "the store is open");
     *opened = Some(Opened { store: open.store.clone(), features, key_id, at: now });
@@ -112,9 +142,8 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
     let url = cx.config.url.clone();
     let bucket = Blocking::Threads.run(move || url.bucket()).await?;
     let (record, used) = (cx.node.config.dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
-    let path = record.clone();
-    let was_used =
-        Blocking::Threads.run(move || fs::read_to_string(path)).await.is_ok_and(|text| text == used);
+    let node = cx.node.clone();
+    let was_used = Blocking::Threads.run(move || used_series(&node.config)).await.as_deref() == Some(series);
     if was_used {
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
         Store::open(bucket.clone(), series, keys.clone()).await?;

@@ -3,7 +3,8 @@
 //! The primary knows the log, so it coordinates: in each interval it sends an order to all nodes
 //! (`coordinator.rs`). The order names one node as the shipper, a standby if possible (`takeover.rs`). This
 //! node ships the log from its own files (`shipper.rs`), and makes the base backups (`schedule.rs`). All
-//! nodes keep their log until the store has it, so any of them can go on.
+//! nodes keep their log until the store has it, so any of them can go on. The shipper also checks that the
+//! store loses nothing (`audit.rs`).
 //!
 //! Nothing here is in consensus, and nothing needs a fence: two shippers write the same bytes, and the store
 //! never restores what a stale primary has written. No commit and no failover waits for these tasks.
@@ -13,11 +14,13 @@
 
 mod access;
 mod admission;
+mod audit;
 mod backup;
 mod catalog_view;
 mod connection;
 mod coordinator;
 mod fetch;
+mod joining;
 mod queries;
 mod resume;
 mod schedule;
@@ -39,7 +42,9 @@ use trine_protocol::ClusterState;
 use crate::node::Node;
 
 pub(crate) use admission::{fence_when_lost, ship_rest};
+pub(crate) use backup::move_log_on;
 pub use catalog_view::CatalogView;
+pub use connection::used_series;
 pub(crate) use coordinator::next_sample;
 pub(crate) use fetch::{BackupFolder, FetchError, plan_latest};
 pub(crate) use queries::{list_backups, preview_restore};
@@ -78,6 +83,8 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
                 shipper::ship(&cx),
                 shipper::keep_log(&cx),
                 schedule::make_backups(&cx),
+                audit::watch(&cx),
+                joining::join_pieces(&cx),
                 verifier::verify_backups(&cx),
                 admission::admit_clients(&cx),
             );

@@ -6,12 +6,12 @@ use trine_api::{ApiError, BackupRequest, BackupStatus};
 use trine_engine_core::OffsetUnit;
 use trine_platform::error_chain;
 use trine_protocol::Moment;
-use trine_store::{Manifest, Store, StoreError};
+use trine_store::{Manifest, StoreLoss};
 
-use super::Context;
-use super::backup::{BackupError, describe_damage, make_backup};
+use super::backup::{BackupError, make_backup, request_checkpoint};
 use super::queries::store_config;
-use crate::node::{BackupSurvey, Node, ShipOrder, StoreTask};
+use super::{Context, audit};
+use crate::node::{Node, ShipOrder, StoreTask};
 
 /// The pause after a failed automatic backup doubles from the first of these times to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
@@ -19,8 +19,6 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::fr
 const MAX_PAUSE_WHILE_CLIENTS_WAIT: Duration = Duration::from_secs(10);
 /// This many failures in a row are a problem. A failover alone makes one or two backups fail.
 const MAX_FAILURES: u32 = 3;
-/// How often the shipper lists the newest log, to find pieces that the storage has accepted and lost.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A log up to this size, in bytes, is replayed in seconds, and makes no backup due.
 const SHORT_LOG_BYTES: u64 = 256 << 20;
 /// A long log makes at most this many backups within `store.backup_every_h`: by default, one in an hour.
@@ -29,22 +27,14 @@ const MAX_BACKUPS_PER_INTERVAL: u32 = 24;
 /// What the shipper remembers about the automatic backups.
 #[derive(Default)]
 struct Schedule {
-    /// Forgotten whenever another node may have made a backup.
-    checked: Option<CheckedLog>,
+    /// Whether a backup may be newer than the last audit.
+    is_audit_old: bool,
     failures: u32,
     failed_at: Option<Moment>,
     /// Whether an attempt has found the previous backup damaged.
     needs_full: bool,
     /// Whether a backup has begun and failed. It is tried again, also after the end of its window.
     is_unfinished: bool,
-}
-
-/// The store had the whole log from the newest backup up to `offset`.
-struct CheckedLog {
-    survey: BackupSurvey,
-    base: Option<BaseExtent>,
-    offset: u64,
-    at: Moment,
 }
 
 /// The offset at which a base backup ends, and the size of its files in bytes.
@@ -102,14 +92,13 @@ pub(super) async fn make_backups(cx: &Context) {
             if make_requested(cx, request).await && !is_named {
                 schedule.is_unfinished = false;
             }
-            schedule.checked = None;
-        } else if let Some(order) = order.filter(is_mine) {
-            schedule.run(cx, &order).await;
+            schedule.is_audit_old = true;
+        } else if let Some(order) = order.as_ref().filter(|order| is_mine(order)) {
+            schedule.run(cx, order).await;
         } else {
-            schedule = Schedule::default();
-            state.survey.send_replace(None);
+            let is_audit_old = order.is_some_and(|order| order.shipper == *cx.node.me());
+            schedule = Schedule { is_audit_old, ..Schedule::default() };
             state.set_problem(StoreTask::Backup, None);
-            state.set_problem(StoreTask::Damage, None);
             state.set_problem(StoreTask::Expiry, None);
         }
         state.is_backing_up.send_replace(false);
@@ -149,14 +138,14 @@ impl Schedule {
     async fn run(&mut self, cx: &Context, order: &ShipOrder) {
         let clock = &cx.node.clock;
         let pause = RETRY_PAUSES.0.saturating_mul(1 << self.failures.saturating_sub(1).min(16));
-        let longest =
-            if cx.node.serving.waits_for_store() { MAX_PAUSE_WHILE_CLIENTS_WAIT } else { RETRY_PAUSES.1 };
+        let is_outage = cx.node.serving.waits_for_store() || !cx.node.serving.admits_clients();
+        let longest = if is_outage { MAX_PAUSE_WHILE_CLIENTS_WAIT } else { RETRY_PAUSES.1 };
         if self.failed_at.is_some_and(|at| clock.now().since(at) < pause.min(longest)) {
             return;
         }
         let problem = match self.make_if_due(cx, order).await {
             Ok(()) => {
-                *self = Self { checked: self.checked.take(), ..Self::default() };
+                *self = Self::default();
                 None
             }
             Err(error) => {
@@ -173,65 +162,38 @@ impl Schedule {
     async fn make_if_due(&mut self, cx: &Context, order: &ShipOrder) -> Result<(), BackupError> {
         let (state, clock) = (&cx.node.store, &cx.node.clock);
         let (Ok(open), Some(stored)) = (state.store_of(&order.log), order.stored) else { return Ok(()) };
-        let mut checked = self.check_log(&cx.node, &open.store, order, stored).await?;
-        // A time in the future would make each new backup useless.
-        let useless_before = cx.source.last_replay_barrier().await.filter(|ms| *ms <= clock.wall_ms());
-        checked.survey.started_ms = checked.survey.started_ms.filter(|ms| Some(*ms) >= useless_before);
-        state.survey.send_replace(Some(checked.survey.clone()));
+        if std::mem::take(&mut self.is_audit_old) {
+            audit::forget(&cx.node).await;
+        }
+        let Some(found) = audit::look(&cx.node).await? else { return Ok(()) };
         let (every, now_ms) = (cx.config.backup_every, clock.wall_ms());
         let unit = OffsetUnit::of_store(open.store.descriptor());
-        let is_due = |last_ms: u64| {
-            let age = Duration::from_millis(now_ms.abs_diff(last_ms));
-            let is_outgrown = |base: BaseExtent| {
-                base.is_outgrown(unit.estimate_bytes(&order.history, base.end, stored), age, every)
-            };
+        let is_due = |last: &Manifest| {
+            let (age, base) = (Duration::from_millis(now_ms.abs_diff(last.started_ms)), BaseExtent::of(last));
+            let log_bytes = unit.estimate_bytes(&order.history, base.end, stored);
             match cx.config.backup_window {
-                Some(window) => window.is_due(last_ms, every, now_ms),
-                None => age >= every || checked.base.is_some_and(is_outgrown),
+                Some(window) => window.is_due(last.started_ms, every, now_ms),
+                None => age >= every || base.is_outgrown(log_bytes, age, every),
             }
         };
         // A log without a base backup can't be restored, so this backup waits for no window.
-        if self.is_unfinished || checked.survey.started_ms.is_none_or(is_due) {
-            self.is_unfinished = true;
-            let made = make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
-            (checked.survey.started_ms, checked.offset) = (Some(made.started_ms), made.end.offset);
-            checked.base = Some(BaseExtent::of(&made));
-            state.survey.send_replace(Some(checked.survey.clone()));
-            state.set_problem(StoreTask::Damage, describe_damage(&made));
-            expire(cx).await;
+        if !self.is_unfinished && !found.backup.as_ref().is_none_or(is_due) {
+            return Ok(());
         }
-        self.checked = Some(checked);
+        self.is_unfinished = true;
+        if let Some(loss) = &found.loss {
+            self.needs_full |= matches!(**loss, StoreLoss::Blocks(_));
+            request_checkpoint(&cx.node).await;
+        }
+        make_backup(cx, BackupRequest { name: None, full: self.needs_full }, &|_| {}).await?;
+        self.is_unfinished = false;
+        audit::forget(&cx.node).await;
+        // As a failure, this gets a pause. A store that loses everything would cause backups without end.
+        match audit::look(&cx.node).await?.and_then(|found| found.loss) {
+            Some(loss) => return Err(BackupError::Lost(error_chain(&*loss))),
+            None => expire(cx).await,
+        }
         Ok(())
-    }
-
-    /// Finds the newest backup without a name, if the store has the whole log from this backup on. Lists only
-    /// the log that was not checked before. Reports the damage that the newest backup has found.
-    async fn check_log(
-        &mut self,
-        node: &Node,
-        store: &Store,
-        order: &ShipOrder,
-        stored: u64,
-    ) -> Result<CheckedLog, StoreError> {
-        let now = node.clock.now();
-        let (newest, base) = match self.checked.take().filter(|checked| checked.survey.log == order.log) {
-            Some(checked) if now.since(checked.at) < CHECK_INTERVAL => return Ok(checked),
-            Some(checked) if !node.store.has_problem(StoreTask::Damage) => {
-                (checked.survey.started_ms.zip(Some(checked.offset)), checked.base)
-            }
-            _ => {
-                let mut backups = store.backups().await?;
-                backups.retain(|backup| order.history.contains(backup.end));
-                node.store.set_problem(StoreTask::Damage, backups.last().and_then(describe_damage));
-                let newest = backups.iter().rfind(|backup| backup.name.is_none());
-                (newest.map(|backup| (backup.started_ms, backup.start)), newest.map(BaseExtent::of))
-            }
-        };
-        let mut survey = BackupSurvey { log: order.log.clone(), started_ms: None };
-        if let Some((started_ms, from)) = newest {
-            survey.started_ms = store.has_log(&order.history, from, stored).await?.then_some(started_ms);
-        }
-        Ok(CheckedLog { survey, base, offset: stored, at: now })
     }
 }
 
@@ -242,8 +204,8 @@ async fn expire(cx: &Context) {
     let is_agreed = state.order.borrow().as_ref().is_some_and(|order| !order.settings_differ);
     let Some(open) = open.filter(|_| is_agreed) else { return };
     let expired = async {
-        let (features, now_ms) = (open.store.probe().await?, cx.node.clock.wall_ms());
-        features.check_clock(now_ms, Duration::ZERO)?;
+        let now_ms = cx.node.clock.wall_ms();
+        open.store.check_clock(now_ms).await?;
         open.store.expire(&cx.config.retention, now_ms).await
     };
     let error = expired.await.err();

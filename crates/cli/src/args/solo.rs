@@ -14,6 +14,7 @@ A node of a cluster:
 A group of one: a single instance, whose only other copy is the store. The instance restores the database \
 from the store, or creates it. A second instance waits, and takes over when the first one has stopped or is \
 lost. The commits of about the last second are lost with a machine.
+  trine store init --store URL --key-file store.key      # once
   trine agent --solo --store URL --key-file store.key
 
 A read replica: a read-only copy without a vote, which follows the log in a cluster's store. Clients connect \
@@ -29,7 +30,7 @@ pub(crate) struct SoloArgs {
     /// The store, such as s3://BUCKET/PREFIX or file:///PATH
     #[arg(long, value_name = "URL", requires = "from_store")]
     pub(crate) store: Option<String>,
-    /// The store's key, from `trine store create-key`
+    /// The store's key, from `trine store init` for a group of one
     #[arg(long, value_name = "FILE", requires = "from_store")]
     pub(crate) key_file: Option<PathBuf>,
     /// The instance's folder

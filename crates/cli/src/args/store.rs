@@ -21,8 +21,17 @@ Let old backups expire, and delete what has expired a day ago.
 The agents do this after each base backup, if their credentials allow deleting. Otherwise run this command \
 every day, with other credentials. The settings come from [store] in the trine.toml.";
 
+const INIT_HELP: &str = "\
+Create the place of a group of one in a store, and a key file that is bound to it.
+
+With this key file, `trine agent --solo` refuses a bare mount point, another prefix and another name. It \
+creates no empty database there. If the group and its key file exist, the command binds this file.";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
+    /// Create the place of a group of one, and a key that is bound to it
+    #[command(long_about = INIT_HELP)]
+    Init(InitStoreArgs),
     /// Test the store's requests, and that the key opens it
     Check(StoreArgs),
     /// Copy the backups and the log into another store
@@ -41,6 +50,19 @@ pub(crate) enum StoreCommand {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct InitStoreArgs {
+    /// The store, such as s3://BUCKET/PREFIX or file:///PATH
+    #[arg(long, value_name = "URL")]
+    pub(crate) store: StoreUrl,
+    /// The key file to create, or that of an existing group
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: PathBuf,
+    /// The database's name in the store
+    #[arg(long, value_name = "NAME", default_value = "main")]
+    pub(crate) cluster: String,
+}
+
+#[derive(Debug, Args)]
 #[command(override_usage = "trine store copy --to <URL> [OPTIONS]")]
 pub(crate) struct CopyStoreArgs {
     /// The other store
@@ -56,6 +78,9 @@ pub(crate) struct GcArgs {
     /// Only show what would expire, and what would be deleted
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// For a full store: delete what expires at once, not a day later
+    #[arg(long)]
+    pub(crate) now: bool,
     /// A local cluster's folder
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,

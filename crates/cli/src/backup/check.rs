@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use trine_platform::{BootClock, Clock};
-use trine_store::{BucketFeatures, Catalog, Descriptor, Store, StoreError};
+use trine_store::{BucketFeatures, Catalog, Descriptor, GroupPlace, Store, StoreError};
 
-use super::open::{StoreAddress, open_url};
+use super::open::{StoreAddress, node_config, open_url};
 use crate::args::StoreArgs;
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::print;
@@ -14,8 +14,22 @@ use crate::print;
 pub(super) async fn check(args: &StoreArgs) -> CliResult {
     let StoreAddress { url, key_file, cluster, allow_unconditional } = StoreAddress::of(args)?;
     let bucket = url.bucket()?;
-    let (series, features, mut problems) = if Descriptor::list(&*bucket).await?.is_empty() {
-        trine_config::load_store_keys(&key_file)?;
+    let keys = trine_config::load_store_keys(&key_file)?;
+    // A bare mount point passes each other test.
+    let config = node_config(args.config.as_deref(), args.dir.as_deref())?;
+    if let Some(series) = config.as_ref().and_then(trine_agent::used_series) {
+        Descriptor::check_not_missing(&*bucket, &series).await?;
+        Store::open(bucket.clone(), &series, keys.clone()).await?;
+    }
+    let mut found = Descriptor::list(&*bucket).await?;
+    if let Some((series, _)) = keys.binding().filter(|_| config.is_none()) {
+        GroupPlace { bucket: &*bucket, series, keys: &keys }.check().await?;
+        found.retain(|descriptor| descriptor.series == series);
+    }
+    let (series, features, mut problems) = if found.is_empty() {
+        if let Some(series) = Descriptor::list_missing(&*bucket).await?.pop() {
+            return Err(StoreError::NoDescriptor(series).into());
+        }
         Descriptor::check_not_foreign(&*bucket, "").await?;
         (None, BucketFeatures::probe(&*bucket, "probes").await?, Vec::new())
     } else {

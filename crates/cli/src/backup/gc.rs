@@ -1,15 +1,15 @@
 //! `trine store gc`: one round of expiry, or its preview.
 
-use std::time::Duration;
-
 use serde_json::json;
 use trine_platform::{BootClock, Clock};
 use trine_store::{BackupFate, ExpiryPlan, Manifest, RetentionPeriod};
 
 use super::open::{configured_store, open_url};
 use crate::args::GcArgs;
-use crate::failure::CliResult;
+use crate::failure::{CliResult, Failure};
 use crate::{local_time, print};
+
+const FULL_HINT: &str = "if the store is full, use --now, with a lower store.retention_days if necessary";
 
 pub(super) async fn gc(args: &GcArgs) -> CliResult {
     let (cluster_id, config) = configured_store(args.config.as_deref(), args.dir.as_deref())?;
@@ -17,24 +17,32 @@ pub(super) async fn gc(args: &GcArgs) -> CliResult {
         (args.url.as_ref().unwrap_or(&config.url), args.cluster.as_ref().unwrap_or(&cluster_id));
     let store = open_url(url, &config.key_file, Some(cluster)).await?;
     if !args.dry_run {
-        store.probe().await?.check_clock(BootClock.wall_ms(), Duration::ZERO)?;
+        store.check_clock(BootClock.wall_ms()).await?;
     }
-    let plan = ExpiryPlan::new(&store, &config.retention, BootClock.wall_ms()).await?;
-    let (objects, bytes, joined) = (plan.deleted_objects(), plan.deleted_bytes, plan.joined_pieces());
-    let summary = json!({
-        "dry_run": args.dry_run,
-        "backups": plan.backups.iter().map(backup_json).collect::<Vec<_>>(),
-        "hold": plan.hold.as_ref().map(|hold| &hold.name),
-        "deleted_objects": objects,
-        "freed_bytes": bytes,
-        "joined_pieces": joined,
-    });
+    let (policy, now_ms) = (&config.retention, BootClock.wall_ms());
+    let urgent = || ExpiryPlan::urgent(&store, policy, now_ms);
+    let plan = if args.now { urgent().await? } else { ExpiryPlan::new(&store, policy, now_ms).await? };
+    let (mut objects, mut bytes, joined) = (plan.deleted_objects(), plan.deleted_bytes, plan.joined_pieces());
+    let (backups, hold) = (plan.backups.clone(), plan.hold.clone());
     if !args.json {
         print_backups(&plan);
     }
     if !args.dry_run {
-        plan.carry_out().await?;
+        let done = plan.carry_out().await.map_err(|error| Failure::from(error).hint(FULL_HINT))?;
+        if args.now && done.has_moved {
+            let rest = urgent().await?;
+            bytes += rest.deleted_bytes;
+            objects += rest.carry_out().await?.deleted;
+        }
     }
+    let summary = json!({
+        "dry_run": args.dry_run,
+        "backups": backups.iter().map(backup_json).collect::<Vec<_>>(),
+        "hold": hold.map(|hold| hold.name),
+        "deleted_objects": objects,
+        "freed_bytes": bytes,
+        "joined_pieces": joined,
+    });
     let bytes = print::bytes(bytes);
     match (args.json, args.dry_run) {
         (true, _) => print::json(&summary),

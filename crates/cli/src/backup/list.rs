@@ -24,6 +24,9 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
     let unit = OffsetUnit::of_store(descriptor);
     print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
     print::line(describe_windows(&windows, unit));
+    if !windows.is_empty() && catalog.plan(&RestoreTarget::Latest).await.is_err() {
+        print::line("     then a gap: the newest state can't be restored");
+    }
     if let Some((backup, verification)) = catalog.last_verified() {
         let time = local_time::with_zone(verification.time_ms);
         print::line(format!("  last verified {time}, backup {}", backup.id));
@@ -37,7 +40,11 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
             CatalogView::kind(backup),
             print::bytes(backup.size),
             print::bytes(backup.stored_bytes),
-            if catalog.is_restorable(backup) { "" } else { " no log" },
+            match backup {
+                _ if catalog.is_broken(backup) => " broken",
+                _ if catalog.is_restorable(backup) => "",
+                _ => " no log",
+            },
         ));
         backup.damage.iter().for_each(|damage| print::line(format!("  ! {damage}")));
     }
@@ -53,7 +60,9 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
             "epoch {epoch} has a dead tail, which a failover has left behind\n  up to {end}"
         ));
     }
-    catalog.damaged.iter().for_each(|error| print::line(format!("! {}", error_chain(error))));
+    for error in &catalog.damaged {
+        print::line(print::wrap(&format!("! {}", error_chain(error)), 80, 2).join("\n"));
+    }
     Ok(())
 }
 
@@ -67,7 +76,7 @@ pub(super) fn describe_windows(windows: &[RecoveryWindow], unit: OffsetUnit) -> 
         )
     };
     match windows {
-        [] => "nothing can be restored yet".to_owned(),
+        [] => "nothing can be restored".to_owned(),
         _ => windows.iter().map(describe).collect::<Vec<_>>().join("\n     then a gap\n"),
     }
 }
@@ -84,7 +93,7 @@ pub(super) fn describe_point(point: RestorePoint, unit: OffsetUnit) -> String {
 pub(super) async fn verify(args: &StoreArgs) -> CliResult {
     let catalog = Catalog::read(&open(args).await?).await?;
     let bar = bytes_bar("checking", Some(catalog.verify_bytes()));
-    let mut report = catalog.verify(&|bytes| bar.inc(bytes)).await;
+    let mut report = catalog.verify_and_note(&|bytes| bar.inc(bytes)).await;
     drop(bar);
     if catalog.plan(&RestoreTarget::Latest).await.is_err() {
         report.problems.push("the newest log has no base backup, so it can't be restored".to_owned());
@@ -99,7 +108,10 @@ pub(super) async fn verify(args: &StoreArgs) -> CliResult {
     if report.problems.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed("the store has problems").hint("`trine backup --full` makes later times restorable"))
+    Err(Failure::failed("the store has problems").hint(
+        "if the newest state is affected, the agents make a new base backup within 2 min; `trine backup \
+         --full` makes one now",
+    ))
 }
 
 /// `trine backup delete`.

@@ -8,6 +8,7 @@ mod copy;
 mod create;
 mod gc;
 mod hold;
+mod init;
 mod keys;
 mod list;
 mod open;
@@ -38,6 +39,7 @@ pub(crate) async fn backup(args: &BackupArgs) -> CliResult {
 /// The subcommands of `trine store`.
 pub(crate) async fn store(command: &StoreCommand) -> CliResult {
     match command {
+        StoreCommand::Init(args) => init::init(args).await,
         StoreCommand::Check(args) => check::check(args).await,
         StoreCommand::Copy(args) => copy::copy(args).await,
         StoreCommand::Gc(args) => gc::gc(args).await,

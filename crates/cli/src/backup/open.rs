@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use trine_config::{Config, StoreConfig, load_store_keys};
+use trine_solo::SoloFolder;
 use trine_store::{Descriptor, Store, StoreError, StoreUrl};
 
 use crate::args::StoreArgs;
@@ -51,6 +52,7 @@ pub(super) fn configured_store(
 pub(super) fn node_config(config: Option<&Path>, dir: Option<&Path>) -> CliResult<Option<Config>> {
     Ok(match (config, dir) {
         (Some(path), _) => Some(Config::load(path)?),
+        (None, Some(dir)) if SoloFolder::is_at(dir) => crate::solo::config_in(dir)?,
         (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
         (None, None) => None,
     })
@@ -69,12 +71,8 @@ pub(crate) async fn open_all(
     cluster: Option<&str>,
 ) -> CliResult<Vec<Store>> {
     let keys = load_store_keys(key_file)?;
-    let bucket = url.bucket()?;
+    let bucket = url.patient_bucket()?;
     let all = Descriptor::list(&*bucket).await?;
-    if all.is_empty() {
-        return Err(Failure::wrong_use(format!("{url} has no backups of trine"))
-            .hint("use the cluster's store.url, without the cluster's own folder"));
-    }
     let (mut opened, mut refusal) = (Vec::new(), None);
     for descriptor in all.iter().filter(|descriptor| cluster.is_none_or(|name| is_called(descriptor, name))) {
         match Store::open(bucket.clone(), &descriptor.series, keys.clone()).await {
@@ -86,10 +84,15 @@ pub(crate) async fn open_all(
     if !opened.is_empty() {
         return Ok(opened);
     }
-    Err(match refusal {
+    let failure = match refusal {
         Some(refusal) => refusal.into(),
+        None if all.is_empty() => Failure::wrong_use(format!("{url} has no backups of trine"))
+            .hint("use the cluster's store.url, without the cluster's own folder"),
         None => Failure::wrong_use(format!("{url} has no backups of this cluster, only:{}", describe(&all))),
-    })
+    };
+    // Without its descriptor, nothing says whose a folder is.
+    let unknown = Descriptor::list_missing(&*bucket).await?.into_iter();
+    Err(unknown.map(|series| StoreError::NoDescriptor(series).to_string()).fold(failure, Failure::add_hint))
 }
 
 /// Refuses to choose among several series.

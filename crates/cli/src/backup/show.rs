@@ -14,7 +14,7 @@ use crate::{local_time, print};
 
 pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     let store = open(&args.store).await?;
-    let catalog = Catalog::read(&store).await?;
+    let catalog = Catalog::read_with_sizes(&store).await?;
     let backup = catalog.backups.iter().rfind(|backup| backup.is_called(&args.name)).ok_or_else(|| {
         Failure::from(StoreError::NoSuchBackup(args.name.clone()))
             .hint("`trine backup list` shows the backups")
@@ -51,6 +51,7 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     holds.iter().for_each(|hold| row("hold", &hold.name));
     match catalog.plan(&RestoreTarget::Backup(args.name.clone())).await {
         Ok(_) => row("restore", &format!("trine restore --to name:{} …", args.name)),
+        Err(_) if catalog.is_broken(backup) => row("restore", "not possible: `trine backup list` says why"),
         Err(StoreError::OutsideWindows) => row("restore", "not possible: the store lacks the backup's log"),
         Err(error) => return Err(error.into()),
     }

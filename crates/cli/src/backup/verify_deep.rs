@@ -13,15 +13,15 @@ use trine_engine::EngineError;
 use trine_platform::{BootClock, Clock};
 use trine_restore::{RestoreEvent, RestoreJob};
 use trine_store::{
-    BackupFetch, BackupFetchError, BackupVerification, ReplayTime, RestorePlan, RestoreTarget, Store,
-    check_space,
+    BackupFetch, BackupFetchError, BackupVerification, Manifest, ReplayTime, RestorePlan, RestoreTarget,
+    Store, check_space,
 };
 
 use super::open::{node_config, open};
 use super::restore::{log_bar, observer};
 use crate::args::VerifyBackupArgs;
 use crate::create::{create_folder, io_failure};
-use crate::failure::{CliResult, Failure};
+use crate::failure::{CliResult, Failure, error_chain};
 use crate::{daemon, print};
 
 /// The space that stays free for the node's own database, in bytes.
@@ -101,6 +101,12 @@ async fn wait_for_full_disk(folder: &Path) -> Failure {
     Failure::failed(format!("the disk of {} is nearly full", folder.display())).hint(SPACE_HINT)
 }
 
+async fn tell_agents(store: &Store, failed: &Manifest) {
+    if let Err(error) = store.note_failed_restore(failed).await {
+        print::note(format!("the agents will not learn of this damage: {}", error_chain(&error)));
+    }
+}
+
 /// Returns the names of the checks that the restored copy has passed, and the time of the replay.
 async fn restore_and_check(
     config: &Config,
@@ -128,7 +134,11 @@ async fn restore_and_check(
     let show = observer();
     let fetch =
         BackupFetch { report: Box::new(|event| show(RestoreEvent::Fetch(event))), ..BackupFetch::new(&data) };
-    fetch.exactly(store, &plan.backup, 0).await.map_err(|error| match error {
+    let fetched = fetch.exactly(store, &plan.backup, 0).await;
+    if let Err(BackupFetchError::Damaged(..)) = fetched {
+        tell_agents(store, &plan.backup).await;
+    }
+    fetched.map_err(|error| match error {
         BackupFetchError::Damaged(..) => Failure::from(error).hint(NEW_BACKUP_HINT),
         _ => error.into(),
     })?;
@@ -137,8 +147,12 @@ async fn restore_and_check(
         _ => Failure::with_cause(&name, &error).hint(NEW_BACKUP_HINT),
     };
     let (bar, length, began) = (log_bar(&plan), plan.log.length(), BootClock.now());
-    source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await.map_err(failed)?;
+    let replayed = source.recover(&data, plan.log, &|bytes| bar.inc(bytes)).await;
     drop(bar);
+    if replayed.as_ref().is_err_and(|error| !matches!(error, EngineError::Config(_))) {
+        tell_agents(store, &plan.backup).await;
+    }
+    replayed.map_err(failed)?;
     let duration_ms = u64::try_from(BootClock.now().since(began).as_millis()).unwrap_or(u64::MAX);
     let replay = ReplayTime { length, duration_ms };
     // A second process of an unknown database may take a fixed port of the node's own, or call other systems.

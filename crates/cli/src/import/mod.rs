@@ -58,6 +58,9 @@ async fn primary(args: &ImportArgs) -> CliResult<Config> {
         })
     };
     if let Some(dir) = &args.dir {
+        if let Some(config) = crate::solo::config_in(dir)? {
+            return leads(&crate::solo::client(dir)?.status().await?).map(|_| config);
+        }
         let cluster = LocalCluster::open(dir)?;
         let primary = leads(&cluster.client()?.status().await?)?;
         let node = cluster.nodes.iter().find(|node| node.name == primary);

@@ -34,6 +34,9 @@ async fn node(args: &SqlArgs) -> CliResult<Config> {
             e => e.into(),
         });
     };
+    if let Some(config) = crate::solo::config_in(dir)? {
+        return Ok(config);
+    }
     let cluster = LocalCluster::open(dir)?;
     if let Some(name) = &args.node {
         return cluster.node(name)?.config();

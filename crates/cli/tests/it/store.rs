@@ -76,3 +76,18 @@ async fn a_copy_is_checked_like_the_store() {
     fs::write(dir.path().join("store.key"), Keyring::generate().unwrap().to_file()).unwrap();
     assert!(run("b", "store check", 1).contains("not in the key file"));
 }
+
+#[tokio::test]
+async fn a_lost_object_and_a_url_on_the_wrong_level_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    create_stores(dir.path()).await;
+    let run = |store, command, code| on_store(dir.path(), store, command, code);
+    assert!(run("", "store check", 1).contains("add /a to"));
+    assert!(run("a/c1", "store check", 1).contains("remove /c1 from"));
+    fs::remove_dir_all(dir.path().join("a/c1/data")).unwrap();
+    let list = run("a", "backup list", 0);
+    assert!(list.contains("nothing can be restored") && list.contains("index-0"), "{list}");
+    fs::remove_file(dir.path().join("a/c1/store.json")).unwrap();
+    assert!(run("a", "restore --dry-run", 2).contains("but no store.json"));
+    assert!(run("a", "store check", 3).contains("but no store.json"));
+}

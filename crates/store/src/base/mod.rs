@@ -15,6 +15,7 @@ mod layout;
 mod manifest;
 mod packer;
 mod parent;
+mod presence;
 mod reader;
 mod sources;
 mod target_tree;
@@ -23,6 +24,7 @@ mod writer;
 pub use layout::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub(crate) use manifest::IndexParts;
 pub use manifest::{BackupId, Manifest};
+pub(crate) use presence::ListedData;
 pub(crate) use reader::check_index;
 #[cfg(test)]
 pub(crate) use sources::Sources;

@@ -1,11 +1,11 @@
 //! Reads the index of the backup that an incremental backup is compared with.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::index::{Block, FileExtent, FrameLocation, IndexPart};
 use super::sources::Sources;
-use super::{BackupId, DATA, Manifest};
+use super::{BackupId, ListedData, Manifest};
 use crate::{Store, StoreError};
 
 /// Goes through the index of the parent once. The parent and the new backup have their files in the same
@@ -13,8 +13,8 @@ use crate::{Store, StoreError};
 #[derive(Debug)]
 pub(super) struct ParentIndex {
     manifest: Manifest,
-    /// The size of each object of the usable sources in bytes, by its name.
-    sizes: HashMap<String, u64>,
+    listed: ListedData,
+    usable: Sources,
     /// The parts that were not read yet.
     parts: Range<u32>,
     /// `None`: the pack of the frame is missing or cut, or belongs to no usable source.
@@ -29,14 +29,9 @@ impl ParentIndex {
         manifest: Manifest,
         usable: &Sources,
     ) -> Result<Self, StoreError> {
-        let folder = format!("{DATA}/{}", manifest.chain);
-        let objects = store.list(&folder, "").await?.into_iter().filter(|object| {
-            let source = object.name.split_once('/').and_then(|(id, _)| BackupId::parse(id));
-            source.is_some_and(|source| usable.contains(&source))
-        });
-        let sizes = objects.map(|object| (format!("{folder}/{}", object.name), object.size)).collect();
+        let (listed, usable) = (ListedData::of_chain(store, &manifest.chain).await?, usable.clone());
         let parts = manifest.index_parts.numbers();
-        Ok(Self { manifest, sizes, parts, frames: Vec::new(), extents: VecDeque::new() })
+        Ok(Self { manifest, listed, usable, parts, frames: Vec::new(), extents: VecDeque::new() })
     }
 
     /// Returns the parent's blocks at this place, and passes over everything before the place. There are none
@@ -52,8 +47,7 @@ impl ParentIndex {
                 let Some(number) = self.parts.next() else { return Ok(Vec::new()) };
                 let part = IndexPart::read(store, &self.manifest, number).await?;
                 let is_there = |frame: &FrameLocation| {
-                    let size = self.sizes.get(&frame.pack_name(&self.manifest.chain));
-                    size.is_some_and(|size| frame.offset.saturating_add(frame.length) <= *size)
+                    self.usable.contains(&frame.backup) && self.listed.has_frame(&self.manifest.chain, frame)
                 };
                 self.frames = part.frames.into_iter().map(|frame| Some(frame).filter(is_there)).collect();
                 self.extents = part.extents.into();
@@ -67,6 +61,11 @@ impl ParentIndex {
                 return Ok(extent.blocks);
             }
         }
+    }
+
+    /// The size of the packs of a source when the index was opened, in bytes.
+    pub(super) fn packed(&self, source: &BackupId) -> u64 {
+        self.listed.packed(&self.manifest.chain, source)
     }
 
     pub(super) fn manifest(&self) -> &Manifest {

@@ -21,6 +21,9 @@ struct SourceUse {
     stored: u64,
     /// The blocks that the backup refers to.
     live: u64,
+    /// The size that the packs had in the storage when the backup was made. 0: an older version has made it.
+    #[serde(default)]
+    packed: u64,
 }
 
 impl Sources {
@@ -64,6 +67,16 @@ impl Sources {
     /// Forgets the live blocks, for another attempt of the backup.
     pub(super) fn restart(&mut self) {
         self.0.values_mut().for_each(|used| used.live = 0);
+    }
+
+    /// Records the size of the packs of each source, in bytes.
+    pub(super) fn set_packed(&mut self, size_of: impl Fn(&BackupId) -> u64) {
+        self.0.iter_mut().for_each(|(id, used)| used.packed = size_of(id));
+    }
+
+    /// Whether the packs of each source still have the recorded size.
+    pub(super) fn are_packed(&self, size_of: impl Fn(&BackupId) -> u64) -> bool {
+        self.0.iter().all(|(id, used)| used.packed > 0 && used.packed == size_of(id))
     }
 
     /// Leaves out the sources without live blocks.

@@ -263,6 +263,10 @@ impl BaseWriter {
         self.flush().await?;
         let stored_bytes = self.packer.stored_bytes;
         let chain_bytes = self.manifest.chain_bytes + stored_bytes;
+        self.sources.set_packed(|source| match &self.parent {
+            Some(parent) if *source != self.manifest.id => parent.packed(source),
+            _ => stored_bytes,
+        });
         let sources = Some(self.sources.into_used());
         let manifest =
             Manifest { finished_ms, start, end, stored_bytes, chain_bytes, sources, ..self.manifest };

@@ -45,6 +45,13 @@ impl Janitor {
         this
     }
 
+    /// Makes each boundary due, however young it is.
+    pub(super) fn hurry(&mut self) {
+        if self.hold_on_everything().is_none() {
+            self.due.clone_from(&self.inventory.boundaries);
+        }
+    }
+
     pub(super) fn hold_on_everything(&self) -> Option<&Hold> {
         self.inventory.holds.iter().map(|hold| &hold.value).find(|hold| hold.backup.is_none())
     }

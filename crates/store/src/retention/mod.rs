@@ -11,6 +11,8 @@ mod model;
 mod plan;
 mod policy;
 
+use std::time::Duration;
+
 use crate::base::DATA;
 use crate::inventory::VERIFIED;
 use crate::{Manifest, Store, StoreError};
@@ -28,6 +30,18 @@ impl Store {
     /// Those of [`ExpiryPlan::new`] and [`ExpiryPlan::carry_out`].
     pub async fn expire(&self, policy: &RetentionPolicy, now_ms: u64) -> Result<Expiry, StoreError> {
         ExpiryPlan::new(self, policy, now_ms).await?.carry_out().await
+    }
+
+    /// Compares the present time with the storage's clock, before an expiry. A storage that is full does not
+    /// tell its time, and passes: an expiry never takes a later time than that of the newest manifest.
+    ///
+    /// # Errors
+    /// [`StoreError::ClockSkew`], or the storage fails.
+    pub async fn check_clock(&self, now_ms: u64) -> Result<(), StoreError> {
+        match self.probe().await {
+            Err(StoreError::Bucket { action: "write", .. }) => Ok(()),
+            probed => probed?.check_clock(now_ms, Duration::ZERO),
+        }
     }
 
     /// Deletes a named backup. Its log expires like any other log. `now_ms` is the present time, in

@@ -54,6 +54,7 @@ pub struct ExpiryPlan {
     next: Option<Boundary>,
     compaction: Compaction,
     now_ms: u64,
+    is_urgent: bool,
 }
 
 impl ExpiryPlan {
@@ -63,11 +64,33 @@ impl ExpiryPlan {
     /// The storage fails, or a manifest, a hold or a verification is damaged. Nobody knows what such an
     /// object keeps.
     pub async fn new(store: &Store, policy: &RetentionPolicy, now_ms: u64) -> Result<Self, StoreError> {
+        Self::plan(store, policy, now_ms, false).await
+    }
+
+    /// Plans a round for a store that is full. It joins nothing, and deletes what has expired without waiting
+    /// for a day. So a restore of an expired time fails unless it has a hold. A second round deletes what the
+    /// first one lets expire.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new).
+    pub async fn urgent(store: &Store, policy: &RetentionPolicy, now_ms: u64) -> Result<Self, StoreError> {
+        Ok(Self { compaction: Compaction::default(), ..Self::plan(store, policy, now_ms, true).await? })
+    }
+
+    async fn plan(
+        store: &Store,
+        policy: &RetentionPolicy,
+        now_ms: u64,
+        is_urgent: bool,
+    ) -> Result<Self, StoreError> {
         let (inventory, damaged) = Inventory::read(store).await?;
         if let Some(error) = damaged.others.into_iter().next() {
             return Err(error);
         }
-        let janitor = Janitor::new(inventory, now_ms);
+        let mut janitor = Janitor::new(inventory, now_ms);
+        if is_urgent {
+            janitor.hurry();
+        }
         let (data, log) = (store.list(DATA, "").await?, store.list(LOG, "").await?);
         let pieces = log.iter().filter_map(|object| PieceName::parse(&object.name)).collect();
         let catalog = Catalog::new(store, janitor.inventory.clone(), pieces).await?;
@@ -101,6 +124,7 @@ impl ExpiryPlan {
             compaction: Compaction::new(&janitor, &catalog, &log, next.as_ref().map(|next| &next.boundary)),
             next: next.map(|next| next.boundary).filter(|next| janitor.is_new(next)),
             now_ms,
+            is_urgent,
         })
     }
 
@@ -127,7 +151,20 @@ impl ExpiryPlan {
             self.store.delete_all(group).await?;
         }
         if let Some(next) = self.next {
-            self.store.create_json(&format!("{BOUNDARIES}/{}", BackupId::new(self.now_ms)?), &next).await?;
+            let name = format!("{BOUNDARIES}/{}", BackupId::new(self.now_ms)?);
+            match self.store.create_json(&name, &next).await {
+                // Even a boundary needs space. The manifests that it would let expire make room for it.
+                Err(_) if self.is_urgent => {
+                    let held = self.store.holds().await?;
+                    for (backup, fate) in &self.backups {
+                        if *fate == BackupFate::Expires && !held.iter().any(|hold| hold.keeps(&backup.id)) {
+                            self.store.delete(&backup.id.manifest_name()).await?;
+                        }
+                    }
+                    self.store.create_json(&name, &next).await?;
+                }
+                created => created?,
+            }
         }
         self.compaction.carry_out(&self.store).await?;
         Ok(expiry)

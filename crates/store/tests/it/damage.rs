@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use trine_platform::error_chain;
+use trine_protocol::Epoch;
 use trine_store::{
-    BackupVerification, Catalog, Descriptor, HoldScope, NewHold, RestoreTarget, RetentionPolicy, Store,
-    StoreError,
+    BackupVerification, Catalog, Descriptor, ExpiryPlan, HoldScope, Marks, NewHold, NewSeries, RestoreTarget,
+    RetentionPolicy, Store, StoreAuditor, StoreError, TransactionWriter,
 };
 
-use crate::fixture::{Files, Fixture, history, log_bytes, noise};
+use crate::fixture::{Files, Fixture, history, log_bytes, noise, series};
 use crate::memory_bucket::BucketState;
 
 const DAY_MS: u64 = 86_400_000;
@@ -160,4 +161,126 @@ async fn nothing_expires_beside_a_record_that_is_damaged() {
         let refused = f.store.expire(&POLICY, 9 * DAY_MS).await.unwrap_err();
         assert!(refused.to_string().contains(name), "{refused}");
     }
+}
+
+/// What a shipper concludes, which knows that the log has reached the offset 100.
+async fn passes_audit(f: &Fixture) -> bool {
+    let (newest, line) = (f.store.backups().await.unwrap().pop().unwrap(), history(&[(1, 50)], 2));
+    StoreAuditor::default().check(&f.store, &newest, &line, 100).await.unwrap().is_none()
+}
+
+async fn is_listed_as_restorable(f: &Fixture) -> bool {
+    let last = Catalog::read_with_sizes(&f.store).await.unwrap().windows().pop();
+    last.is_some_and(|window| window.to.position.offset == 100)
+}
+
+async fn verify(f: &Fixture) {
+    Catalog::read(&f.store).await.unwrap().verify_and_note(&|_| {}).await;
+}
+
+fn first_name(f: &Fixture, part: &str) -> String {
+    f.bucket.names().into_iter().find(|name| name.contains(part)).unwrap()
+}
+
+#[tokio::test]
+async fn the_audit_and_the_list_say_what_a_restore_does() {
+    let f = full_store().await;
+    let intact = f.bucket.state().clone();
+    for (name, (content, _)) in &intact.objects {
+        for is_removed in [true, false] {
+            *f.bucket.state() = intact.clone();
+            replace(&mut f.bucket.state(), name, vec![0; content.len()]);
+            f.bucket.state().objects.retain(|other, _| !is_removed || other != name);
+            f.store.keep_descriptor().await.unwrap();
+            f.store.keep_history(&history(&[(1, 50)], 2)).await.unwrap();
+            Store::open(f.bucket.clone(), "c1", f.keys.clone()).await.unwrap();
+            if !is_removed {
+                verify(&f).await;
+            }
+            let works = f.restore(RestoreTarget::Latest).await.is_ok_and(|(_, log, _)| log.end == 100);
+            assert_eq!(passes_audit(&f).await, works, "{name}, removed: {is_removed}");
+            // A restore falls back on the older backup.
+            let is_of_increment = name.contains("/data/") && name.contains(&(2 * DAY_MS).to_string());
+            assert_eq!(is_listed_as_restorable(&f).await, works || is_of_increment, "{name}, {is_removed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn noted_damage_is_inherited_until_the_object_is_put_back() {
+    let f = full_store().await;
+    let pack = first_name(&f, "/pack-");
+    let content = f.bucket.state().objects[&pack].0.clone();
+    replace(&mut f.bucket.state(), &pack, vec![0; content.len()]);
+    verify(&f).await;
+    f.bucket.state().now_ms += 1;
+    let parent = f.store.backups().await.unwrap().pop();
+    f.back_up(&files(3), (2, 80..90), None, parent.as_ref()).await.unwrap();
+    assert!(!passes_audit(&f).await && f.restore(RestoreTarget::Latest).await.is_err());
+    replace(&mut f.bucket.state(), &pack, content);
+    verify(&f).await;
+    assert!(passes_audit(&f).await);
+}
+
+#[tokio::test]
+async fn failed_test_restores_cause_one_full_backup() {
+    let f = full_store().await;
+    f.store.note_failed_restore(&f.store.backups().await.unwrap()[1]).await.unwrap();
+    assert!(!passes_audit(&f).await);
+    f.bucket.state().now_ms += 1;
+    f.store.note_failed_restore(&f.back_up(&files(3), (2, 80..90), None, None).await.unwrap()).await.unwrap();
+    assert!(passes_audit(&f).await);
+}
+
+#[tokio::test]
+async fn an_audit_finds_an_archived_pack_and_reads_no_index() {
+    let f = full_store().await;
+    let index = f.bucket.names().into_iter().rfind(|name| name.contains("/index-"));
+    f.bucket.state().archived = index;
+    assert!(passes_audit(&f).await);
+    let pack = first_name(&f, "/pack-");
+    f.bucket.state().archived = Some(pack);
+    assert!(!passes_audit(&f).await && !is_listed_as_restorable(&f).await);
+}
+
+#[tokio::test]
+async fn an_audit_finds_a_lost_part_of_a_large_transaction() {
+    let (mut f, line) = (Fixture::new().await, history(&[], 1));
+    let new = NewSeries { series: "c2".into(), engine: "mariadb".into(), ..series() };
+    f.store = Store::open_or_create(f.bucket.clone(), new, f.keys.clone(), false).await.unwrap().0;
+    let mut writer = TransactionWriter::new(&f.store, Epoch(1), (7, 8), &Marks::default()).unwrap();
+    writer.add(vec![1]).await.unwrap();
+    writer.finish(Vec::new()).await.unwrap();
+    let (backup, mut auditor) =
+        (f.back_up(&files(1), (1, 7..7), None, None).await.unwrap(), StoreAuditor::default());
+    assert!(auditor.check(&f.store, &backup, &line, 8).await.unwrap().is_none());
+    f.bucket.state().objects.retain(|name, _| !name.contains("/parts/"));
+    assert!(auditor.check(&f.store, &backup, &line, 8).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn no_descriptor_is_put_into_a_bare_mount_point() {
+    let f = full_store().await;
+    f.bucket.state().objects.retain(|name, _| name.contains("/log/"));
+    assert!(matches!(f.store.keep_descriptor().await, Err(StoreError::NoSeries(_))));
+    assert_eq!(f.bucket.names().len(), 3);
+}
+
+#[tokio::test]
+async fn a_store_without_any_space_is_trimmed() {
+    let (f, line) = (Fixture::new().await, history(&[], 1));
+    for day in 0..4 {
+        f.bucket.state().now_ms = day * DAY_MS;
+        f.ship(&line, day * 10..day * 10 + 10).await;
+        f.back_up(&files(day), (1, day * 10..day * 10 + 5), None, None).await.unwrap();
+    }
+    let before = f.bucket.names().len();
+    f.bucket.state().capacity = Some(before);
+    f.store.check_clock(3 * DAY_MS).await.unwrap();
+    assert!(f.store.expire(&POLICY, 3 * DAY_MS).await.is_err());
+    for _ in 0..2 {
+        ExpiryPlan::urgent(&f.store, &POLICY, 3 * DAY_MS).await.unwrap().carry_out().await.unwrap();
+    }
+    assert_eq!(f.bucket.names().len(), before - 2 * 4 + 1, "two days have gone, and a boundary has come");
+    assert_eq!(f.restore(RestoreTarget::Offset(30)).await.unwrap().0, files(2));
 }

@@ -27,6 +27,10 @@ pub(crate) struct BucketState {
     pub(crate) ignores_start: bool,
     /// Listings that begin at a name leave out the first object after this name.
     pub(crate) starts_late: bool,
+    /// This object is listed, but can't be read.
+    pub(crate) archived: Option<String>,
+    /// The bucket is full when it has this many objects.
+    pub(crate) capacity: Option<usize>,
     /// After this many further creations and deletions, all of them fail.
     pub(crate) writes_left: Option<usize>,
 }
@@ -55,6 +59,9 @@ impl Bucket for MemoryBucket {
     async fn create(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
         let state = &mut *self.state();
         state.count_write()?;
+        if state.capacity.is_some_and(|most| state.objects.len() >= most) {
+            return Err(BucketError::Failed("No space left on device".into()));
+        }
         if state.objects.contains_key(name) && !state.overwrites {
             return Err(BucketError::Exists);
         }
@@ -63,6 +70,9 @@ impl Bucket for MemoryBucket {
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
+        if self.state().archived.as_deref() == Some(name) {
+            return Err(BucketError::Denied("InvalidObjectState".into()));
+        }
         let content = self.state().objects.get(name).ok_or(BucketError::NotFound)?.0.clone();
         let index = |at: u64| usize::try_from(at).unwrap().min(content.len());
         Ok(range.map_or(content.clone(), |range| content.slice(index(range.start)..index(range.end))))

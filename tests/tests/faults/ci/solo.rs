@@ -191,6 +191,11 @@ fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one()
         group.wait_said("n1", &["status"], " unavailable ")?;
         group.wait_said("n1", &["status"], "can't renew the claim")?;
         group.wait_said("n1", &["doctor"], "the claim in the store is not renewed")?;
+        wait_until("the store as the only finding", SOON, || {
+            let said = group.trine("n1", &["doctor"]).unwrap_or_else(|error| error.to_string());
+            assert!(!said.contains("notice nothing") && !said.contains("can't start"), "{said}");
+            Ok(group.log("n1").contains("the backups need attention"))
+        })?;
         ensure!(!group.serves("n1"), "it serves without a store");
         fs::rename(&away, &objects)?;
         writer.wait_acked(50)?;
@@ -347,8 +352,95 @@ fn a_start_that_would_lose_data_is_refused_and_a_late_piece_does_not_count() {
     });
 }
 
+/// Objects are deleted just before each of two planned replacements.
+fn lose_objects_then_hand_over(group: &mut SoloGroup) -> Result<()> {
+    let mut instance = group.start("n1")?;
+    group.wait_serving("n1")?;
+    let dsn = group.writers("n1")?;
+    group.writer(&dsn)?.stop()?;
+    let ids = group.ids(&dsn)?;
+    for (next, lost) in [("n2", &["/pack-"][..]), ("n3", &["/log/", "/epochs/", "/secrets/", "/store.json"])]
+    {
+        lost.iter().try_for_each(|part| group.store.delete(part))?;
+        group.stop(&mut instance)?;
+        instance = group.start(next)?;
+        group.wait_event(next, "no commit is lost")?;
+        ensure!(group.ids(&dsn)? == ids, "the loss of {lost:?} has changed the rows");
+    }
+    group.trine("n3", &["backup", "list"])?;
+    group.stop(&mut instance)
+}
+
+#[test]
+fn postgres_repairs_its_store_before_a_clean_stop() {
+    solo_scenario("solo-repair", Options::network(), lose_objects_then_hand_over);
+}
+
+#[test]
+fn a_bound_key_never_starts_an_empty_database() {
+    solo_scenario("solo-bound", Options::network().volume("redis"), |group| {
+        let (key, objects) = (group.store.key_file(), group.store.objects());
+        let init = |name: &str, code: i32| {
+            let mut command = group.machines.command();
+            command.args(["store", "init", "--store", &group.store.url, "--cluster", name, "--key-file"]);
+            let output = command.arg(&key).output()?;
+            ensure!(output.status.code() == Some(code), "{name}: {output:?}");
+            Ok(())
+        };
+        let refuses = |name: &str, words: &str| {
+            let status = group.wait_ended(&mut group.start_with("n2", &["--cluster", name])?)?;
+            let said = group.log("n2");
+            ensure!(status.code() == Some(3) && said.lines().last().is_some_and(|line| line.contains(words)));
+            Ok(())
+        };
+        let serves = |node: &str, origin: &str| {
+            let mut instance = group.start_with(node, &["--cluster", "shop"])?;
+            group.wait_event(node, origin)?;
+            group.trine(node, &["sql", "--", "ping"])?;
+            group.stop(&mut instance)?;
+            refuses("main", "check --cluster")?;
+            fs::rename(&objects, objects.with_extension("away"))?;
+            fs::create_dir(&objects)?;
+            refuses("shop", "mount the store")?;
+            init("shop", 3)?;
+            // This fails unless the mount point is still empty.
+            anyhow::Ok(fs::rename(objects.with_extension("away"), &objects)?)
+        };
+        init("shop", 3)?;
+        fs::remove_file(&key)?;
+        init("../shop", 2)?;
+        init("shop", 0)?;
+        init("shop", 0)?;
+        serves("n1", "created a new database")?;
+
+        // The key of an existing group has no binding.
+        let unbound = fs::read_to_string(&key)?.replace("# bound", "#");
+        fs::rename(&key, key.with_extension("away"))?;
+        init("shop", 3)?;
+        fs::rename(key.with_extension("away"), &key)?;
+        fs::write(&key, unbound)?;
+        init("typo", 3)?;
+        init("shop", 0)?;
+        namespace::run(group.machines.command().args(["store", "rotate-key"]).arg(&key))?;
+        serves("n3", "no commit is lost")?;
+        ["/claims/", "/bases/"].iter().try_for_each(|part| group.store.delete(part))?;
+        refuses("shop", "can't restore any state")
+    });
+}
+
 mod soak {
     use super::*;
+
+    #[test]
+    fn mysql_repairs_its_store_before_a_clean_stop() {
+        let options = Options::network().with(TestDatabase::Mysql);
+        solo_scenario("solo-repair-my", options, lose_objects_then_hand_over);
+    }
+
+    #[test]
+    fn a_volume_repairs_its_store_before_a_clean_stop() {
+        solo_scenario("solo-repair-vol", Options::network().volume("redis"), lose_objects_then_hand_over);
+    }
 
     #[test]
     fn mysql_is_destroyed_then_handed_over() {

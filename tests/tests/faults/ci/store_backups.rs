@@ -1,6 +1,6 @@
-//! Base backups of PostgreSQL that meet a switchover, or a damaged page.
+//! Base backups that meet a switchover, a damaged page, or a store that loses objects.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::scenario::wait_event;
-use trine_tests::store::{TestStore, wait_restorable};
+use trine_tests::store::{TestStore, damage_and_wait, wait_restorable};
 use trine_tests::{Cluster, Options, process, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -53,7 +53,34 @@ fn a_damaged_page_is_an_alarm_and_restores_avoid_its_backup() -> Result<()> {
     cluster.wait_healthy().map(drop)
 }
 
+#[test]
+fn a_failed_verify_and_a_lost_piece_raise_the_alarm_and_are_repaired() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("lost")?;
+    let cluster = Cluster::up("store-lost", &store.options(Options::local()))?;
+    cluster.sql(&cluster.primary()?, "app")?.value("create table t as select generate_series(1, 1000)")?;
+    let damage = || {
+        File::options().write(true).open(&store.objects_with("/pack-")?[0])?.write_all_at(b"damage", 99)?;
+        ensure!(!store.trine(&cluster, &["backup", "verify"])?.status.success());
+        // The next backup of a standby would begin in the WAL file of this piece.
+        Ok(fs::remove_file(store.objects_with("/log/")?.pop().context("no piece")?)?)
+    };
+    damage_and_wait(&cluster, damage).with_context(|| cluster.describe())?;
+    ensure!(backups(&store, &cluster)?[0]["has_log"] == false);
+    ensure!(store.restored_value(&cluster, "latest", "select count(*) from t")? == "1000");
+
+    fs::rename(store.objects(), store.objects().with_extension("away"))?;
+    fs::create_dir_all(store.objects())?;
+    let check = cluster.command().args(["store", "check", "--config"]).arg(cluster.config("n1")).output()?;
+    ensure!(!check.status.success(), "a bare mount point passes the check");
+    Ok(())
+}
+
 mod soak {
+    use trine_tests::torture::engine::TestedEngine;
+    use trine_tests::torture::restores::Restores;
+    use trine_tests::torture::run::{RunLimits, run};
+
     use super::*;
 
     #[test]
@@ -94,5 +121,32 @@ mod soak {
         store.json(&cluster, &["backup", "verify"])?;
         ensure!(store.restored_value(&cluster, "name:resumed", "table later")? == "after the switchover");
         Ok(())
+    }
+
+    /// The end of a torture, when the database is idle.
+    fn delete_each_kind_of_object(engine: TestedEngine) -> Result<()> {
+        let _lock = lock_machine()?;
+        let store = &TestStore::create("deleted")?;
+        let restores = Restores { store, count: 0, epoch_ends: Some(0), has_faults: true };
+        let cluster = Cluster::up("store-deleted", &restores.options(engine.options()?))?;
+        let limits = RunLimits { faults: Some(0), time: None, restores: Some(restores) };
+        let record = run(&cluster, engine, 1, limits, |line| println!("{line}"));
+        ensure!(record.wrong.is_empty(), "{:?}\n{}", record.wrong, cluster.describe());
+        Ok(())
+    }
+
+    #[test]
+    fn postgres_repairs_each_deleted_object() -> Result<()> {
+        delete_each_kind_of_object(TestedEngine::Postgres)
+    }
+
+    #[test]
+    fn mariadb_repairs_each_deleted_object() -> Result<()> {
+        delete_each_kind_of_object(TestedEngine::Mariadb)
+    }
+
+    #[test]
+    fn a_volume_repairs_each_deleted_object() -> Result<()> {
+        delete_each_kind_of_object(TestedEngine::Redis)
     }
 }
