@@ -160,9 +160,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         }
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
         "store/checkpoint" => {
-            if let Some(source) = &node.store.source {
-                source.checkpoint().await.map_err(|e| CallRefused::Failed(e.chain()))?;
-            }
+            crate::store::move_log_on(node).await.map_err(|e| CallRefused::Failed(e.chain()))?;
             response_body(&())
         }
         "store/ship-now" => {
