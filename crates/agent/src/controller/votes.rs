@@ -32,7 +32,7 @@ pub(crate) fn vote_problems(node: &Node) -> Vec<(NodeName, String)> {
         );
         all.push((name.clone(), text));
     }
-    for name in state.voters().filter(|name| !node.config.member(name).is_some_and(|m| m.voter)) {
+    for name in state.next_voters().filter(|name| !node.config.member(name).is_some_and(|m| m.voter)) {
         let text =
             format!("{name} is a voter, but not in trine.toml: put it back into [[members]] as a voter");
         all.push((name.clone(), text));
@@ -43,7 +43,7 @@ pub(crate) fn vote_problems(node: &Node) -> Vec<(NodeName, String)> {
 /// Whether the voters of consensus are exactly the members that have a vote.
 pub(crate) fn are_votes_settled(node: &Node) -> bool {
     let consensus = node.consensus.status();
-    !consensus.changing && consensus.voters.iter().eq(node.state().voters())
+    !consensus.changing && consensus.voters.iter().eq(node.state().next_voters())
 }
 
 /// Removes one stranger from consensus, if this node is the primary.

@@ -175,7 +175,13 @@ impl Consensus for FakeConsensus {
             leader: self.leader.borrow().clone(),
             logged: 0,
             applied: 0,
-            voters: self.state.borrow().voters().chain(&*self.strangers.lock().unwrap()).cloned().collect(),
+            voters: self
+                .state
+                .borrow()
+                .next_voters()
+                .chain(&*self.strangers.lock().unwrap())
+                .cloned()
+                .collect(),
             learners: BTreeSet::new(),
             changing: false,
         }
