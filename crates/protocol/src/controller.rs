@@ -10,6 +10,7 @@ use crate::proposals::{begin_epoch, first_seen, raise_alarm};
 use crate::report::{CopyState, DatabaseState, NodeReport, Repair, is_streaming};
 use crate::stall::StallDetector;
 use crate::state::{ClusterState, EpochState, Leadership};
+use crate::survivor::end_exceptions;
 use crate::{Epoch, Moment, NodeName};
 
 /// The age from which a report no longer counts. Five polls of 100 ms.
@@ -162,7 +163,16 @@ impl Controller {
                 if awaited && now.since(safe_since) < ELECTION_DELAY {
                     return Vec::new();
                 }
-                vec![Change::Elect { epoch: state.epoch, primary, rule, caretaker, position, evidence }]
+                let mut changes = Vec::from_iter(state.mark_survivor(&rule));
+                changes.push(Change::Elect {
+                    epoch: state.epoch,
+                    primary,
+                    rule,
+                    caretaker,
+                    position,
+                    evidence,
+                });
+                changes
             }
             ElectionResult::Wait(missing) => {
                 if now.since(since) < NO_PRIMARY_ALARM_AFTER {
@@ -205,6 +215,7 @@ impl Controller {
             changes.push(Change::ClearAlarm { alarm: NO_PRIMARY.to_owned() });
         }
         changes.extend(self.not_open_alarm(state, led, now));
+        changes.extend(end_exceptions(state, led));
         changes.extend(new_level(state, led, fresh, self.group.as_ref()));
         let eligible = self.eligible(state, led, fresh, now);
         if led.successor.is_none() {
@@ -383,7 +394,7 @@ fn sync_rule(
     // pending change is to replace count too: that change may wait for a standby that never comes back.
     let mut named = std::iter::once(&led.rule).chain(&led.pending).flat_map(|r| &r.standbys);
     let someone_rewinds = named.any(|n| fresh.get(n).is_some_and(|r| waits_for_rewind(r)));
-    let pointless = short && state.settings.durability == Durability::Strict && !someone_rewinds;
+    let pointless = short && state.durability() == Durability::Strict && !someone_rewinds;
     // The rule does not change either while the primary is not known to run: a new rule would restrict the
     // next election and help nobody.
     let leads = |r: &&&NodeReport| r.database == DatabaseState::Primary { epoch: state.epoch };
@@ -398,8 +409,9 @@ fn sync_rule(
         changes.push(Change::ChangeRule { epoch: state.epoch, rule, because });
     }
     match (short, state.alarms.contains_key(TOO_FEW_STANDBYS)) {
-        (true, false) if led.opened => {
-            let text = match state.settings.durability {
+        // A last survivor has alarms of its own.
+        (true, false) if led.opened && !state.opens_alone() => {
+            let text = match state.durability() {
                 Durability::Strict => {
                     "too few standbys: commits wait until enough standbys are back (durability = strict)"
                 }

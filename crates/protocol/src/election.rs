@@ -169,7 +169,7 @@ pub(crate) fn elect_without(
 /// primary stays visible.
 #[must_use]
 pub fn rule_for(state: &ClusterState, primary: NodeName, standbys: BTreeSet<NodeName>) -> SyncRule {
-    let acks = match state.settings.durability {
+    let acks = match state.durability() {
         Durability::Strict => state.settings.acks,
         Durability::Available => state.settings.acks.min(standbys.len()),
     };

@@ -125,7 +125,7 @@ pub fn sync_setting(state: &ClusterState, rule: &SyncRule) -> SyncSetting {
     if !rule.standbys.is_empty() {
         return SyncSetting::Any { acks: rule.acks, standbys: rule.standbys.clone() };
     }
-    match state.settings.durability {
+    match state.durability() {
         Durability::Available => SyncSetting::Alone,
         Durability::Strict if state.settings.acks == 0 => SyncSetting::Alone,
         Durability::Strict => SyncSetting::Wait,
@@ -152,13 +152,18 @@ fn repair(state: &ClusterState, me: &NodeName, condition: Condition) -> Option<R
         // the rebuild.
         return Some(Repair::Rebuild);
     }
+    let named = state.rules_in_force().iter().any(|r| r.nodes().any(|n| n == me));
+    if condition.data == CopyState::Incomplete && condition.needs == Some(Repair::Rewind) && !named {
+        // The rewind under way has made the copy incomplete, and any other goal would end it. A node whose
+        // rewind was interrupted says that it needs a rebuild.
+        return Some(Repair::Rewind);
+    }
     if state.paused.is_some() {
         return None;
     }
     if condition.data == CopyState::Incomplete {
         return Some(Repair::Rebuild);
     }
-    let named = state.rules_in_force().iter().any(|r| r.nodes().any(|n| n == me));
     match condition.needs? {
         Repair::Rewind if condition.atomic_rewind && state.guarded_until.is_some() => Some(Repair::Rewind),
         Repair::Rewind if named => {

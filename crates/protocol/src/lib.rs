@@ -17,6 +17,7 @@ mod proposals;
 mod report;
 mod stall;
 mod state;
+mod survivor;
 mod sync;
 mod time;
 mod trouble;

@@ -209,7 +209,8 @@ impl ModelCluster {
         } else if !barrier {
         } else if setting == Setting::Wait {
             // No standby can acknowledge a commit any more, and the primary has all acknowledged commits.
-            self.propose_progress(s, i, epoch, rule, opens_at_once);
+            let opens = opens_at_once || s.view(i).opens_alone();
+            self.propose_progress(s, i, epoch, rule, opens);
         } else if opens_at_once {
             self.propose_progress(s, i, epoch, rule, true);
         } else if let Some(place) = db.barrier {
@@ -328,6 +329,10 @@ impl ModelCluster {
         let node = &mut s.nodes[i];
         let Some(agent) = &mut node.agent else { return };
         let Some(begun) = agent.repair_task.filter(|w| w.repair == repair_task.repair) else {
+            if repair_task.repair == Repair::Rewind && node.copy != CopyState::Complete {
+                agent.needs = Some(Repair::Rebuild);
+                return;
+            }
             agent.repair_task = Some(repair_task);
             if repair_task.repair == Repair::Rewind {
                 // A rewind works in place: until it is complete, the copy does not count.

@@ -97,6 +97,11 @@ impl ModelCluster {
     fn commit(&self, s: &mut State, by: usize, change: Change) -> bool {
         let before = s.latest();
         let mut state = before.clone();
+        if let Change::Elect { rule, .. } = &change
+            && let Some(mark) = state.mark_survivor(rule)
+        {
+            state.apply(&Command::new(self.names[by].clone(), 0, mark));
+        }
         let begins = matches!(change, Change::BeginEpoch { .. });
         let changes_rule = matches!(change, Change::ChangeRule { .. });
         let lossy = match &change {

@@ -33,7 +33,7 @@ impl ClusterState {
         if let Some((number, _)) = &self.request
             && !matches!(request, OperatorRequest::Failover { .. })
         {
-            return Err(format!("request {number} has not ended yet"));
+            return Err(format!("request {number} has not ended yet: wait, or run `trine cancel`"));
         }
         self.check_possible(request)?;
         self.requests += 1;

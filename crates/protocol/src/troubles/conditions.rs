@@ -127,7 +127,7 @@ fn controller_alarm(state: &ClusterState, name: &str, text: &str) -> PresentTrou
         NO_PRIMARY => (TroubleSeverity::Critical, NO_PRIMARY_FOR),
         NOT_OPEN => (TroubleSeverity::Critical, COMMITS_WAIT_FOR),
         // Commits do not wait, but only the primary has the latest ones.
-        TOO_FEW_STANDBYS if state.settings.durability == Durability::Available => {
+        TOO_FEW_STANDBYS if state.durability() == Durability::Available => {
             (TroubleSeverity::Warning, MISSING_FOR)
         }
         TOO_FEW_STANDBYS => (TroubleSeverity::Critical, COMMITS_WAIT_FOR),

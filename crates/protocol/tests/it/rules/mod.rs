@@ -7,4 +7,5 @@ mod epochs;
 mod levels;
 mod log_resets;
 mod standbys;
+mod survivors;
 mod troubles;

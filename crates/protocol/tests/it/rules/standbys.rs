@@ -8,7 +8,8 @@ use trine_protocol::{
 };
 
 use super::common::{
-    apply, apply_ok, at, begin_epoch, elect_primary, name, names, open_cluster, reports, rule, step,
+    apply, apply_ok, at, begin_epoch, change_rule, elect_primary, name, names, open_cluster, reports, rule,
+    step,
 };
 
 #[test]
@@ -210,4 +211,22 @@ fn a_rebuild_of_a_node_that_is_not_heard_ends_and_frees_the_way() {
     let told = state.request_log.back().unwrap().outcome.clone();
     assert!(told.unwrap().is_err_and(|why| why.contains("n3") && why.contains("reported")));
     assert!(matches!(switchover(&mut state), ApplyOutcome::Applied(2)));
+}
+
+#[test]
+fn a_rewind_under_way_is_not_replaced_by_a_rebuild() {
+    let mut state = open_cluster();
+    let epoch = state.epoch;
+    let repair = |state: &ClusterState, needs| {
+        let condition =
+            Condition { promised: epoch, data: CopyState::Incomplete, needs, atomic_rewind: false };
+        let Goal::Follow { repair, .. } = goal(state, &name(3), condition) else { panic!("it must follow") };
+        repair.unwrap()
+    };
+    assert_eq!(repair(&state, Some(Repair::Rewind)), Repair::Rebuild, "a rule names the node");
+    let change = change_rule(&state, rule(1, &[2]));
+    apply_ok(&mut state, change);
+    apply_ok(&mut state, Change::RuleRuns { epoch, rule: rule(1, &[2]), number: 1 });
+    assert_eq!(repair(&state, Some(Repair::Rewind)), Repair::Rewind);
+    assert_eq!(repair(&state, None), Repair::Rebuild, "the agent has restarted");
 }

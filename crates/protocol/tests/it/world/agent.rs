@@ -249,7 +249,8 @@ impl World {
         } else if !barrier {
         } else if *sync == SyncSetting::Wait {
             // No standby can acknowledge a commit any more, and the primary has all acknowledged commits.
-            self.propose_progress(i, epoch, rule, open_at_once);
+            let opens = open_at_once || self.view(i).is_some_and(|state| state.opens_alone());
+            self.propose_progress(i, epoch, rule, opens);
         } else if open_at_once {
             self.propose_progress(i, epoch, rule, true);
         } else if db.barrier.as_ref().is_none_or(|(r, _)| !keep_barrier && r != rule) {
@@ -392,6 +393,10 @@ impl World {
         let begun = self.agent(i).repair_task.filter(|w| w.repair == task.repair);
         let Some(begun) = begun else {
             let node = &mut self.nodes[i];
+            if task.repair == Repair::Rewind && node.copy != CopyState::Complete {
+                node.agent.as_mut().unwrap().needs = Some(Repair::Rebuild);
+                return;
+            }
             node.agent.as_mut().unwrap().repair_task = Some(task);
             if task.repair == Repair::Rewind {
                 // A rewind works in place: until it is complete, the copy does not count.
