@@ -52,6 +52,7 @@ impl Endpoint {
         });
         let hold_timeout = if kind == EndpointKind::Instance { Duration::ZERO } else { limits.hold_timeout };
         let shared = EndpointContext {
+            login_queues: LoginQueues::new(limits.max_logins_per_address),
             kind,
             wire,
             limits: EndpointLimits { hold_timeout, ..limits },
@@ -64,7 +65,6 @@ impl Endpoint {
             stop: StopSignal::default(),
             starting: PendingConnections::default(),
             logins: PendingConnections::default(),
-            login_queues: LoginQueues::default(),
             loads: KeyedCounter::default(),
             clients: KeyedCounter::default(),
             proxy_error_log: RateLimitedLog::new(Duration::from_secs(10)),

@@ -167,11 +167,10 @@ impl WaitingClient<'_> {
     /// A client that waits for a route has no turn, so any number of clients can wait for a failover.
     async fn wait_for_turn(&mut self) -> Result<Option<LoginTurn>, HoldError> {
         let shared = self.shared;
-        let queue = shared.login_queues.of(self.from, shared.limits.max_logins_per_address);
         let pending = shared.add_login(self.from);
         let mut routes = self.routes.clone();
         let (began, left) = (Instant::now(), *self.turn_wait_left);
-        let entered = queue.enter(shared.limits.login_eviction_age());
+        let entered = shared.login_queues.enter(self.from, shared.limits.login_eviction_age());
         let outcome = tokio::select! {
             biased;
             () = shared.stop.wait() => Err(HoldError::Stopped),

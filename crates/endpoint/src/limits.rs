@@ -21,7 +21,8 @@ pub struct EndpointLimits {
     /// because such a client may be silent for a long time.
     pub login_timeout: Duration,
     /// The maximum number of clients of one address that log in at a time. Further clients wait for their
-    /// turn, for at most [`Self::login_timeout`]. In an unknown protocol there is no limit.
+    /// turn, for at most [`Self::login_timeout`]. All addresses together have twice as many turns. In an
+    /// unknown protocol there is no limit.
     pub max_logins_per_address: usize,
     /// How long one attempt to reach a database may take. Then the endpoint tries the next target, or the
     /// newest route.

@@ -1,7 +1,8 @@
-//! Limits the number of logins that one address has under way.
+//! Limits the number of logins that are under way.
 //!
 //! Each login takes one of the database's connections before the client has shown a password. Without a
-//! limit, one machine could take all of them.
+//! limit, a few machines could take all of them. Each address has one turn of its own, so it need not queue
+//! behind other addresses. All addresses share the further turns.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,32 +16,12 @@ use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use trine_platform::{PendingConnection, PendingConnections, network_of};
 
-/// The clients of one address that wait or log in.
-#[derive(Debug)]
-pub(crate) struct LoginQueue {
-    network: IpAddr,
-    permits: Arc<Semaphore>,
-    holders: PendingConnections,
-}
-
-impl LoginQueue {
-    /// Waits for a turn. Meanwhile it evicts the oldest login, if that has lasted for `eviction_age`.
-    pub(crate) async fn enter(self: Arc<Self>, eviction_age: Duration) -> Result<LoginTurn, AcquireError> {
-        let mut acquire = std::pin::pin!(Arc::clone(&self.permits).acquire_owned());
-        loop {
-            if let Ok(permit) = timeout(eviction_age / 50, &mut acquire).await {
-                return Ok(LoginTurn { holder: None, _permit: permit?, queue: self });
-            }
-            self.holders.evict(eviction_age);
-        }
-    }
-}
-
 /// A client's turn to log in. Dropping it lets the next client in.
 pub(crate) struct LoginTurn {
     holder: Option<(PendingConnection, Pin<Box<WaitForCancellationFutureOwned>>)>,
-    _permit: OwnedSemaphorePermit,
-    queue: Arc<LoginQueue>,
+    _permits: [OwnedSemaphorePermit; 2],
+    network: IpAddr,
+    holders: PendingConnections,
 }
 
 impl LoginTurn {
@@ -48,7 +29,7 @@ impl LoginTurn {
     /// does not include the time to reach a database.
     pub(crate) fn poll_evicted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let (_, evicted) = self.holder.get_or_insert_with(|| {
-            let holder = self.queue.holders.add(self.queue.network, usize::MAX);
+            let holder = self.holders.add(self.network, usize::MAX);
             let evicted = Box::pin(holder.evicted());
             (holder, evicted)
         });
@@ -56,21 +37,54 @@ impl LoginTurn {
     }
 }
 
-/// One queue for each address that has clients which wait or log in.
-#[derive(Debug, Default)]
-pub(crate) struct LoginQueues(Mutex<BTreeMap<IpAddr, Weak<LoginQueue>>>);
+/// The clients of an endpoint that wait or log in.
+#[derive(Debug)]
+pub(crate) struct LoginQueues {
+    own: Mutex<BTreeMap<IpAddr, Weak<Semaphore>>>,
+    shared: Arc<Semaphore>,
+    all: Arc<Semaphore>,
+    holders: PendingConnections,
+}
 
 impl LoginQueues {
-    /// The queue of an address. A client holds one of its `limit` permits while it logs in.
-    pub(crate) fn of(&self, address: IpAddr, limit: usize) -> Arc<LoginQueue> {
-        let network = network_of(address);
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        queues.get(&network).and_then(Weak::upgrade).unwrap_or_else(|| {
-            queues.retain(|_, queue| queue.strong_count() > 0);
-            let permits = Arc::new(Semaphore::new(limit));
-            let queue = Arc::new(LoginQueue { network, permits, holders: PendingConnections::default() });
-            queues.insert(network, Arc::downgrade(&queue));
-            queue
+    /// One address has at most `limit` turns, and all addresses together twice as many.
+    pub(crate) fn new(limit: usize) -> Self {
+        let turns = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        let (shared, all) = (turns(limit.saturating_sub(1)), turns(limit.saturating_mul(2)));
+        Self { own: Mutex::default(), shared, all, holders: PendingConnections::default() }
+    }
+
+    /// Waits for a turn. Meanwhile it evicts logins that have lasted for `eviction_age`.
+    pub(crate) async fn enter(
+        &self,
+        from: IpAddr,
+        eviction_age: Duration,
+    ) -> Result<LoginTurn, AcquireError> {
+        let network = network_of(from);
+        let mut acquire = std::pin::pin!(async {
+            let first = tokio::select! {
+                biased;
+                own = self.own_turn(network).acquire_owned() => own?,
+                shared = Arc::clone(&self.shared).acquire_owned() => shared?,
+            };
+            Ok::<_, AcquireError>([first, Arc::clone(&self.all).acquire_owned().await?])
+        });
+        loop {
+            if let Ok(permits) = timeout(eviction_age / 50, &mut acquire).await {
+                let holders = self.holders.clone();
+                return Ok(LoginTurn { holder: None, _permits: permits?, network, holders });
+            }
+            self.holders.evict(eviction_age);
+        }
+    }
+
+    fn own_turn(&self, network: IpAddr) -> Arc<Semaphore> {
+        let mut turns = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.get(&network).and_then(Weak::upgrade).unwrap_or_else(|| {
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = Arc::new(Semaphore::new(1));
+            turns.insert(network, Arc::downgrade(&turn));
+            turn
         })
     }
 }
@@ -80,12 +94,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_address_has_its_own_queue_while_it_needs_one() {
-        let queues = LoginQueues::default();
-        let of = |last| queues.of(IpAddr::from([10, 0, 0, last]), 1);
-        let _first = of(1).enter(Duration::from_secs(5)).await.unwrap();
-        let free = [1, 2, 3].map(|last| of(last).permits.available_permits());
-        assert_eq!(free, [0, 1, 1]);
-        assert_eq!(queues.0.lock().unwrap().len(), 2);
+    async fn many_addresses_take_few_turns_and_leave_one_for_the_next() {
+        let (queues, mut turns) = (LoginQueues::new(16), Vec::new());
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        for (addresses, all) in [(0..1, 16), (1..10, 25), (10..11, 26), (11..99, 32)] {
+            for last in addresses.flat_map(|last| [last; 20]) {
+                let enter = queues.enter(IpAddr::from([10, 0, 0, last]), Duration::from_secs(5));
+                if let Poll::Ready(turn) = std::pin::pin!(tokio::task::unconstrained(enter)).poll(&mut cx) {
+                    turns.push(turn.unwrap());
+                }
+            }
+            assert_eq!(turns.len(), all);
+        }
     }
 }
