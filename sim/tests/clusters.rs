@@ -51,6 +51,19 @@ fn an_atomic_rewind_lets_the_epoch_open() {
     }
 }
 
+/// Commits wait in vain, somebody cancels their waits, and the primary is lost.
+#[test]
+fn answers_after_a_cancelled_wait_are_noticed() {
+    let steps = [
+        step(500, 3000, Fault::ReplicationCut(TargetNode::Node(0))),
+        step(800, 1, Fault::WaitsCancelled),
+        step(1200, 4000, Fault::PowerOff(TargetNode::Node(0))),
+    ];
+    for product in [Product::Postgres, Product::MariaDb] {
+        assert_noticed(product, InjectedBug::AnswersAtOnce, &steps);
+    }
+}
+
 /// The lease is a second.
 #[test]
 fn a_single_node_opens_without_waiting_for_a_lease() {

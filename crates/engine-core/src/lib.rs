@@ -229,6 +229,22 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError>;
 
+    /// Checks that the disk has room for a new copy beside the existing one. Changes nothing.
+    ///
+    /// # Errors
+    /// [`EngineError::DiskFull`] says how much is missing.
+    async fn check_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Removes what a rebuild has left that will not go on.
+    ///
+    /// # Errors
+    /// The files can't be removed.
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Removes the existing copy if the disk has no room for a new copy beside it. Returns true if the copy
     /// was removed. Only for a standby whose copy is not needed: no sync rule in force names the node.
     ///
@@ -288,6 +304,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`EngineError::BarrierCancelled`] when somebody cancelled the wait: nothing is proven then.
     async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError>;
+
+    /// On a primary whose commits would wait for ever: lets writes fail at once, where the database can. This
+    /// lasts until a barrier has passed under another setting. No promise depends on it.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or an error of the database.
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// On a primary: asks the standbys to report their progress now, because clients wait for it. A later
     /// inspection has the answers. Does nothing where the standbys report each change by themselves.
@@ -410,7 +435,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         None
     }
 
-    /// Opens a client connection to the database on this node, for the endpoints.
+    /// Opens a client connection to the database on this node, for the endpoints. No answer on it shows a
+    /// commit whose wait was cut short before the sync rule has it: see [`common::answer_gate`].
     ///
     /// # Errors
     /// The database accepts no connection now.

@@ -172,6 +172,22 @@ impl Engine for MysqlEngine {
         )))
     }
 
+    async fn check_room(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.check_room().await }).await
+    }
+
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.discard_new_copy().await }).await
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.make_room().await }).await
+    }
+
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.refuse_writes().await.map(drop) }).await
+    }
+
     async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -283,7 +299,9 @@ impl Engine for MysqlEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
-        Ok(Box::new(UnixStream::connect(self.inner.paths.socket()).await?))
+        let stream = UnixStream::connect(self.inner.paths.socket()).await?;
+        let database = self.inner.database_pid().map_err(std::io::Error::other)?;
+        Ok(self.inner.gate.guard(database, Box::new(stream)))
     }
 
     async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::account::Account;
+use trine_engine_core::common::answer_gate::PrimaryGate;
 use trine_engine_core::common::barrier::Barriers;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::login_check::LoginCheck;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::recent_messages::RecentMessages;
 use trine_engine_core::common::replay_monitor::ReplayMonitor;
@@ -63,6 +65,8 @@ pub(super) struct Mysql {
     pub(super) measurements: MeasurementRunner<MeasuredProcess>,
     pub(super) commit_waits: MeasurementRunner<CommitWaits>,
     pub(super) barriers: Barriers,
+    pub(super) gate: PrimaryGate,
+    pub(super) logins: LoginCheck,
     /// The standbys that this node lets in while it is the primary.
     pub(super) standby_registry: StandbyRegistry,
     /// If commits wait although a standby has them: the end of the log, and since when this is seen.
@@ -103,6 +107,8 @@ pub(super) struct RunningState {
     pub(super) refuses: bool,
     /// The process of the database whose tables in memory the agent has read.
     pub(super) memory_tables_read: Option<u32>,
+    /// What people should hear once about this run of the database.
+    pub(super) notice: Option<String>,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
 }
@@ -135,6 +141,8 @@ impl Mysql {
             measurements: MeasurementRunner::default(),
             commit_waits: MeasurementRunner::default(),
             barriers: Barriers::default(),
+            gate: PrimaryGate::default(),
+            logins: LoginCheck::default(),
             standby_registry: StandbyRegistry::default(),
             unacknowledged_since: Mutex::default(),
             foreign_acks: Mutex::default(),

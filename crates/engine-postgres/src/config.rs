@@ -227,6 +227,9 @@ pub(super) struct LiveSettings {
     /// Whether commits may pass without waiting: an earlier rule allowed this, and it is not yet known to
     /// have ended.
     pub(super) passing: bool,
+    /// Whether transactions are read-only by default.
+    #[serde(default)]
+    pub(super) read_only: bool,
 }
 
 /// The connection of a standby to its primary.
@@ -243,7 +246,7 @@ pub(super) struct UpstreamConnection {
 /// The settings with which a database starts: it is sealed.
 impl Default for LiveSettings {
     fn default() -> Self {
-        Self { link: None, sync: SyncSetting::Wait, settled: true, passing: false }
+        Self { link: None, sync: SyncSetting::Wait, settled: true, passing: false, read_only: false }
     }
 }
 
@@ -281,6 +284,9 @@ impl LiveSettings {
         let memo = serde_json::to_string(self).unwrap_or_default();
         let mut text = format!("# {memo}\n");
         write_setting(&mut text, "synchronous_standby_names", &sync_names(&self.sync, suffix));
+        if self.read_only {
+            write_setting(&mut text, "default_transaction_read_only", "on");
+        }
         match &self.link {
             Some(UpstreamConnection { upstream, name, folder }) => {
                 let conninfo = conninfo(name, upstream, &paths.sockets.join(folder), None);

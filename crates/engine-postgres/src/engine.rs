@@ -9,8 +9,10 @@ use async_trait::async_trait;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_engine_core::common::account::Account;
+use trine_engine_core::common::answer_gate::PrimaryGate;
 use trine_engine_core::common::barrier::Barriers;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::login_check::LoginCheck;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::replay_monitor::ReplayMonitor;
 use trine_engine_core::common::threads::Threads;
@@ -83,6 +85,9 @@ impl PostgresEngine {
             measurements: MeasurementRunner::default(),
             commit_probe: CommitProbe::default(),
             barriers: Barriers::default(),
+            gate: PrimaryGate::default(),
+            logins: LoginCheck::default(),
+            subscription_lock: AsyncMutex::default(),
             archive_lock: AsyncMutex::default(),
             archive_run: AtomicU64::new(0),
             archived_epoch: AtomicU64::new(0),
@@ -231,6 +236,26 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { Postgres::rejoin(&this, &upstream, &history, &progress).await }).await
     }
 
+    async fn check_room(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.check_room().await }).await
+    }
+
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.discard_new_copy().await }).await
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.make_room().await }).await
+    }
+
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.refuse_writes().await }).await
+    }
+
     async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -321,7 +346,9 @@ impl Engine for PostgresEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
-        Ok(Box::new(UnixStream::connect(self.client_socket()).await?))
+        let stream = UnixStream::connect(self.client_socket()).await?;
+        let database = self.inner.database_pid().map_err(std::io::Error::other)?;
+        Ok(self.inner.gate.guard(database, Box::new(stream)))
     }
 
     async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {

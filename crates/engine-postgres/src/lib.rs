@@ -31,8 +31,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::account::Account;
+use trine_engine_core::common::answer_gate::PrimaryGate;
 use trine_engine_core::common::barrier::Barriers;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::login_check::LoginCheck;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::recent_messages::RecentMessages;
 use trine_engine_core::common::replay_monitor::ReplayMonitor;
@@ -129,6 +131,10 @@ struct Postgres {
     measurements: MeasurementRunner<observe::measure::MeasureSession>,
     commit_probe: CommitProbe,
     barriers: Barriers,
+    gate: PrimaryGate,
+    logins: LoginCheck,
+    /// Locked while subscriptions are corrected.
+    subscription_lock: AsyncMutex<()>,
     /// Locked while the user's archive is being completed. `archive_run` counts how often this was begun.
     archive_lock: AsyncMutex<()>,
     archive_run: AtomicU64,

@@ -197,6 +197,15 @@ impl Engine for VolumeEngine {
         self.run(|this| async move { this.rejoin(&upstream, &history).await }).await
     }
 
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        self.run(|this| async move {
+            let _one = this.copy_lock.lock().await;
+            let _lock = this.operation_lock.lock().await;
+            this.paths.finish()
+        })
+        .await
+    }
+
     async fn make_room(&self) -> Result<bool, EngineError> {
         self.run(|this| async move { this.make_room().await }).await
     }

@@ -52,6 +52,8 @@ pub(super) struct Database {
     /// The number of records that are visible because somebody has cancelled a wait. PostgreSQL can't undo
     /// such a commit.
     pub(super) cancelled: usize,
+    /// How far the database has left a trace of this. A foreign receiver or a reset of the log leaves none.
+    pub(super) traced: usize,
     pub(super) receiver: Option<Receiver>,
     /// When the guard kills the database, by the machine's clock.
     pub(super) guard_deadline: Option<u64>,
@@ -98,6 +100,7 @@ impl Database {
             confirmed: BTreeMap::new(),
             released: 0,
             cancelled: 0,
+            traced: 0,
             receiver: None,
             guard_deadline: None,
             next_flush: 0,
@@ -130,6 +133,7 @@ impl Database {
         self.guard_deadline = None;
         self.role = Role::Standby;
         self.cancelled = 0;
+        self.traced = 0;
         self.released = 0;
         self.stopping = false;
         self.blocking_reader = false;
@@ -259,9 +263,9 @@ impl Database {
         }
     }
 
-    /// Returns `true` if readers see records that the standbys may not have.
+    /// Returns `true` if readers see records that the standbys may not have, and no trace tells of it.
     pub(super) fn shows_unreplicated(&self) -> bool {
-        self.role == Role::Primary && self.cancelled > self.released.max(self.base)
+        self.role == Role::Primary && self.cancelled > self.released.max(self.base).max(self.traced)
     }
 
     /// Returns the length of the list and its last value.

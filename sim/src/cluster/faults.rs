@@ -87,8 +87,9 @@ impl Simulation<'_> {
             // In MySQL the commits continue to wait.
             WaitsCancelled if self.plan.product == Product::MySql => {}
             WaitsCancelled => {
-                for machine in &mut lock(&self.world).machines {
+                for machine in lock(&self.world).machines.iter_mut().filter(|m| m.db.is_primary()) {
                     machine.db.cancelled = machine.db.log.len();
+                    machine.db.traced = machine.db.log.len();
                 }
             }
             WallClock(_, by) => lock(&self.world).machine(i).clock.set_wall(by),

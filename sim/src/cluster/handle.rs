@@ -7,10 +7,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_engine::{CopyId, CopyState, EngineError, Inspection, ProcessState, Role};
+use trine_engine_core::common::answer_gate::{AnswerGate, WaitWitness};
 use trine_platform::BoxStream;
 use trine_protocol::Moment;
 
 use super::database::Database;
+use super::entry::EntryKind;
+use super::plan::InjectedBug;
 use super::session;
 use super::world::{Shared, World, lock};
 
@@ -155,7 +158,7 @@ impl DatabaseHandle {
         let run_id = run_id.ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, far) = tokio::io::duplex(4096);
         tokio::spawn(session::serve(self.world.clone(), self.i, run_id, far));
-        Ok(Box::new(near))
+        Ok(AnswerGate::new(SimWitness { handle: self.clone(), run_id }).guard(Box::new(near)))
     }
 
     /// Checks that the database can start. Returns `false` if it runs already.
@@ -200,5 +203,32 @@ impl DatabaseHandle {
 
     pub(super) fn disk_full_error(&self) -> EngineError {
         EngineError::DiskFull { path: "data".into(), what: "copying".to_owned() }
+    }
+}
+
+/// The trace of cancelled waits in one run of a database.
+#[derive(Debug)]
+struct SimWitness {
+    handle: DatabaseHandle,
+    run_id: u64,
+}
+
+#[async_trait::async_trait]
+impl WaitWitness for SimWitness {
+    fn is_quiet(&self) -> bool {
+        self.handle.with(|w, i| {
+            let overlooks = w.bug == Some(InjectedBug::AnswersAtOnce);
+            let db = &w.machine(i).db;
+            overlooks || db.run_id == self.run_id && db.traced <= db.released
+        })
+    }
+
+    async fn settle(&self) -> Result<(), EngineError> {
+        let commit = |w: &mut World, i: usize| {
+            let epoch = w.machine(i).db.epoch;
+            Some(w.append(i, EntryKind::Barrier(epoch)))
+        };
+        let place = self.handle.wait(self.run_id, commit).await?;
+        self.handle.wait(self.run_id, |w, i| (w.machine(i).db.released >= place).then_some(())).await
     }
 }

@@ -112,6 +112,8 @@ pub struct Step {
 pub enum InjectedBug {
     /// Commits wait only for the primary's own disk.
     CommitsAlone,
+    /// Answers are not held after a cancelled wait.
+    AnswersAtOnce,
     /// A standby confirms records that it has received but not flushed.
     ConfirmsUnsynced,
     /// The last node continues to receive the log while it is a sealed standby.

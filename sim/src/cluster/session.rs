@@ -2,13 +2,13 @@
 //!
 //! | request | answer |
 //! |---|---|
-//! | `append V` | `done` once the sync rule is met |
+//! | `append V` | `done` once the sync rule is met, or the wait is cancelled |
 //! | `list` | `list LENGTH LAST`, of what readers see |
 //! | `write K V` | `done` |
 //! | `read K` | `value V` |
 //!
 //! `refused WHY` means that the request was certainly not carried out. `perhaps …` before the answer to a
-//! read means that somebody has cancelled a wait, so PostgreSQL may show data that the standbys do not have.
+//! read means that a wait has ended without a trace, so the database may show what no standby has.
 //! If a session ends without an answer, the result is unknown.
 
 use std::time::Duration;
@@ -76,11 +76,11 @@ async fn answer(world: &Shared, i: usize, run_id: u64, line: &str) -> Option<Str
             if db.run_id != run_id {
                 return None;
             }
-            if db.released >= place {
+            if db.released.max(db.traced) >= place {
                 return Some("done".to_owned());
             }
             if db.cancelled >= place {
-                // The wait of this commit was cancelled. The endpoint does not pass the answer on.
+                // Nothing is promised for a commit that a foreign receiver or a reset has released.
                 return None;
             }
         }

@@ -121,8 +121,11 @@ pub(crate) async fn kill(nodes: &[&LocalNode]) -> CliResult<usize> {
         if killed == 0 {
             killed = found.len();
         }
-        for (p, _) in &found {
-            p.signal(Signal::KILL);
+        // As in a power cut, no process sees another one end.
+        for signal in [Signal::STOP, Signal::KILL] {
+            for (p, _) in &found {
+                p.signal(signal);
+            }
         }
         if Instant::now() >= deadline {
             let pids: Vec<String> =

@@ -2,7 +2,9 @@
 
 pub mod account;
 pub mod adoption;
+pub mod answer_gate;
 pub mod barrier;
+pub mod copy_room;
 pub mod database_paths;
 pub mod fast_read;
 pub mod files;
@@ -10,6 +12,8 @@ pub mod identity_file;
 pub mod inspection_runner;
 pub mod kept_log;
 pub mod log_excerpt;
+pub mod log_watch;
+pub mod login_check;
 pub mod measurement_runner;
 pub mod password_hash;
 pub mod recent_messages;

@@ -16,7 +16,7 @@ pub(crate) fn signal_if(process: u32, signal: Signal, is_it: impl FnOnce(u32) ->
 }
 
 /// Kills every descendant of this process, and waits until none is left. `first` is the database's first
-/// process. It is killed first, because it must not see its children die and start new ones. Returns how
+/// process. It is frozen first, because it must not see its children die and start new ones. Returns how
 /// `first` ended.
 ///
 /// When the parent of a descendant dies, the descendant becomes a child of this process, which is its
@@ -49,8 +49,9 @@ pub(super) fn kill_and_free(first: Pid) {
 /// Sends SIGKILL to all descendants, without waiting.
 pub(super) fn kill_all(first: Pid) {
     let first = first.as_raw_nonzero().get().unsigned_abs();
-    // The process may have been reaped already, so that its number is free.
-    signal_if(first, Signal::KILL, is_descendant);
+    // The process may have been reaped already, so that its number is free. It dies after its children:
+    // those of PostgreSQL would notice its death, and take it for the end of their wait for the standbys.
+    signal_if(first, Signal::STOP, is_descendant);
     kill_subtree(std::process::id());
 }
 

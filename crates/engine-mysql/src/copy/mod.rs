@@ -28,7 +28,7 @@ use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
 use trine_engine_core::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
 
 use super::dialect::Dialect;
-use super::paths::own;
+use super::paths::{BINLOG_PREFIX, own};
 use super::state::{Mysql, RunningState};
 use super::tunnel_messages::{receive_json, send_json};
 
@@ -117,6 +117,36 @@ impl Mysql {
         }
     }
 
+    pub(crate) async fn check_room(&self) -> Result<(), EngineError> {
+        self.paths.check_room(&[BINLOG_PREFIX, "received."]).await
+    }
+
+    pub(crate) async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        let _one = self.copy_lock.lock().await;
+        self.remove_new_copy().await
+    }
+
+    async fn remove_new_copy(&self) -> Result<(), EngineError> {
+        self.kill_processes_in(&self.paths.tools).await?;
+        self.kill_processes_in(&self.paths.fresh).await?;
+        keep_old_copy(&self.paths.dir, &self.paths.fresh, &self.paths.old)?;
+        remove_tree(&self.paths.fresh)
+    }
+
+    pub(crate) async fn make_room(&self) -> Result<bool, EngineError> {
+        let _one = self.copy_lock.lock().await;
+        if !self.paths.data.exists() || !self.check_room().await.is_err_and(|e| e.is_no_space()) {
+            return Ok(false);
+        }
+        self.refuse_foreign_data()?;
+        self.remove_new_copy().await?;
+        self.save_diverged_log().await?;
+        let _lock = self.operation_lock.lock().await;
+        self.stop_locked().await?;
+        self.paths.give_up_copy()?;
+        self.remove_new_copy().await.map(|()| true)
+    }
+
     pub(super) async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -137,10 +167,7 @@ impl Mysql {
         let _one = self.copy_lock.lock().await;
         self.refuse_foreign_data()?;
         let fresh = &self.paths.fresh;
-        self.kill_processes_in(&self.paths.tools).await?;
-        self.kill_processes_in(fresh).await?;
-        keep_old_copy(&self.paths.dir, fresh, &self.paths.old)?;
-        remove_tree(fresh)?;
+        self.remove_new_copy().await?;
         self.save_diverged_log().await?;
         let identity = match make_copy.await {
             Ok(identity) => identity,

@@ -14,12 +14,11 @@ impl Mysql {
     /// database is read-only.
     pub(crate) async fn promote(this: &Arc<Self>, epoch: Epoch) -> Result<(), EngineError> {
         let _lock = this.operation_lock.lock().await;
-        if this.leading() == Some(epoch) {
-            return Ok(());
+        if this.leading() != Some(epoch) {
+            this.make_primary(epoch).await?;
+            Self::start_maintenance(this, epoch);
         }
-        this.make_primary(epoch).await?;
-        Self::start_maintenance(this, epoch);
-        Ok(())
+        this.watch_waits(epoch).await
     }
 
     async fn make_primary(&self, epoch: Epoch) -> Result<(), EngineError> {

@@ -240,7 +240,9 @@ impl Mysql {
         trine_engine_core::common::files::write_readable(&self.paths.settings(), &text)?;
         self.write_credentials()?;
         self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;
-        for left in [self.paths.socket(), self.paths.sockets.join("mysqld.pid")] {
+        // MySQL does not start with a lock file that a power cut has left empty.
+        let lock = self.paths.socket().with_extension("sock.lock");
+        for left in [self.paths.socket(), lock, self.paths.sockets.join("mysqld.pid")] {
             remove_file(&left)?;
         }
         let mut args = vec![format!("--defaults-file={}", self.paths.settings().display())];

@@ -116,7 +116,7 @@ impl Mysql {
 
     /// Refuses new writes. Returns once the commits under way are acknowledged, with the session that has
     /// refused the writes.
-    async fn refuse_writes(&self) -> Result<MysqlSession, EngineError> {
+    pub(crate) async fn refuse_writes(&self) -> Result<MysqlSession, EngineError> {
         const ACTION: &str = "refuse new writes";
         let mut session = self.session().await?;
         session.run(ACTION, "set session lock_wait_timeout = 2").await?;

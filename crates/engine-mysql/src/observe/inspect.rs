@@ -47,6 +47,7 @@ impl Mysql {
     /// Adds what is known without an answer from the database. A database that runs and did not answer hangs.
     fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
         seen.add_process_state(self.guard.pids(), answered, self.clock.now());
+        seen.notices.extend(self.running().notice.clone());
         let following = self.running().following.clone().map(|(node, _)| node);
         seen.following = following.filter(|_| seen.role == Some(Role::Standby));
         seen
@@ -74,7 +75,10 @@ impl Mysql {
                 }
             }
         }
-        self.add_process_state(seen, self.inspections.last_answer())
+        let mut seen = self.add_process_state(seen, self.inspections.last_answer());
+        let this = Arc::clone(self);
+        self.logins.complete(&mut seen, &self.guard, async move { this.new_session().await.map(drop) });
+        seen
     }
 
     /// Ends a database that waits for disk space. When the disk is full, the database does not fail but
@@ -180,7 +184,8 @@ impl Mysql {
             self.end_foreign_acks(&mut session).await?;
             self.kill_if_unacknowledged(&mut session, last).await?;
             let stalled = self.stalled_commit(&mut session, last).await?;
-            seen.alarm = self.foreign_acks_alarm().or(stalled);
+            let held = self.gate.of(database).and_then(|gate| gate.alarm());
+            seen.alarm = self.foreign_acks_alarm().or(held).or(stalled);
         } else {
             let status = self.replication_status(&mut session).await?.unwrap_or_default();
             let received = status.received.number.max(last);

@@ -267,14 +267,23 @@ impl Mysql {
                 // The epoch's first transaction, the barrier, is still to come.
                 return Ok(());
             }
-            session.run("make a commit for a standby", "insert into trine.nudge values ()").await?;
-            session
-                .run("make a commit for a standby", "delete from trine.nudge where id = last_insert_id()")
-                .await
+            nudge(&mut session).await
         };
         if let Err(error) = done.await {
             tracing::debug!(error = %error.chain(), "can't make a commit for a standby that has connected");
         }
+    }
+
+    /// Makes a commit that passes the sync rule. Unlike a barrier, it leaves the database as it is.
+    pub(super) async fn commit_through_rule(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.wait_for_standby(epoch).await?;
+        let mut session = self.new_session().await?;
+        // A client that holds a lock may itself wait for this commit.
+        session.run("make a commit", "set session lock_wait_timeout = 5").await?;
+        let before = self.unacknowledged_count(&mut session).await?;
+        nudge(&mut session).await?;
+        let has_passed = self.unacknowledged_count(&mut session).await? == before;
+        if has_passed { Ok(()) } else { Err(EngineError::BarrierCancelled(epoch)) }
     }
 
     /// Returns whether a commit waits now.
@@ -284,8 +293,15 @@ impl Mysql {
     }
 
     /// Returns how many commits went through without an acknowledgement.
-    async fn unacknowledged_count(&self, session: &mut MysqlSession) -> Result<String, EngineError> {
+    pub(super) async fn unacknowledged_count(&self, session: &mut MysqlSession) -> Result<u64, EngineError> {
         const ACTION: &str = "report how many commits nobody acknowledged";
-        session.status(ACTION, self.info().unacknowledged_commits).await
+        let count = session.status(ACTION, self.info().unacknowledged_commits).await?;
+        count.parse().map_err(|_| EngineError::Unreadable { action: ACTION })
     }
+}
+
+/// Commits a row, and removes it again.
+async fn nudge(session: &mut MysqlSession) -> Result<(), EngineError> {
+    session.run("make a commit for a standby", "insert into trine.nudge values ()").await?;
+    session.run("make a commit for a standby", "delete from trine.nudge where id = last_insert_id()").await
 }

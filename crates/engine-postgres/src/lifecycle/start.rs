@@ -161,6 +161,7 @@ impl Postgres {
         args.extend(file("config_file", "postgresql.conf"));
         args.extend(file("hba_file", "pg_hba.conf"));
         args.extend(file("ident_file", "pg_ident.conf"));
+        args.push(self.log_level_argument());
         Ok(LaunchSpec {
             socket: self.paths.run.join("guard.sock"),
             lock: self.paths.run.join("guard.lock"),
@@ -242,14 +243,14 @@ impl Postgres {
     }
 }
 
-/// Removes a `postmaster.pid` whose process number now belongs to another process, because PostgreSQL would
-/// take that process for a running server. (No process of the database is left when this function is called.
-/// If no process has the number, the file stays: PostgreSQL uses it to check its shared memory.)
+/// Removes a `postmaster.pid` that would keep PostgreSQL from starting: a power cut has left it unreadable, or
+/// its process number now belongs to another process. (No process of the database is left when this function
+/// is called. If no process has the number, the file stays: PostgreSQL uses it to check its shared memory.)
 fn remove_stale_pid_file(data: &Path) -> Result<(), EngineError> {
     let path = data.join("postmaster.pid");
     let pid = safe_fs::read_to_string(&path).ok().and_then(|t| t.lines().next()?.trim().parse::<u32>().ok());
     match pid.and_then(process_tree::pid) {
-        Some(pid) if rustix::process::test_kill_process(pid).is_ok() => remove_file(&path),
-        _ => Ok(()),
+        Some(pid) if rustix::process::test_kill_process(pid).is_err() => Ok(()),
+        _ => remove_file(&path),
     }
 }

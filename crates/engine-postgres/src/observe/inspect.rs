@@ -38,7 +38,8 @@ const STATE: &str = "select pg_is_in_recovery(), \
     case when pg_is_in_recovery() then \
         extract(epoch from clock_timestamp() - pg_last_xact_replay_timestamp())::float8 end, \
     s.pid, case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end, \
-    coalesce(s.wait_event_type in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false) \
+    coalesce(s.wait_event_type in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false), \
+    exists (select from pg_subscription where subsynccommit = 'off') \
     from (select 1) x left join pg_stat_wal_receiver r on true \
     left join pg_stat_activity s on s.backend_type = 'startup'";
 
@@ -96,6 +97,8 @@ impl Postgres {
             }
         }
         let mut seen = self.add_process_state(seen, self.inspections.last_answer());
+        let this = Arc::clone(self);
+        self.logins.complete(&mut seen, &self.guard, async move { this.new_session().await.map(drop) });
         if seen.role == Some(Role::Primary) {
             self.start_role_check();
         }
@@ -111,7 +114,7 @@ impl Postgres {
         (Some(lag), problem.map(|problem| replay_alarm(problem).to_owned()))
     }
 
-    async fn query_state(&self, database: u32, seen: &mut Inspection) -> Result<(), EngineError> {
+    async fn query_state(self: &Arc<Self>, database: u32, seen: &mut Inspection) -> Result<(), EngineError> {
         let failed = || EngineError::sql("report its state");
         let prepared = match self.inspections.take_session(database) {
             Some(prepared) if !prepared.session.client.is_closed() => prepared,
@@ -166,7 +169,11 @@ impl Postgres {
             seen.rewind_ready = timeline(state.get(5)) == seen.timeline;
             seen.standbys = self.standbys(client, &standbys).await;
             let stalled = self.stalled_commit(client, offset(1).unwrap_or(0), &seen.standbys).await;
-            seen.alarm = senders::alarm(&self.unauthorized_receivers()).or(stalled);
+            let held = self.gate.of(database).and_then(|gate| gate.alarm());
+            seen.alarm = senders::alarm(&self.unauthorized_receivers()).or(held).or(stalled);
+            if state.get(13) {
+                tokio::spawn(Arc::clone(self).protect_subscriptions());
+            }
         }
         self.inspections.return_session(database, prepared);
         Ok(())

@@ -21,6 +21,37 @@ use crate::paths::{remove_file, sync_all, sync_dir};
 const APPLICATION_NAME: &str = "trine_clone";
 
 impl Postgres {
+    pub(crate) async fn check_room(&self) -> Result<(), EngineError> {
+        self.paths.check_room(&["pg_wal"]).await
+    }
+
+    pub(crate) async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        let _one = self.copy_lock.lock().await;
+        self.remove_new_copy().await
+    }
+
+    async fn remove_new_copy(&self) -> Result<(), EngineError> {
+        self.kill_processes_in(&self.paths.tools).await?;
+        self.kill_processes_in(&self.paths.fresh).await?;
+        keep_old_copy(&self.paths.dir, &self.paths.fresh, &self.paths.old)?;
+        self.paths.remove_unfinished()
+    }
+
+    pub(crate) async fn make_room(&self) -> Result<bool, EngineError> {
+        let _one = self.copy_lock.lock().await;
+        if !self.paths.data.exists() || !self.check_room().await.is_err_and(|e| e.is_no_space()) {
+            return Ok(false);
+        }
+        self.refuse_foreign_data()?;
+        self.remove_new_copy().await?;
+        self.save_diverged_log().await?;
+        let _lock = self.operation_lock.lock().await;
+        self.stop_locked().await?;
+        self.keep_unarchived().await;
+        self.paths.give_up_copy()?;
+        self.remove_new_copy().await.map(|()| true)
+    }
+
     pub(crate) async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -40,10 +71,7 @@ impl Postgres {
     ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
         self.refuse_foreign_data()?;
-        self.kill_processes_in(&self.paths.tools).await?;
-        self.kill_processes_in(&self.paths.fresh).await?;
-        keep_old_copy(&self.paths.dir, &self.paths.fresh, &self.paths.old)?;
-        self.paths.remove_unfinished()?;
+        self.remove_new_copy().await?;
         self.save_diverged_log().await?;
         let identity = match make_copy.await {
             Ok(identity) => identity,
@@ -58,6 +86,14 @@ impl Postgres {
         progress.send_replace(Progress { phase: "putting in place".into(), done: 0, total: None });
         let _lock = self.operation_lock.lock().await;
         self.stop_locked().await?;
+        self.keep_unarchived().await;
+        self.paths.identity.replace(identity, || self.replace_copy(keep_old_as))?;
+        self.set_diverged_log(None);
+        self.write_live(&LiveSettings::default())
+    }
+
+    /// Before the old copy goes: saves the log that it has not archived.
+    async fn keep_unarchived(&self) {
         if data_major(&self.paths.data).is_some()
             && let Err(error) = self.save_unarchived().await
         {
@@ -67,9 +103,6 @@ impl Postgres {
                 "can't keep the files of the log that the old copy has not archived"
             );
         }
-        self.paths.identity.replace(identity, || self.replace_copy(keep_old_as))?;
-        self.set_diverged_log(None);
-        self.write_live(&LiveSettings::default())
     }
 
     /// Makes the new copy, and returns its identity.

@@ -1,6 +1,7 @@
 //! The roles of a database and their changes: seal, promotion, following, rewind and rebuild.
 
 pub(super) mod archive;
+pub(super) mod cancelled_waits;
 pub(super) mod clone;
 pub(super) mod follow;
 pub(super) mod log_start;
@@ -9,4 +10,5 @@ pub(super) mod promote;
 pub(super) mod rejoin;
 pub(super) mod seal;
 pub(super) mod slots;
+pub(super) mod subscriptions;
 pub(super) mod sync;

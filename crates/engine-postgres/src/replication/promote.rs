@@ -85,6 +85,7 @@ impl Postgres {
             primary.identity
         };
         this.paths.identity.remember(identity);
+        this.watch_waits(epoch).await?;
         // The roles are corrected before the standbys connect, because the standbys log in with one of these
         // roles.
         if let Err(e) = this.repair_roles(&session).await {

@@ -105,7 +105,7 @@ impl Postgres {
                 this.rewind(operation_lock, upstream, history, progress).await?
             }
         };
-        progress.send_replace(Progress { phase: "catching up".into(), done: 0, total: None });
+        progress.send_modify(|copied| copied.phase = "catching up".into());
         this.catch_up(upstream, history).await?;
         this.clear_mark()
     }

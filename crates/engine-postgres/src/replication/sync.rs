@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 use trine_engine_core::{EngineError, SyncSetting};
 use trine_protocol::Epoch;
 
+use super::cancelled_waits::WARNING;
 use crate::Postgres;
 use crate::config::{LiveSettings, sync_names};
 use crate::session::PgSession;
@@ -51,6 +52,12 @@ impl Postgres {
         Ok(())
     }
 
+    pub(crate) async fn refuse_writes(&self) -> Result<(), EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        self.write_live(&LiveSettings { read_only: true, ..self.live() })?;
+        self.reload()
+    }
+
     /// Whether a change can only be confirmed by way of the rule that no standby can meet. A sending process
     /// shows whether its standby counts, but not how many standbys must acknowledge.
     fn needs_intermediate_rule(from: &SyncSetting, to: &SyncSetting) -> bool {
@@ -64,7 +71,8 @@ impl Postgres {
         let now = self.live();
         let passing = now.passing || *setting == SyncSetting::Alone;
         let settled = now.settled && now.sync == *setting;
-        let live = LiveSettings { sync: setting.clone(), settled, passing, ..now };
+        let read_only = now.read_only && *setting == SyncSetting::Wait;
+        let live = LiveSettings { sync: setting.clone(), settled, passing, read_only, ..now };
         if !settled {
             self.barriers.rule_changed();
         }
@@ -157,7 +165,7 @@ impl Postgres {
         this.barriers.pass(epoch, database, commit).await
     }
 
-    async fn pass_barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+    pub(super) async fn pass_barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
         let session = self.session().await?;
         let primary = self.must_be_primary(&session, "pass a barrier").await?;
         if primary.timeline != epoch.0 {
@@ -170,7 +178,7 @@ impl Postgres {
         let done = session.client.execute(mark, &[&format!("epoch {epoch} of {}", self.config.me)]).await;
         done.map_err(EngineError::sql("commit the barrier"))?;
         // After a cancelled wait, PostgreSQL only sends a warning, and still reports the commit as done.
-        if session.notices().iter().any(|n| n.contains("wait for synchronous replication")) {
+        if session.notices().iter().any(|n| n.contains(WARNING)) {
             return Err(EngineError::BarrierCancelled(epoch));
         }
         self.return_session(session);

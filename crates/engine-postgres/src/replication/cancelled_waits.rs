@@ -1,0 +1,79 @@
+//! The ways in which PostgreSQL ends a commit's wait for the standbys.
+//!
+//! After a cancel or the end of a session, it logs a warning before it shows the commit. After the death of
+//! the postmaster it logs nothing, so the other processes are kept from noticing this death.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use tokio::runtime::Handle;
+use trine_engine_core::EngineError;
+use trine_engine_core::common::answer_gate::WaitWitness;
+use trine_engine_core::common::log_watch::LogWatch;
+use trine_protocol::Epoch;
+
+use crate::{Postgres, config};
+
+/// A part of both warnings of `SyncRepWaitForLSN`.
+pub(super) const WARNING: &str = "wait for synchronous replication";
+
+#[derive(Debug)]
+struct PostgresWitness {
+    engine: Weak<Postgres>,
+    threads: Handle,
+    epoch: Epoch,
+    log: Arc<LogWatch>,
+    /// A process learns of the postmaster's death from a pipe without a writer. While the agent is a writer,
+    /// commits go on waiting until the guard kills them.
+    _pipes: Vec<File>,
+}
+
+#[async_trait]
+impl WaitWitness for PostgresWitness {
+    fn is_quiet(&self) -> bool {
+        self.log.is_quiet()
+    }
+
+    async fn settle(&self) -> Result<(), EngineError> {
+        let engine = self.engine.upgrade().ok_or(EngineError::NotRunning)?;
+        let (log, epoch) = (Arc::clone(&self.log), self.epoch);
+        let settled = self.threads.spawn(async move { log.settle(engine.pass_barrier(epoch)).await });
+        settled.await.unwrap_or(Err(EngineError::NotRunning))
+    }
+}
+
+impl Postgres {
+    /// Gives the primary of `epoch` the gate for its answers, unless it has one.
+    pub(super) async fn watch_waits(self: &Arc<Self>, epoch: Epoch) -> Result<(), EngineError> {
+        let database = self.database_pid()?;
+        if self.gate.of(database).is_none() {
+            let log = LogWatch::open(database, &self.paths.log, WARNING).await?;
+            let (engine, threads, _pipes) = (Arc::downgrade(self), Handle::current(), pipes_of(database));
+            self.gate.set(database, PostgresWitness { engine, threads, epoch, log, _pipes });
+        }
+        Ok(())
+    }
+
+    /// The user's `log_min_messages`, unless it hides warnings. As an argument, no reload can change it.
+    pub(crate) fn log_level_argument(&self) -> String {
+        const KEY: &str = "log_min_messages";
+        let altered = self.paths.data.join("postgresql.auto.conf");
+        let altered = trine_engine_core::common::safe_fs::read_to_string(&altered).unwrap_or_default();
+        let altered = config::settings_in(&altered);
+        let wanted = altered.get(KEY).or(self.config.parameters.get(KEY)).map(|v| v.trim().to_lowercase());
+        let level = wanted.filter(|level| !["error", "log"].contains(&level.as_str()));
+        format!("--{KEY}={}", level.as_deref().unwrap_or("warning"))
+    }
+}
+
+/// Opens the pipes that a process writes to.
+fn pipes_of(process: u32) -> Vec<File> {
+    // The mode of a link there says how the file is open.
+    let is_written = |fd: &fs::DirEntry| fd.metadata().is_ok_and(|m| m.permissions().mode() & 0o200 != 0);
+    let written = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+    let paths = written.filter(is_written).map(|fd| fd.path());
+    let pipes = paths.filter(|fd| fs::metadata(fd).is_ok_and(|m| m.file_type().is_fifo()));
+    pipes.filter_map(|fd| File::options().read(true).write(true).open(fd).ok()).collect()
+}
