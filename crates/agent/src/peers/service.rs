@@ -167,6 +167,10 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             node.store.ship_now.notify_one();
             response_body(&())
         }
+        "store/marks" => {
+            let series = crate::store::series_name(&node.state());
+            response_body(&node.store.witness.marks_within(&series, &parse(&body)?))
+        }
         "store/sample" => response_body(&next_sample(node).await),
         "engine/examine" => response_body(&own_findings(node).await),
         "engine/verify" => response_body(&start_verification(node)),

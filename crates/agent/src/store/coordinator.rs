@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
-use trine_store::{LogHistory, Mark};
+use trine_store::{LogHistory, Mark, Marks};
 
 use super::access::publish_rules;
 use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order};
@@ -71,8 +71,14 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     let standbys = node.config.other_members().map(|member| member.name.clone()).collect();
     let patience = cx.config.interval.max(ANSWER_WITHIN) * PATIENCE_INTERVALS;
     let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
-    let order = first_order(node, (&history).into(), takeover.shipper().clone());
+    let mut order = first_order(node, (&history).into(), takeover.shipper().clone());
     let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
+    if order.marks == Marks::default() {
+        // This agent has started since the old primary's last order. Another one may have watched its end.
+        let ask = |to| node.peers.call::<_, Marks>(to, "store/marks", &order.history, CALL_TIMEOUT);
+        let calls: Vec<_> = node.config.other_members().map(|member| ask(&member.name)).collect();
+        join_all(calls).await.iter().flatten().for_each(|marks| order.marks.extend(marks));
+    }
     node.store.shipping.send_replace(Some(Shipping::new(order, mark, node.clock.now())));
     tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover), publish_rules(cx, history.epoch));
 }

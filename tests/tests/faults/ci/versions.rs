@@ -203,6 +203,10 @@ fn roll(cluster: &Cluster, write: impl Fn() -> Result<()>) -> Result<()> {
         Ok(cluster.events()?.iter().filter(|e| e.to_string().contains("uses feature level")).count())
     };
     let levels_before = levels()?;
+    // The release tells no other node the times of the last commits. So these must be in the store before a
+    // node that has just started takes over, or a restore can't tell when the writes began.
+    write()?;
+    wait_restorable(cluster)?;
     let standby = cluster.wait_healthy()?.standbys().remove(0);
     restart(&standby, &new)?;
     // Two versions fail over together, and a node can go back.
