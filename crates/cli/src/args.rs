@@ -108,6 +108,8 @@ pub(crate) enum CliCommand {
     Pause(PauseArgs),
     /// Resume automatic repair after a pause
     Resume(RequestArgs),
+    /// Cancel the rebuild, switchover or failover that is under way
+    Cancel(RequestArgs),
     /// Make a base backup now, or look at the backups
     #[command(long_about = BACKUP_HELP)]
     Backup(BackupArgs),

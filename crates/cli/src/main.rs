@@ -128,6 +128,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Sql(args) => sql::sql(&args).await,
         CliCommand::Pause(args) => requests::pause(&args).await,
         CliCommand::Resume(args) => requests::resume(&args).await,
+        CliCommand::Cancel(args) => requests::cancel(&args).await,
         CliCommand::Node(NodeCommand::Rebuild(args)) => requests::rebuild(&args).await,
         CliCommand::Node(NodeCommand::Replace(args)) => requests::replace(&args).await,
         CliCommand::Agent(_)

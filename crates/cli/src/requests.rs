@@ -47,6 +47,15 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         return change_primary(&client, &args.options, &before, &request, args.to.as_ref()).await;
     }
     let timeout = Duration::from_secs(args.options.timeout);
+    if args.write_alone
+        && is_survivor(&before)
+        && args.to.iter().all(|to| before.primary.as_ref() == Some(to))
+    {
+        if let Some(consequence) = Request::WriteAlone.consequence(&before).filter(|_| !args.yes) {
+            confirm(&before, consequence)?;
+        }
+        return write_alone(&client, &args.options).await;
+    }
     let (mut estimate, read_positions) = first_estimate(&client, args, &before).await?;
     // Confirm exactly the node that the estimate is about, and ask this node itself if possible. Without a
     // majority, only this node can continue, and it may know more of the other nodes' positions than the node
@@ -92,11 +101,27 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let led_since = OnceLock::new();
     let is_done: DonePredicate<'_> = &|s: &Status| {
         let leads = s.epoch > before.epoch && s.primary.is_some();
-        leads && (s.writable || led_since.get_or_init(Instant::now).elapsed() >= WRITES_TIMEOUT)
+        let is_final = s.writable || args.write_alone && is_survivor(s);
+        leads && (is_final || led_since.get_or_init(Instant::now).elapsed() >= WRITES_TIMEOUT)
     };
-    let status =
-        wait::until_done(itself.as_ref().unwrap_or(&client), &accepted, is_done, None, timeout).await?;
+    let client = itself.as_ref().unwrap_or(&client);
+    let status = wait::until_done(client, &accepted, is_done, None, timeout).await?;
+    if args.write_alone && !status.writable {
+        return write_alone(client, &args.options).await;
+    }
     print_primary(&args.options, &status)
+}
+
+/// Whether a primary runs that may be told to write alone. Its alarm names the flag.
+fn is_survivor(status: &Status) -> bool {
+    let runs = status.primary.as_ref().is_some_and(|primary| wait::runs(status, primary));
+    runs && status.alarms.iter().any(|alarm| alarm.contains("--write-alone"))
+}
+
+async fn write_alone(client: &Client, options: &RequestArgs) -> CliResult {
+    let accepted = client.request(&Request::WriteAlone).await?;
+    let timeout = Duration::from_secs(options.timeout);
+    print_primary(options, &wait::until_done(client, &accepted, &|s| s.writable, None, timeout).await?)
 }
 
 fn estimate_request(node: Option<NodeName>, read_positions: bool) -> Request {
@@ -169,7 +194,12 @@ async fn change_primary(
 
 fn print_primary(options: &RequestArgs, status: &Status) -> CliResult {
     let primary = status.primary.as_ref().map_or("none", NodeName::as_str);
-    let yet = if status.writable { "" } else { "; it takes no writes yet, see `trine status`" };
+    let yet = match (status.writable, is_survivor(status)) {
+        (true, false) => "",
+        (true, true) => "; it writes alone until a standby is back",
+        (false, true) => "; it takes no writes yet: bring a standby back, or repeat this with --write-alone",
+        (false, false) => "; it takes no writes yet, see `trine status`",
+    };
     print_result(options, status, &format!("{primary} is the primary of epoch {}{yet}", status.epoch))
 }
 
@@ -241,6 +271,13 @@ pub(crate) async fn resume(options: &RequestArgs) -> CliResult {
     let timeout = Duration::from_secs(options.timeout);
     let status = wait::until_done(&client, &accepted, &|s| s.paused.is_none(), None, timeout).await?;
     print_result(options, &status, "resumed")
+}
+
+/// `trine cancel`.
+pub(crate) async fn cancel(options: &RequestArgs) -> CliResult {
+    let client = connect::to_cluster(&options.target)?.client;
+    let accepted = client.request(&Request::Cancel).await?;
+    print_result(options, &client.status().await?, &accepted.message)
 }
 
 /// `trine node rebuild`.

@@ -97,6 +97,9 @@ duty! {
         history: &EpochHistory,
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError>;
+    async fn refuse_writes() -> Result<(), EngineError>;
+    async fn check_room() -> Result<(), EngineError>;
+    async fn discard_new_copy() -> Result<(), EngineError>;
     async fn make_room() -> Result<bool, EngineError>;
     async fn rebuild_from(
         upstream: &Upstream,

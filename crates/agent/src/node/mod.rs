@@ -183,6 +183,10 @@ pub(crate) struct ReconcilerState {
     pub(crate) stepped_down: Option<Epoch>,
     /// The repair that the copy needs.
     pub(crate) needs: Option<Repair>,
+    /// The number of the request for a rebuild, while this request is the only reason for `needs`.
+    pub(crate) rebuilds_for: Option<u64>,
+    /// The epoch in which the database refuses writes, because it has opened without a standby.
+    pub(crate) read_only: Option<Epoch>,
     /// How many times in a row the database has failed to start on its copy.
     pub(crate) start_failures: u32,
     /// When this node last worked on a new copy from the store.

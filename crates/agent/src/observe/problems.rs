@@ -13,7 +13,7 @@ use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
 const MAX_LAG: Duration = Duration::from_secs(60);
 
 /// After this time, failed probes of the writer endpoint are a problem. A failover is much shorter.
-const MAX_PROBE_FAILURES: Duration = Duration::from_secs(60);
+const MAX_PROBE_FAILURES: Duration = Duration::from_secs(15);
 
 /// The maximum length of a problem's text in a report, in bytes. Each report goes to every node.
 const MAX_TEXT_BYTES: usize = 500;

@@ -151,6 +151,11 @@ impl Control for NodeControl {
                 propose(node, actor, Change::Pause { reason }).await.map(|_| accepted(None))
             }
             Request::Resume => propose(node, actor, Change::Resume).await.map(|_| accepted(None)),
+            Request::Cancel => request::cancel(node, actor).await,
+            Request::WriteAlone => {
+                let change = request::read_state(node).await?.write_alone().map_err(ApiError::not_safe)?;
+                propose(node, actor, change).await.map(|_| accepted(None))
+            }
             Request::Replace { node: whose } => request::replace_node(node, &state, whose).await,
             Request::Verify => verify::request_verification(node).await,
             Request::EndDatabase { node: whose } => drill::end_database(node, &whose).await,

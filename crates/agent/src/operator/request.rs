@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_api::{Accepted, ApiError};
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, NO_PRIMARY, NodeName, OperatorRequest,
+    Actor, ApplyOutcome, Change, ClusterState, Command, NO_PRIMARY, NodeName, OperatorRequest, RequestRecord,
 };
 
 use crate::node::Node;
@@ -86,6 +86,21 @@ pub(crate) async fn submit(
         _ => {}
     }
     propose(node, actor, state.new_request(request)).await.map(|number| accepted(Some(number)))
+}
+
+/// The request that is under way.
+pub(crate) fn pending_request(state: &ClusterState) -> Result<&RequestRecord, String> {
+    let pending = state.request_log.back().filter(|_| state.request.is_some());
+    pending.ok_or_else(|| "no rebuild, switchover or failover is under way".to_owned())
+}
+
+/// Ends the request that is under way.
+pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted, ApiError> {
+    let state = read_state(node).await?;
+    let pending = pending_request(&state).map_err(ApiError::failed)?;
+    let (number, outcome) = (pending.number, Err("an operator has cancelled it".to_owned()));
+    propose(node, actor, Change::EndRequest { number, outcome }).await?;
+    Ok(Accepted { message: format!("request {number} is cancelled: {}", pending.text()), ..accepted(None) })
 }
 
 /// Refuses a failover while no primary can be elected safely.

@@ -24,7 +24,8 @@ pub(crate) fn status(node: &Node) -> Status {
     cluster_view.at = Some(now);
     cluster_view.reports.insert(node.me().clone(), crate::observe::own_report(node));
     let rule = state.leadership().map(|h| h.target().clone());
-    let answers = node.serving.admits_clients() && !node.serving.waits_for_store();
+    let is_read_only = node.reconciler.borrow().read_only == Some(state.epoch);
+    let answers = node.serving.admits_clients() && !node.serving.waits_for_store() && !is_read_only;
     let writable = answers && is_writable(&state, &cluster_view);
     let end = state.primary().and_then(|p| cluster_view.reports.get(p)).and_then(|a| a.report.position);
     let votes = vote_problems(node);

@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, ProcessState, Role, Upstream};
-use trine_protocol::{
-    Change, ClusterState, CopyState, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Repair,
-};
+use trine_protocol::{CopyState, Epoch, EventKind, Evidence, NodeName, Repair};
 
-use super::redundancy::is_redundant;
-use super::store_copy::try_store_copy;
+use super::rebuild::{rebuild, require_rebuild};
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
 use crate::node::{FenceReason, Node, Replication};
@@ -17,6 +14,9 @@ use crate::peers::HistoryResponse;
 
 /// How long a primary may take to return the history of its log.
 const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the inspections may take to show that a rewind is complete.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After this many failed starts in a row, the copy counts as broken.
 const MAX_START_FAILURES: u32 = 5;
@@ -71,18 +71,10 @@ pub(super) async fn follow(
     // From here on, the copy may follow, be rewound or be replaced. It does not count as sealed any more.
     node.set_sealed_copy(None);
     match repair {
-        Some(Repair::Rebuild) => {
-            if is_redundant(&node.state(), node.me())
-                && engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
-            {
-                let text = format!(
-                    "{} has deleted its old copy: its disk has no space for a second copy",
-                    node.me()
-                );
-                node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
-                node.inspect().await;
-            }
-            return rebuild(node, engine, primary, &upstream, &history).await;
+        Some(Repair::Rebuild) => return rebuild(node, engine, &upstream, &history).await,
+        Some(Repair::Rewind) if missing => {
+            require_rebuild(node, "its rewind was interrupted");
+            return Ok(Outcome::RetrySoon);
         }
         Some(Repair::Rewind) if !rewind_ready => {
             node.update_reconciler(|r| {
@@ -126,8 +118,7 @@ pub(super) async fn follow(
             Ok(Outcome::RetrySoon)
         }
         FollowOutcome::TooFarBehind(why) => {
-            tracing::info!(%epoch, %primary, why, "the primary no longer has the log that this copy needs");
-            node.update_reconciler(|r| r.needs = Some(Repair::Rebuild));
+            require_rebuild(node, &format!("the primary no longer has the log that it needs: {why}"));
             Ok(Outcome::Reached(None))
         }
         FollowOutcome::Diverged(why) => {
@@ -174,16 +165,13 @@ async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileEr
         }
         Err(error) => {
             match &error {
-                EngineError::StartFailed { .. } => node.update_reconciler(|r| {
-                    r.start_failures += 1;
-                    if r.start_failures == MAX_START_FAILURES {
-                        r.needs = Some(Repair::Rebuild);
+                EngineError::StartFailed { .. } => {
+                    node.update_reconciler(|r| r.start_failures += 1);
+                    if node.reconciler.borrow().start_failures == MAX_START_FAILURES {
+                        require_rebuild(node, &error.chain());
                     }
-                }),
-                EngineError::NeedsRebuild(why) => {
-                    tracing::warn!(why, "this copy can't be used any more: it has to be rebuilt");
-                    node.update_reconciler(|r| r.needs = Some(Repair::Rebuild));
                 }
+                EngineError::NeedsRebuild(why) => require_rebuild(node, why),
                 // A new copy would not start either.
                 _ => {}
             }
@@ -199,84 +187,28 @@ async fn rewind(
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {
     node.update_reconciler(|r| r.work = Some("rewinding: removing changes that the primary does not have"));
+    node.progress.send_replace(trine_engine_core::Progress::default());
     match engine.rejoin(upstream, history, &node.progress).await {
         Ok(()) => {
             let text = format!("{} was rewound to the log of {}", node.me(), upstream.node);
-            node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
+            let copied = ("copied bytes".to_owned(), node.progress.borrow().done.to_string());
+            node.spawn_record_event(EventKind::Recovery, text, Evidence::from([copied]));
             node.metrics.rejoins.with(["rewind"]).increment();
+            // A slow inspection still shows the copy of before, which would be rebuilt without `needs`.
+            let is_seen = async {
+                while node.inspect().await.copy != CopyState::Complete {
+                    tokio::time::sleep(super::RETRY_SOON_DELAY).await;
+                }
+            };
+            let _ = tokio::time::timeout(INSPECTION_TIMEOUT, is_seen).await;
             node.update_reconciler(|r| r.needs = None);
         }
-        Err(EngineError::NeedsRebuild(why)) => {
-            tracing::warn!(why, "the rewind is impossible; the copy has to be rebuilt");
-            node.update_reconciler(|r| r.needs = Some(Repair::Rebuild));
-        }
+        Err(EngineError::NeedsRebuild(why)) => require_rebuild(node, &format!("it can't be rewound: {why}")),
         Err(error @ EngineError::NotRewindReady(_)) => return Err(engine_error("can't rewind")(error)),
         Err(error) => return Err(costly_error(CostlyStep::Start, "can't rewind")(error)),
     }
     node.inspect().await;
     Ok(Outcome::RetrySoon)
-}
-
-async fn rebuild(
-    node: &Arc<Node>,
-    engine: &Replication,
-    primary: &NodeName,
-    upstream: &Upstream,
-    history: &EpochHistory,
-) -> Result<Outcome, ReconcileError> {
-    let is_first = node.inspection.borrow().copy == CopyState::Missing;
-    // Remove the progress of the previous copy.
-    node.progress.send_replace(trine_engine_core::Progress::default());
-    node.update_reconciler(|r| {
-        r.work = Some("copying the primary's data");
-        r.needs = Some(Repair::Rebuild);
-    });
-    // The old copy must not acknowledge any more commits: the new copy may lack them, and they would be lost
-    // with the old one.
-    let cut_off = engine.cut_off().await;
-    node.update_reconciler(|r| r.following = None);
-    // A person who asks for a rebuild doubts the data, and the store may have the same damage.
-    let is_requested = rebuild_request(&node.state(), node.me()).is_some();
-    let backup = if is_requested { None } else { try_store_copy(node, engine, primary, history).await };
-    let text = if let Some(backup) = backup {
-        format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
-    } else {
-        node.progress.send_replace(trine_engine_core::Progress::default());
-        node.update_reconciler(|r| r.work = Some("copying the primary's data"));
-        engine
-            .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
-            .await
-            .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
-        format!("{} has a fresh copy of the data of {primary}", node.me())
-    };
-    node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
-    node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
-    node.update_reconciler(|r| {
-        r.needs = None;
-        r.sealed = None;
-    });
-    node.inspect().await;
-    finish_rebuild_request(node).await;
-    Ok(Outcome::RetrySoon)
-}
-
-/// The number of the operator's request to rebuild this node, if there is one.
-fn rebuild_request(state: &ClusterState, me: &NodeName) -> Option<u64> {
-    match &state.request {
-        Some((number, OperatorRequest::Rebuild { node })) if node == me => Some(*number),
-        _ => None,
-    }
-}
-
-/// Marks the operator's rebuild request as done, and waits until this node's state shows that. Otherwise the
-/// next goal would be another rebuild.
-async fn finish_rebuild_request(node: &Arc<Node>) {
-    let asked = |state: &ClusterState| rebuild_request(state, node.me());
-    let mut states = node.consensus.state();
-    while let Some(number) = asked(&node.state()) {
-        let _ = node.propose(Change::EndRequest { number, outcome: Ok(()) }).await;
-        let _ = tokio::time::timeout(HISTORY_TIMEOUT, states.wait_for(|s| asked(s) != Some(number))).await;
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
+use trine_engine_core::EngineError;
 use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, SyncRule, SyncSetting};
 
 use super::{Outcome, ReconcileError, engine_error};
@@ -37,20 +38,38 @@ pub(super) async fn lead(
     barrier: bool,
 ) -> Result<Outcome, ReconcileError> {
     engine.set_sync(sync).await.map_err(engine_error("can't set the sync rule"))?;
-    if !barrier {
+    let may_write_again = *sync != SyncSetting::Wait && node.reconciler.borrow().read_only == Some(epoch);
+    if !barrier && !may_write_again {
         return Ok(Outcome::Reached(None));
     }
     if *sync == SyncSetting::Wait {
-        // No standby can acknowledge, so there is no barrier, and the epoch does not open. The rule itself
+        // No standby can acknowledge, so the epoch does not open, except for a last survivor. The rule itself
         // holds already: only the primary has the data.
-        report_sync_rule(node, epoch, rule, false).await;
-        return Ok(Outcome::Reached(None));
+        let state = node.state();
+        let opens = state.opens_alone() && state.leadership().is_some_and(|led| !led.opened);
+        if opens {
+            pass_alone(node, engine, epoch).await.map_err(engine_error("can't open without a standby"))?;
+        }
+        report_sync_rule(node, epoch, rule, opens).await;
+        return Ok(if opens { Outcome::RetrySoon } else { Outcome::Reached(None) });
     }
     node.update_reconciler(|r| r.work = Some("waiting until the first commit passes the sync rule"));
     engine.barrier(epoch).await.map_err(engine_error("the first commit did not pass the sync rule"))?;
+    node.update_reconciler(|r| r.read_only = None);
     report_sync_rule(node, epoch, rule, true).await;
     node.inspect().await;
     Ok(Outcome::RetrySoon)
+}
+
+/// Passes the open barrier without a standby, once: no client may be there while commits do not wait.
+async fn pass_alone(node: &Node, engine: &Replication, epoch: Epoch) -> Result<(), EngineError> {
+    if node.reconciler.borrow().read_only != Some(epoch) {
+        engine.set_sync(&SyncSetting::Alone).await?;
+        engine.barrier(epoch).await?;
+        node.update_reconciler(|r| r.read_only = Some(epoch));
+    }
+    engine.refuse_writes().await?;
+    engine.set_sync(&SyncSetting::Wait).await
 }
 
 /// Tells consensus which sync rule the engine now uses, and whether the barrier has passed.

@@ -8,6 +8,7 @@ mod catch_up;
 mod create;
 mod follow;
 mod lead;
+mod rebuild;
 mod redundancy;
 mod seal;
 mod store_copy;

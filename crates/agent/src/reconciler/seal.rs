@@ -51,6 +51,7 @@ pub(super) async fn seal(
         r.sealed = Some((epoch, Some(position)));
         r.log_reset = log_reset;
         r.needs = None;
+        r.rebuilds_for = None;
     });
     node.inspect().await;
     Ok(Outcome::Reached(Some("sealed")))

@@ -42,7 +42,7 @@ const REPLAY_TIMEOUT: Duration = Duration::from_secs(120);
 /// is short in any case.
 const SHORT_LOG_BYTES: u64 = 256 << 20;
 /// The maximum length of a reason in an event.
-const MAX_REASON_LENGTH: usize = 600;
+pub(super) const MAX_REASON_LENGTH: usize = 600;
 
 /// Why the copy does not come from the store.
 #[derive(Debug, thiserror::Error)]
@@ -92,15 +92,13 @@ pub(super) async fn try_store_copy(
     };
     let why = shorten(&strip_os_error_codes(&error_chain(&error)), MAX_REASON_LENGTH);
     tracing::info!(why, "the new copy does not come from the store");
-    if !matches!(error, StoreCopyError::NoBackup | StoreCopyError::LongLog) {
-        let text = format!("{} clones {primary} instead of using the store: {why}", node.me());
-        node.spawn_record_event(EventKind::Notification, text, Evidence::new());
-    }
+    let text = format!("{} clones {primary} instead of using the store: {why}", node.me());
+    node.spawn_record_event(EventKind::Notification, text, Evidence::new());
     None
 }
 
 /// Waits until the cluster can do without this node's copy. False: no other standby acknowledges commits.
-async fn wait_redundant(node: &Node) -> bool {
+pub(super) async fn wait_redundant(node: &Node) -> bool {
     let me = node.me();
     let has_other = |state: &ClusterState| {
         state.leadership().is_some_and(|led| led.target().standbys.iter().any(|standby| standby != me))

@@ -31,6 +31,9 @@ pub(crate) struct FailoverArgs {
     /// Do not take from the store the commits that the new primary lacks: they are lost
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) ignore_store: bool,
+    /// Let a primary without a standby take writes, until a standby is back [default: it only answers reads]
+    #[arg(long, requires = "accept_data_loss")]
+    pub(crate) write_alone: bool,
 }
 
 #[derive(Debug, Args)]

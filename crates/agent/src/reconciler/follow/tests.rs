@@ -1,5 +1,5 @@
 use tokio::time::sleep;
-use trine_protocol::SyncRule;
+use trine_protocol::{Change, OperatorRequest, SyncRule};
 
 use super::*;
 use crate::reconciler::run_reconciler;
@@ -83,6 +83,7 @@ async fn an_impossible_rewind_becomes_a_rebuild() {
     }
     follows(&t).await;
     assert_eq!(steps(&t), ["start", "follow", "rejoin", "seal", "rebuild_from", "follow"]);
+    wait_event(&t, "n2 needs a whole new copy: it can't be rewound: a test").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,4 +113,40 @@ async fn an_incomplete_copy_is_rebuilt_only_after_the_pause() {
     t.consensus.apply(Change::Resume);
     follows(&t).await;
     assert_eq!(steps(&t), ["rebuild_from", "start", "follow"]);
+}
+
+async fn wait_event(t: &TestNode, text: &str) {
+    wait_for(t.node.consensus.state(), |state| state.events.iter().any(|event| event.text == text)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rewind_goes_on_while_its_copy_is_incomplete() {
+    let t = standby().await;
+    t.engine.answer_follow(FollowOutcome::Diverged("a test".to_owned()));
+    t.engine.hold("rejoin");
+    for change in leave_sync_rule(&t) {
+        t.consensus.apply(change);
+    }
+    t.engine.called("rejoin").await;
+    t.engine.change(|seen| seen.copy = CopyState::Incomplete);
+    t.node.inspect().await;
+    sleep(Duration::from_secs(10)).await;
+    // The inspections are late, too.
+    t.engine.resume();
+    sleep(Duration::from_secs(10)).await;
+    t.engine.change(|seen| seen.copy = CopyState::Complete);
+    follows(&t).await;
+    assert_eq!(steps(&t), ["start", "follow", "rejoin", "follow"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_rebuild_leaves_the_old_copy_to_follow() {
+    let t = standby().await;
+    follows(&t).await;
+    t.engine.hold("rebuild_from");
+    t.consensus.apply(t.node.state().new_request(OperatorRequest::Rebuild { node: name("n2") }));
+    t.engine.called("rebuild_from").await;
+    t.consensus.apply(Change::EndRequest { number: 1, outcome: Err("cancelled".to_owned()) });
+    follows(&t).await;
+    assert_eq!(steps(&t), ["start", "follow", "seal", "rebuild_from", "follow"]);
 }

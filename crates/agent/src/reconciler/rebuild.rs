@@ -1,0 +1,156 @@
+//! Replaces a standby's copy with a new one, because it can't follow or because a person asks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trine_engine_core::{EpochHistory, Upstream};
+use trine_platform::{error_chain, shorten};
+use trine_protocol::{
+    Change, ClusterState, CopyState, EventKind, Evidence, NodeName, OperatorRequest, Repair,
+};
+
+use super::redundancy::is_redundant;
+use super::store_copy::{MAX_REASON_LENGTH, try_store_copy, wait_redundant};
+use super::{CostlyStep, Outcome, ReconcileError, costly_error, engine_error};
+use crate::node::{Node, Replication};
+
+/// How long this node's state may take to show the end of a request, before the end is proposed again.
+const STATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Notes that only a new copy helps. A whole copy takes long, so an event says `why`.
+pub(super) fn require_rebuild(node: &Arc<Node>, why: &str) {
+    if node.reconciler.borrow().needs != Some(Repair::Rebuild) {
+        tracing::warn!(why, "this copy has to be rebuilt");
+        let text = format!("{} needs a whole new copy: {}", node.me(), shorten(why, MAX_REASON_LENGTH));
+        node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+    }
+    node.update_reconciler(|r| (r.needs, r.rebuilds_for) = (Some(Repair::Rebuild), None));
+}
+
+/// Makes a new copy. A rebuild that only a person wants ends with its request, and when space is lacking.
+pub(super) async fn rebuild(
+    node: &Arc<Node>,
+    engine: &Replication,
+    upstream: &Upstream,
+    history: &EpochHistory,
+) -> Result<Outcome, ReconcileError> {
+    let (data, needs) = (node.inspection.borrow().copy, node.reconciler.borrow().needs);
+    match (rebuild_request(&node.state(), node.me()), data, needs) {
+        (Some(number), CopyState::Complete, None) => {
+            if let Err(error) = engine.check_room().await {
+                end_request(node, Err(error.chain())).await;
+                return Ok(Outcome::RetrySoon);
+            }
+            node.update_reconciler(|r| r.rebuilds_for = Some(number));
+        }
+        (None, CopyState::Incomplete, _) => require_rebuild(node, "its copy is damaged or half rewound"),
+        (None, CopyState::Complete, Some(Repair::Rewind)) => {
+            require_rebuild(
+                node,
+                "its copy must not be rewound before the epoch opens, which needs a standby",
+            );
+        }
+        // The goal rests on an inspection that is out of date.
+        (None, CopyState::Complete, None) => return Ok(Outcome::RetrySoon),
+        _ => {}
+    }
+    let (wanted_by, mut states) = (node.reconciler.borrow().rebuilds_for, node.consensus.state());
+    let has_failed = |state: &Arc<ClusterState>| {
+        state.request_log.iter().any(|r| Some(r.number) == wanted_by && matches!(r.outcome, Some(Err(_))))
+    };
+    let copied = tokio::select! {
+        biased;
+        true = async { states.wait_for(has_failed).await.is_ok() } => None,
+        copied = copy(node, engine, upstream, history) => Some(copied),
+    };
+    match copied {
+        None => {
+            node.update_reconciler(|r| r.work = Some("removing the unfinished new copy"));
+            engine.discard_new_copy().await.map_err(engine_error("can't remove the unfinished new copy"))?;
+            node.update_reconciler(|r| (r.needs, r.rebuilds_for) = (None, None));
+        }
+        // A volume learns the size of a new copy only by trying, and then makes room.
+        Some(Err(ReconcileError::CostlyStep { source, .. }))
+            if source.is_no_space()
+                && node.config.volume.is_none()
+                && rebuild_request(&node.state(), node.me()).is_some() =>
+        {
+            end_request(node, Err(error_chain(&source))).await;
+        }
+        Some(copied) => return copied,
+    }
+    Ok(Outcome::RetrySoon)
+}
+
+async fn copy(
+    node: &Arc<Node>,
+    engine: &Replication,
+    upstream: &Upstream,
+    history: &EpochHistory,
+) -> Result<Outcome, ReconcileError> {
+    let primary = &upstream.node;
+    let is_first = node.inspection.borrow().copy == CopyState::Missing;
+    // Remove the progress of the previous copy.
+    node.progress.send_replace(trine_engine_core::Progress::default());
+    node.update_reconciler(|r| {
+        r.work = Some("copying the primary's data");
+        r.needs = Some(Repair::Rebuild);
+    });
+    // The old copy must not acknowledge any more commits: the new copy may lack them, and they would be lost
+    // with the old one.
+    let cut_off = engine.cut_off().await;
+    node.update_reconciler(|r| r.following = None);
+    if engine.check_room().await.is_err() {
+        wait_redundant(node).await;
+    }
+    if is_redundant(&node.state(), node.me())
+        && engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
+    {
+        let text = format!("{} has deleted its old copy: its disk has no space for a second copy", node.me());
+        node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
+        node.inspect().await;
+    }
+    // A person who asks for a rebuild doubts the data, and the store may have the same damage.
+    let is_requested = rebuild_request(&node.state(), node.me()).is_some();
+    let backup = if is_requested { None } else { try_store_copy(node, engine, primary, history).await };
+    let text = if let Some(backup) = backup {
+        format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
+    } else {
+        node.progress.send_replace(trine_engine_core::Progress::default());
+        node.update_reconciler(|r| r.work = Some("copying the primary's data"));
+        engine
+            .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
+            .await
+            .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
+        format!("{} has a fresh copy of the data of {primary}", node.me())
+    };
+    node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
+    node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
+    node.update_reconciler(|r| {
+        r.needs = None;
+        r.rebuilds_for = None;
+        r.sealed = None;
+    });
+    node.inspect().await;
+    end_request(node, Ok(())).await;
+    Ok(Outcome::RetrySoon)
+}
+
+/// The number of the operator's request to rebuild this node, if there is one.
+fn rebuild_request(state: &ClusterState, me: &NodeName) -> Option<u64> {
+    match &state.request {
+        Some((number, OperatorRequest::Rebuild { node })) if node == me => Some(*number),
+        _ => None,
+    }
+}
+
+/// Ends the operator's rebuild request, and waits until this node's state shows that. Otherwise the
+/// next goal would be another rebuild.
+async fn end_request(node: &Arc<Node>, outcome: Result<(), String>) {
+    let asked = |state: &ClusterState| rebuild_request(state, node.me());
+    let mut states = node.consensus.state();
+    while let Some(number) = asked(&node.state()) {
+        let _ = node.propose(Change::EndRequest { number, outcome: outcome.clone() }).await;
+        let _ = tokio::time::timeout(STATE_TIMEOUT, states.wait_for(|s| asked(s) != Some(number))).await;
+    }
+}
