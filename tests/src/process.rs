@@ -150,6 +150,8 @@ pub fn kill(pid: u32) -> Result<()> {
 /// # Errors
 /// This user may not kill one of the processes.
 pub fn kill_all(processes: &[Process]) -> Result<()> {
+    // As in a power cut, no process sees another one end.
+    processes.iter().for_each(|p| drop(signal(p.pid, Signal::STOP)));
     processes.iter().try_for_each(|p| kill(p.pid))
 }
 

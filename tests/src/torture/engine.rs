@@ -122,7 +122,10 @@ impl TestedEngine {
             FaultKind::CantStart if on_volume => role == FaultTarget::Primary,
             FaultKind::CantStart => role != FaultTarget::Cluster,
             FaultKind::ReaderInTheWay => !on_volume && role == FaultTarget::Standby,
-            FaultKind::FalseStandby => !on_volume && role == FaultTarget::Primary,
+            FaultKind::LoginsRefused => {
+                !on_volume && matches!(role, FaultTarget::Primary | FaultTarget::Standby)
+            }
+            FaultKind::FalseStandby | FaultKind::WaitsCancelled => !on_volume && role == FaultTarget::Primary,
             FaultKind::LogReset => {
                 matches!(self, Self::Mariadb | Self::Mysql) && role == FaultTarget::Primary
             }

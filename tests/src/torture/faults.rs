@@ -180,7 +180,9 @@ pub fn inject(
             damage.hung.insert(node.to_owned());
             Ok(at("disk hangs"))
         }
-        FaultKind::DiskFull | FaultKind::CantStart | FaultKind::LogReset if damage.hung.contains(node) => {
+        FaultKind::DiskFull | FaultKind::CantStart | FaultKind::LogReset | FaultKind::LoginsRefused
+            if damage.hung.contains(node) =>
+        {
             bail!("{node}'s disk hangs")
         }
         FaultKind::DiskFull => {
@@ -202,9 +204,12 @@ pub fn inject(
         // When the log is reset, the database acknowledges all commits that wait (docs/mariadb.md).
         FaultKind::LogReset if damage.cut.contains(node) => bail!("{node}'s commits wait for the network"),
         FaultKind::LogReset => user_faults::reset_log(cluster, node).map(|()| at("log reset")),
+        FaultKind::LoginsRefused => user_faults::refuse_logins(cluster, node).map(|()| at("logins refused")),
         // These faults last until the step is over: `sustain` causes them.
         FaultKind::DiskSlow => disk(cluster, node).map(|_| at("disk slow")),
-        FaultKind::ReaderInTheWay | FaultKind::FalseStandby => Ok(at(fault.kind.description())),
+        FaultKind::ReaderInTheWay | FaultKind::FalseStandby | FaultKind::WaitsCancelled => {
+            Ok(at(fault.kind.description()))
+        }
         FaultKind::Switchover | FaultKind::Failover | FaultKind::Rebuild | FaultKind::RollingRestart => {
             Ok(String::new())
         }
@@ -260,6 +265,7 @@ pub fn sustain(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes,
             slow_disk(cluster, &affected.node, stop);
             Ok(())
         }
+        FaultKind::WaitsCancelled => user_faults::cancel_waits(cluster, &affected.node, stop),
         FaultKind::ReaderInTheWay => user_faults::block_replay(cluster, &affected.node, stop),
         FaultKind::FalseStandby if cluster.test_database() == TestDatabase::Postgres => {
             user_faults::receive_log(cluster, &affected.node, affected.other(fault.salt), stop)

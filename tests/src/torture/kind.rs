@@ -88,6 +88,10 @@ pub enum FaultKind {
     FalseStandby,
     /// A superuser deletes the binary log: `RESET MASTER`.
     LogReset,
+    /// Each commit that waits for the standbys is cancelled, and its client tries again.
+    WaitsCancelled,
+    /// The database keeps its sessions, and takes no new one.
+    LoginsRefused,
     /// `trine switchover`.
     Switchover,
     /// `trine failover`.
@@ -196,6 +200,8 @@ impl FaultKind {
             Self::ReaderInTheWay => "reader in the way",
             Self::FalseStandby => "tool with a standby's name",
             Self::LogReset => "log reset",
+            Self::WaitsCancelled => "waits cancelled",
+            Self::LoginsRefused => "logins refused",
             Self::Switchover => "switchover",
             Self::Failover => "failover asked for",
             Self::Rebuild => "rebuild of a standby",

@@ -71,7 +71,7 @@ impl TorturePlan {
         Self { store: Some(ChaCha8Rng::seed_from_u64(seed ^ 0x73_746F_7265)), ..Self::new(seed, engine) }
     }
 
-    /// Returns steps with `number` faults in total, or with one or two more.
+    /// Returns steps with `number` faults in total, or with a few more.
     #[must_use]
     pub fn faults(self, number: usize) -> Vec<TortureStep> {
         let mut planned = 0;
@@ -214,6 +214,14 @@ impl Iterator for TorturePlan {
         faults.extend(self.user_fault(on));
         faults.extend(self.store_faults(first));
         let (salt, rest_ms) = (self.random.next_u32(), self.below(1000));
+        // These take no random number of their own, so the rest of the plan stays the same.
+        let kind = match salt % 6 {
+            0 => Some(FaultKind::LoginsRefused),
+            2 | 4 => None,
+            _ => Some(FaultKind::WaitsCancelled),
+        };
+        let kind = kind.filter(|kind| self.engine.supports(*kind, on));
+        faults.extend(kind.map(|kind| PlannedFault { kind, salt }));
         Some(TortureStep { on, salt, faults, hold_ms, rest_ms, until_healthy: !self.one_in(8) })
     }
 }
@@ -291,7 +299,7 @@ mod tests {
         for n in [1, 20, 300] {
             let planned: usize =
                 TorturePlan::new(5, TestedEngine::Postgres).faults(n).iter().map(|s| s.faults.len()).sum();
-            assert!((n..n + 3).contains(&planned), "{planned} of {n}");
+            assert!((n..n + 5).contains(&planned), "{planned} of {n}");
         }
     }
 }

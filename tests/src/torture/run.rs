@@ -182,6 +182,10 @@ fn run_step(
         workload.wait_acknowledged(20).context("writes do not get through again")?;
         foreign_replica::wait_alarm_over(cluster)?;
     }
+    if result.kinds.contains(&FaultKind::LoginsRefused) {
+        // Only the agent repairs this, and it may not have noticed yet.
+        super::user_faults::wait_login(cluster, &affected.node)?;
+    }
     if step.until_healthy {
         result.epochs.1 = cluster.wait_healthy()?.epoch;
         result.repaired_s = Some(seconds(now_ns() - healed));

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::thread;
 use std::time::Duration;
 
@@ -81,6 +82,68 @@ pub fn unblock_start(cluster: &Cluster, node: &str) {
         // This fails if there is no folder.
         let _ = fs::remove_dir(socket(cluster, node));
     }
+}
+
+/// Removes what new sessions need, as cleaners of a machine do: PostgreSQL's shared memory, or the socket.
+///
+/// # Errors
+/// The database does not run.
+pub fn refuse_logins(cluster: &Cluster, node: &str) -> Result<()> {
+    let maps = fs::read_to_string(format!("/proc/{}/maps", cluster.database(node)?))?;
+    if cluster.test_database() != TestDatabase::Postgres {
+        return Ok(fs::remove_file(socket(cluster, node))?);
+    }
+    // Most segments are mapped only by the sessions.
+    let session = cluster.backend(node, "trine postgres")?;
+    let maps = maps + &fs::read_to_string(format!("/proc/{session}/maps"))?;
+    let files = maps.split_whitespace().filter(|word| word.starts_with("/dev/shm/PostgreSQL."));
+    ensure!(files.filter(|file| fs::remove_file(file).is_ok()).count() > 0, "there is no shared memory");
+    Ok(())
+}
+
+/// Waits until a node's database takes a new session.
+///
+/// # Errors
+/// It does not in time.
+pub fn wait_login(cluster: &Cluster, node: &str) -> Result<()> {
+    wait_until("a login", Duration::from_secs(60), || Ok(Reader::open(cluster, node).is_ok()))
+}
+
+/// Cancels the waits of the clients' commits until the step is over, as the timeouts of drivers do.
+///
+/// # Errors
+/// The node's secrets can't be read.
+pub fn cancel_waits(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Result<()> {
+    let (dir, socket, database) =
+        (cluster.node(node).dir.clone(), socket(cluster, node), cluster.test_database());
+    let password = SecretsFile::read(&dir)?.superuser_password;
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    let goes_on = move || ended.recv_timeout(5 * POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);
+    // The step does not wait for this thread, whose database may be frozen.
+    thread::spawn(move || -> Result<()> {
+        if database == TestDatabase::Postgres {
+            let session = Sql::open(&dir, DATABASE_PORT, "app")?;
+            let waiting = "from pg_stat_activity where wait_event = 'SyncRep' and usename = 'app'";
+            while goes_on() {
+                session.rows(&format!("select pg_cancel_backend(pid) {waiting}"))?;
+            }
+            return Ok(());
+        }
+        let session = NodeSession::open(&socket, "trine", Some(password))?;
+        let waiting =
+            "from information_schema.processlist where state like '%semi-sync ACK%' and user = 'app'";
+        while goes_on() {
+            for kill in session.rows(&format!("select concat('kill query ', id) {waiting}"))?.concat() {
+                // The session may have ended.
+                let _ = session.rows(&kill);
+            }
+        }
+        Ok(())
+    });
+    while !stop.load(Ordering::Relaxed) {
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// Deletes the binary log of a primary that has standbys.

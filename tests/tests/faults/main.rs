@@ -7,6 +7,7 @@
     reason = "tests: a panic is a failed test"
 )]
 
+mod cancelled_waits;
 mod ci;
 mod harness;
 mod local_up;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::figures::measure;
+use trine_tests::scenario::wait_event;
 use trine_tests::{
     Options, Scenario, StatusOutput, WriterOptions, now_ns, postgres, process, scenario, wait_for, wait_until,
 };
@@ -123,8 +124,18 @@ fn lsn(text: &str) -> Result<u64> {
 fn old_primary_with_writes_of_its_own_is_rewound() {
     scenario("rewound", &Options::network(), |s| {
         n1_diverges(s, 40_000)?;
+        // A catalog that nobody has changed since the copies were made.
+        let untouched = || fs::metadata(s.cluster.node("n1").data().join("base/1/1255"))?.modified();
+        let before = untouched()?;
         s.cluster.start_node("n1")?;
         s.cluster.wait_healthy()?;
+        let event = wait_event(&s.cluster, &["n1 was rewound to the log of"], SOON)?;
+        let copied: u64 = event["evidence"]["copied bytes"].as_str().context("no bytes")?.parse()?;
+        let whole =
+            "select (select sum(pg_database_size(oid)) from pg_database) + sum(size) from pg_ls_waldir()";
+        let whole: u64 = s.cluster.sql(&s.cluster.primary()?, "app")?.value(whole)?.parse()?;
+        ensure!((1..whole - (16 << 20)).contains(&copied), "{copied} of {whole} bytes were copied");
+        ensure!(untouched()? == before, "a file without changes was copied");
         let kept = s.cluster.node("n1").dir.join("kept");
         let aside = fs::read_dir(&kept).map(Iterator::count).unwrap_or(0);
         ensure!(aside > 0, "what the rewind cut off was not kept aside in {}", kept.display());
@@ -166,7 +177,8 @@ fn interrupted_rewind_is_cloned_anew() {
         s.cluster.start_node("n1")?;
         wait_until("a rewind that stops", SOON, || Ok(programs.join("pg_rewind.stopped").exists()))?;
         s.cluster.kill_node("n1")?;
-        s.cluster.start_node("n1")
+        s.cluster.start_node("n1")?;
+        wait_event(&s.cluster, &["n1 needs a whole new copy", "half rewound"], SOON).map(drop)
     });
 }
 
@@ -246,6 +258,7 @@ mod ci {
             let sql = s.cluster.sql("n1", "app")?;
             sql.rows("create table big as select g, repeat('x', 500) as t from generate_series(1, 40000) g")?;
             s.cluster.kill_nodes(&["n1", "n2"])?;
+            s.cluster.signal_node("n3", Signal::CONT)?;
             println!("majority-lost: {}", s.cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"])?);
             let now = s.cluster.status()?;
             ensure!(

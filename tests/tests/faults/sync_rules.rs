@@ -11,71 +11,13 @@ use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, scenar
 const SOON: Duration = Duration::from_secs(30);
 
 /// Stops the receivers of both standbys, so that nothing can be acknowledged. Returns their process ids.
-fn freeze_receivers(s: &Scenario) -> Result<Vec<u32>> {
+pub(crate) fn freeze_receivers(s: &Scenario) -> Result<Vec<u32>> {
     let mut receivers = Vec::new();
     for standby in s.cluster.wait_healthy()?.standbys() {
         receivers.push(s.cluster.backend(&standby, "walreceiver")?);
     }
     receivers.iter().try_for_each(|r| s.cluster.signal(*r, Signal::STOP))?;
     Ok(receivers)
-}
-
-/// If the wait for a standby is cancelled, PostgreSQL answers with a warning and OK. No client of an endpoint
-/// may receive this OK. If the writer does, the scenario fails.
-#[test]
-fn a_cancelled_wait_is_never_answered_with_ok() {
-    scenario_with(
-        "cancelled-wait",
-        &Options::local(),
-        |s| {
-            let writer = s.writer_with(WriterOptions {
-                dsn: s.cluster.endpoints()?.writer,
-                statement_timeout_ms: 300,
-                ..WriterOptions::default()
-            })?;
-            let primary = s.cluster.primary()?;
-            let superuser = s.cluster.sql(&primary, "app")?;
-            writer.wait_acked(20)?;
-            let dsn = s.cluster.endpoints()?.writer;
-            // The wait is cancelled by statement_timeout, by a cancel request, and by the end of the session.
-            let receivers = freeze_receivers(s)?;
-            let before = writer.progress().unknown;
-            wait_until("several timed-out inserts", SOON, || Ok(writer.progress().unknown >= before + 8))?;
-            receivers.iter().try_for_each(|r| s.cluster.signal(*r, Signal::CONT))?;
-            for (end, id) in [("pg_cancel_backend", -1), ("pg_terminate_backend", -2)] {
-                writer.wait_acked(10)?;
-                let receivers = freeze_receivers(s)?;
-                let cluster = &s.cluster;
-                let insert = format!("insert into ledger (id, client) values ({id}, 0)");
-                std::thread::scope(|scope| {
-                    let hung =
-                        scope.spawn(|| checks::select(cluster, &dsn, &insert, Duration::from_secs(10)));
-                    let waits = format!(
-                        "from pg_stat_activity where wait_event = 'SyncRep' and query like '%({id}, 0)'"
-                    );
-                    wait_until("an insert to hang", SOON, || {
-                        Ok(superuser.value(&format!("select count(*) {waits}"))? != "0")
-                    })?;
-                    superuser.rows(&format!("select {end}(pid) {waits}"))?;
-                    let answer = hung.join().expect("the client");
-                    ensure!(
-                        answer.is_err(),
-                        "{end}: a commit that no standby has was answered with OK: {answer:?}"
-                    );
-                    anyhow::Ok(())
-                })?;
-                receivers.iter().try_for_each(|r| s.cluster.signal(*r, Signal::CONT))?;
-            }
-            Ok(())
-        },
-        |_, reports| {
-            ensure!(
-                !reports[0].unknown.is_empty(),
-                "no insert was ever left waiting: the test tested nothing"
-            );
-            Ok(())
-        },
-    );
 }
 
 /// With strict durability and without a standby, commits wait. They succeed when a standby is back.

@@ -5,6 +5,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use trine_tests::checks::select;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::{Cluster, Options, wait_until};
@@ -74,8 +75,60 @@ fn postgres_goes_on_with_a_node_that_has_restarted() -> Result<()> {
     only_one_node_comes_back("survivor", &Options::local())
 }
 
+/// Nobody comes back for a while.
+fn serves_alone(name: &str, options: &Options) -> Result<()> {
+    let _lock = lock_machine()?;
+    let cluster = Cluster::up(name, options)?;
+    let run = || {
+        let (standbys, primary) = (cluster.wait_healthy()?.standbys(), cluster.primary()?);
+        cluster.kill_node(&standbys[1])?;
+        commit_step(&cluster, "a")?;
+        cluster.kill_node(&primary)?;
+        let said = cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"])?;
+        ensure!(said.contains("--write-alone"), "{said}");
+        let client = |sql| select(&cluster, &cluster.writer_at(&[&standbys[0]])?, sql, SOON);
+        if !cluster.is_on_volume() {
+            let refusal = format!("{:?}", client("insert into steps values ('x')"));
+            ensure!(refusal.contains("read-only"), "{refusal}");
+            ensure!(client("select step from steps")? == [[Some("a".to_owned())]], "the row is missing");
+        }
+        check_steps(&cluster, "a")?;
+        let epoch = cluster.status()?.epoch;
+        cluster.trine_ok(&["failover", "--accept-data-loss", "--write-alone", "--yes"])?;
+        commit_step(&cluster, "b")?;
+        ensure!(cluster.status()?.epoch == epoch, "the flag has caused another failover");
+        [&primary, &standbys[1]].iter().try_for_each(|node| cluster.start_node(node))?;
+        cluster.wait_status("the end of the exception", SOON, |now| {
+            let is_strict = !now.alarms.iter().any(|alarm| alarm.contains("--write-alone"));
+            now.epoch > epoch && now.is_healthy() && is_strict
+        })?;
+        wait_until("both rows", SOON, || Ok(check_steps(&cluster, "ab").is_ok()))
+    };
+    run().with_context(|| cluster.describe())
+}
+
+#[test]
+fn postgres_serves_alone() -> Result<()> {
+    serves_alone("alone", &Options::local())
+}
+
 mod soak {
     use super::*;
+
+    #[test]
+    fn mariadb_serves_alone() -> Result<()> {
+        serves_alone("m-alone", &Options::local().with(TestDatabase::Mariadb))
+    }
+
+    #[test]
+    fn mysql_serves_alone() -> Result<()> {
+        serves_alone("y-alone", &Options::local().with(TestDatabase::Mysql))
+    }
+
+    #[test]
+    fn a_volume_serves_alone() -> Result<()> {
+        serves_alone("v-alone", &Options::local().volume("redis"))
+    }
 
     #[test]
     fn mariadb_goes_on_with_a_node_that_has_restarted() -> Result<()> {
