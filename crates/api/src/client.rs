@@ -227,12 +227,30 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. After [`ClientError::Unknown`], the cluster may have accepted the request.
     pub async fn request(&self, request: &Request) -> Result<Accepted, ClientError> {
-        let body = json_body(request)?;
+        self.post_once("/v1/request", json_body(request)?).await
+    }
+
+    /// Ends the rebuild, switchover or failover that is under way.
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    pub async fn cancel(&self) -> Result<Accepted, ClientError> {
+        self.post_once("/v1/cancel", Bytes::new()).await
+    }
+
+    /// Lets a last survivor commit alone, until a standby is back.
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    pub async fn write_alone(&self) -> Result<Accepted, ClientError> {
+        self.post_once("/v1/write-alone", Bytes::new()).await
+    }
+
+    async fn post_once(&self, path: &str, body: Bytes) -> Result<Accepted, ClientError> {
         let mut tried = Vec::new();
         let mut refused = None;
         for server in &self.servers {
-            match self.sender.send(server, Method::POST, "/v1/request", body.clone(), RESPONSE_TIMEOUT).await
-            {
+            match self.sender.send(server, Method::POST, path, body.clone(), RESPONSE_TIMEOUT).await {
                 SendOutcome::NotSent(reason) => tried.push(format!("{}: {reason}", server.url)),
                 SendOutcome::NoResponse(reason) => {
                     return Err(ClientError::Unknown { url: server.url.clone(), reason });

@@ -133,6 +133,22 @@ pub trait Control: NodeHealth {
     /// [`ApiError`] says why the request was not accepted, and what to do.
     async fn request(&self, request: Request, actor: Actor) -> Result<Accepted, ApiError>;
 
+    /// Ends the rebuild, switchover or failover that is under way. Only for callers with the token.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is none.
+    async fn cancel(&self, _actor: Actor) -> Result<Accepted, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Lets a last survivor commit alone, until a standby is back. Only for callers with the token.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is none.
+    async fn write_alone(&self, _actor: Actor) -> Result<Accepted, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Returns the metrics of this node as text. `accept` is the `Accept` header of the request. By default
     /// there are no metrics.
     fn metrics(&self, accept: &str) -> MetricsText {

@@ -13,6 +13,7 @@
 //! | `GET /v1/stream` | this machine; others with the token. Sends the status and the events as they happen |
 //! | `GET /v1/availability?month=2026-12` | this machine; others with the token |
 //! | `GET /v1/drills`, `GET /v1/drills/ID` | this machine; others with the token |
+//! | `POST /v1/cancel`, `POST /v1/write-alone` | callers with the token |
 //! | `POST /v1/drills` | callers with the token. Stores a drill that the caller has run |
 //! | `GET /v1/endpoints` | callers with the token, because the answer contains passwords |
 //! | `GET /v1/doctor` | callers with the token, because it queries the databases and names tables |

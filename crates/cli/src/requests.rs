@@ -51,8 +51,8 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
         && is_survivor(&before)
         && args.to.iter().all(|to| before.primary.as_ref() == Some(to))
     {
-        if let Some(consequence) = Request::WriteAlone.consequence(&before).filter(|_| !args.yes) {
-            confirm(&before, consequence)?;
+        if !args.yes {
+            confirm(&before, "New commits will be on one machine only")?;
         }
         return write_alone(&client, &args.options).await;
     }
@@ -119,7 +119,7 @@ fn is_survivor(status: &Status) -> bool {
 }
 
 async fn write_alone(client: &Client, options: &RequestArgs) -> CliResult {
-    let accepted = client.request(&Request::WriteAlone).await?;
+    let accepted = client.write_alone().await?;
     let timeout = Duration::from_secs(options.timeout);
     print_primary(options, &wait::until_done(client, &accepted, &|s| s.writable, None, timeout).await?)
 }
@@ -276,7 +276,7 @@ pub(crate) async fn resume(options: &RequestArgs) -> CliResult {
 /// `trine cancel`.
 pub(crate) async fn cancel(options: &RequestArgs) -> CliResult {
     let client = connect::to_cluster(&options.target)?.client;
-    let accepted = client.request(&Request::Cancel).await?;
+    let accepted = client.cancel().await?;
     print_result(options, &client.status().await?, &accepted.message)
 }
 

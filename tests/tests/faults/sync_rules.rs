@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
-use trine_tests::scenario::scenario_with;
-use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, checks, scenario, wait_until};
+use trine_tests::{Options, Scenario, StatusOutput, WriterOptions, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 

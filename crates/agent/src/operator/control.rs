@@ -151,11 +151,6 @@ impl Control for NodeControl {
                 propose(node, actor, Change::Pause { reason }).await.map(|_| accepted(None))
             }
             Request::Resume => propose(node, actor, Change::Resume).await.map(|_| accepted(None)),
-            Request::Cancel => request::cancel(node, actor).await,
-            Request::WriteAlone => {
-                let change = request::read_state(node).await?.write_alone().map_err(ApiError::not_safe)?;
-                propose(node, actor, change).await.map(|_| accepted(None))
-            }
             Request::Replace { node: whose } => request::replace_node(node, &state, whose).await,
             Request::Verify => verify::request_verification(node).await,
             Request::EndDatabase { node: whose } => drill::end_database(node, &whose).await,
@@ -175,6 +170,15 @@ impl Control for NodeControl {
                 data_loss::accept(node, actor, to, consent).await
             }
         }
+    }
+
+    async fn cancel(&self, actor: Actor) -> Result<Accepted, ApiError> {
+        request::cancel(&self.0, Some(actor)).await
+    }
+
+    async fn write_alone(&self, actor: Actor) -> Result<Accepted, ApiError> {
+        let change = request::read_state(&self.0).await?.write_alone().map_err(ApiError::not_safe)?;
+        propose(&self.0, Some(actor), change).await.map(|_| accepted(None))
     }
 
     fn metrics(&self, accept: &str) -> MetricsText {

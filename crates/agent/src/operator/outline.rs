@@ -35,16 +35,6 @@ impl Outline {
                 ["Copies that need a repair are rewound or rebuilt at once".to_owned()],
                 [],
             ),
-            Request::Cancel => Self::new(
-                "Cancel the request that is under way".to_owned(),
-                ["A rebuild keeps the old copy, and a primary that has not stopped yet stays".to_owned()],
-                [],
-            ),
-            Request::WriteAlone => Self::new(
-                format!("Let {primary} write alone"),
-                ["Commits wait for no standby until one has caught up".to_owned()],
-                [format!("If {primary} is lost meanwhile, these commits are lost with it")],
-            ),
             Request::Rebuild { node } => Self::new(
                 format!("Rebuild the copy of {node}"),
                 [

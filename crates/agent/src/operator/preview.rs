@@ -105,10 +105,6 @@ async fn conditions(
         Request::Resume => {
             vec![check("Automatic repair is paused", check_change(node, state, Change::Resume))]
         }
-        Request::Cancel => {
-            vec![check("A request is under way", super::request::pending_request(state).map(drop))]
-        }
-        Request::WriteAlone => vec![check("The primary is a last survivor", state.write_alone().map(drop))],
         Request::Replace { node: whose } => {
             let replaceable = check_replaceable(node, state, whose).map_err(|e| e.message);
             vec![check(&format!("{whose} is stopped, and is not the primary"), replaceable)]

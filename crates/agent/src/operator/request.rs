@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_api::{Accepted, ApiError};
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, NO_PRIMARY, NodeName, OperatorRequest, RequestRecord,
+    Actor, ApplyOutcome, Change, ClusterState, Command, NO_PRIMARY, NodeName, OperatorRequest,
 };
 
 use crate::node::Node;
@@ -88,16 +88,12 @@ pub(crate) async fn submit(
     propose(node, actor, state.new_request(request)).await.map(|number| accepted(Some(number)))
 }
 
-/// The request that is under way.
-pub(crate) fn pending_request(state: &ClusterState) -> Result<&RequestRecord, String> {
-    let pending = state.request_log.back().filter(|_| state.request.is_some());
-    pending.ok_or_else(|| "no rebuild, switchover or failover is under way".to_owned())
-}
-
 /// Ends the request that is under way.
 pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted, ApiError> {
     let state = read_state(node).await?;
-    let pending = pending_request(&state).map_err(ApiError::failed)?;
+    let pending = state.request_log.back().filter(|_| state.request.is_some());
+    let pending =
+        pending.ok_or_else(|| ApiError::failed("no rebuild, switchover or failover is under way"))?;
     let (number, outcome) = (pending.number, Err("an operator has cancelled it".to_owned()));
     propose(node, actor, Change::EndRequest { number, outcome }).await?;
     Ok(Accepted { message: format!("request {number} is cancelled: {}", pending.text()), ..accepted(None) })

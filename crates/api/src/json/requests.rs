@@ -82,10 +82,6 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         from_store: bool,
     },
-    /// After [`Request::AcceptDataLoss`]: let a primary without standbys commit alone, until they are back.
-    WriteAlone,
-    /// End the rebuild, switchover or failover that is under way, as far as it has not happened yet.
-    Cancel,
 }
 
 impl Request {
@@ -104,7 +100,6 @@ impl Request {
     pub fn consequence(&self, status: &Status) -> Option<&'static str> {
         match self {
             Self::AcceptDataLoss { .. } => Some("Acknowledged commits may be lost"),
-            Self::WriteAlone => Some("New commits will be on one machine only"),
             Self::EndDatabase { node } if status.primary.as_ref() == Some(node) => {
                 Some("The primary's clients will lose their sessions")
             }
@@ -115,7 +110,6 @@ impl Request {
             | Self::Switchover { .. }
             | Self::Pause { .. }
             | Self::Resume
-            | Self::Cancel
             | Self::Rebuild { .. }
             | Self::Replace { .. }
             | Self::Verify

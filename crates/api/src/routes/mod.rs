@@ -50,6 +50,8 @@ pub(crate) fn router(state: Arc<ServerState>) -> Router {
         .route("/v1/events", get(cluster::events))
         .route("/v1/availability", get(cluster::availability))
         .route("/v1/stream", get(stream::stream))
+        .route("/v1/cancel", post(requests::cancel))
+        .route("/v1/write-alone", post(requests::write_alone))
         .route("/v1/drills", get(drills::drills).post(drills::record))
         .route("/v1/drills/{id}", get(drills::drill))
         .route("/v1/endpoints", get(cluster::endpoints))

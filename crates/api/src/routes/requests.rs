@@ -35,6 +35,24 @@ pub(super) async fn request(
     }
 }
 
+pub(super) async fn cancel(
+    _: Operator,
+    State(s): State<Arc<ServerState>>,
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+) -> Response {
+    respond(s.control.cancel(actor(&caller, &headers))).await
+}
+
+pub(super) async fn write_alone(
+    _: Operator,
+    State(s): State<Arc<ServerState>>,
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+) -> Response {
+    respond(s.control.write_alone(actor(&caller, &headers))).await
+}
+
 pub(super) async fn preview(
     _: Operator,
     State(s): State<Arc<ServerState>>,

@@ -194,6 +194,7 @@ mod tests {
     async fn an_answer_needs_a_round_that_began_after_it() {
         let rounds = Arc::new(Semaphore::new(0));
         let gate = AnswerGate::new(rounds.clone());
+        #[expect(clippy::async_yields_async, reason = "the read goes on in its task")]
         let answer = async |byte| {
             let (near, mut far) = tokio::io::duplex(8);
             far.write_u8(byte).await.unwrap();

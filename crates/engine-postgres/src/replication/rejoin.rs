@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::sleep;
 use trine_engine_core::common::kept_log::{self, KeptLogNote};
+use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::{Tool, ToolOutput};
 use trine_engine_core::history::DivergedLog;
@@ -149,7 +150,10 @@ impl Postgres {
         progress.send_replace(Progress { phase: "comparing".into(), done: 0, total: None });
         match self.start_as(&crate::LiveSettings::default()).await {
             Err(EngineError::StartFailed { why, log }) => {
-                return Err(EngineError::NeedsRebuild(format!("it does not start: {why}\n{log}")));
+                return Err(EngineError::NeedsRebuild(format!(
+                    "it does not start: {why}: {}",
+                    deciding_lines(&log)
+                )));
             }
             other => other?,
         }
@@ -280,7 +284,7 @@ impl Postgres {
         tokio::select! {
             up = self.start_as(&live) => match up {
                 Err(EngineError::StartFailed { why, log }) => {
-                    let why = format!("it does not start after the rewind: {why}\n{log}");
+                    let why = format!("it does not start after the rewind: {why}: {}", deciding_lines(&log));
                     Err(EngineError::NeedsRebuild(why))
                 }
                 other => other,
