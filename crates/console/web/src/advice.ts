@@ -30,6 +30,8 @@ const ADVICE: Record<string, Advice> = {
         todo: "Start the machine or the agent of a missing standby. Commits then go on by themselves.",
         command: START,
     },
+    "last-survivor": { todo: "Bring a standby back, or prepare a new machine.", command: START },
+    "writes-alone": { todo: "Bring a standby back: new commits have only one copy.", command: START },
     "database-fails": { todo: "Read the end of log/database.log on the node that the text names." },
     "agent-unreachable": {
         todo:
