@@ -29,6 +29,9 @@ pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, St
         std::mem::swap(zone, year);
     }
     let text = words.join(" ");
+    if text.eq_ignore_ascii_case("now") {
+        return Some(Ok(now.timestamp()));
+    }
     let age = match text.strip_suffix(" ago") {
         Some(age) => age.parse::<Span>().ok().filter(|age| !age.is_negative()),
         None => parse_duration(&text),
@@ -62,10 +65,24 @@ fn without_zone(text: &str, now: &Zoned) -> Option<DateTime> {
     // The parsers of ISO 8601 would accept a zone, and ignore it.
     let iso =
         text.parse::<DateTime>().ok().filter(|_| !text.contains('[') && text.parse::<Timestamp>().is_err());
-    let of_date = ["%a %b %d %T %Y", "%a %b %d %I:%M:%S %p %Y"];
-    let of_day = || ["%T%.f", "%R"].iter().find_map(|form| Time::strptime(form, text).ok());
-    iso.or_else(|| of_date.iter().find_map(|form| DateTime::strptime(form, text).ok()))
-        .or_else(|| of_day().map(|time| now.date().to_datetime(time)))
+    let with_day = [
+        "%a %b %d %T%.f %Y",
+        "%a %b %d %I:%M:%S %p %Y",
+        "%a %d %b %T %Y",
+        "%a %d %b %Y %T",
+        "%a %d %b %Y %I:%M:%S %p",
+        // The log of MariaDB has hours of one digit.
+        "%F %T",
+    ];
+    let of_day =
+        || ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"].iter().find_map(|form| Time::strptime(form, text).ok());
+    iso.or_else(|| {
+        with_day
+            .iter()
+            .find_map(|form| DateTime::strptime(form, text).ok())
+            .filter(|time| time.year() >= 1970)
+    })
+    .or_else(|| of_day().map(|time| now.date().to_datetime(time)))
 }
 
 /// The zone of a name that means the same everywhere: `UTC`, `+01` or `Europe/Paris`.
@@ -111,6 +128,9 @@ mod tests {
             "14:30",
             "14:30:00",
             "13:30:00 utc",
+            "2:30 pm",
+            "Mon 28 Dec 13:30:00 GMT 2026",
+            "Mon 28 Dec 2026 02:30:00 PM CET",
             "210m",
             "3 hours 30 minutes ago",
             "03:30:00 ago",
@@ -132,6 +152,8 @@ mod tests {
         }
         for (text, moment) in [
             ("2026-12-01", "2026-11-30T23:00:00Z"),
+            ("now", "2026-12-28T17:00:00Z"),
+            ("2026-12-28  6:02:57", "2026-12-28T05:02:57Z"),
             ("30d", "2026-11-28T17:00:00Z"),
             ("01:00 Asia/Tokyo", "2026-12-28T16:00:00Z"),
             ("2026-10-25 02:30 CEST", "2026-10-25T00:30:00Z"),

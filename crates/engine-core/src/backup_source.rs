@@ -1,5 +1,6 @@
 //! What an engine must be able to do for backups.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -56,6 +57,22 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// The log after this time needs a base backup that begins after it. The time may be too late, never too
     /// early.
     async fn last_replay_barrier(&self) -> Option<u64>;
+
+    /// The settings that statements have made permanent on this node, and that are not in the log.
+    ///
+    /// # Errors
+    /// They can't be read.
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Keeps the result of [`recover`](Self::recover) from writing into the original's own archive.
+    ///
+    /// # Errors
+    /// Its settings can't be changed.
+    fn stop_archiving(&self, _folder: &Path) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// On any node: begins to read the files, once this node has applied the log up to `after`. An engine
     /// that first copies its files limits this copy to `rate` bytes per second, if its tool can.

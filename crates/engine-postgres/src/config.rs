@@ -4,17 +4,21 @@
 //! These files are outside the data directory, so a clone or a rewind never brings the settings of another
 //! node.
 
+pub(crate) mod file;
+pub(crate) mod of_data;
+
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::net::Ipv6Addr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use trine_engine_core::{EngineError, SyncSetting, Upstream};
 
-use super::PostgresConfig;
+pub(super) use self::file::settings_in;
+use self::file::write_setting;
 use super::paths::PgPaths;
 use super::standby_names::{self, StandbyNameSuffix};
+use super::{PostgresConfig, tablespaces};
 
 /// Settings that must have this value because replication depends on them, and the reason.
 pub(super) const FIXED: &[(&str, &str, &str)] = &[
@@ -39,7 +43,6 @@ pub(super) const FIXED: &[(&str, &str, &str)] = &[
     ("log_destination", "stderr", "the guard keeps the log, in log/database.log"),
     ("log_line_prefix", "%m [%p] %b ", "the agent reads the log"),
     ("update_process_title", "on", "the agent finds the database's processes by their titles"),
-    ("allow_in_place_tablespaces", "off", "clones and rewinds would not copy them"),
 ];
 
 /// Settings whose value the engine computes, or that would undo the work of the engine, and what decides
@@ -75,6 +78,7 @@ const MANAGED: &[(&str, &str)] = &[
     ("hba_file", "write its lines to engine.hba"),
     ("ident_file", "it is a path in the node's folder"),
     ("external_pid_file", "the guard knows the process without it"),
+    ("allow_in_place_tablespaces", "rewinds would not copy them"),
     ("include", "write the included settings themselves"),
     ("include_if_exists", "write the included settings themselves"),
     ("include_dir", "write the included settings themselves"),
@@ -100,7 +104,7 @@ const DEFAULTS: &[(&str, &str)] = &[
 ];
 
 /// Whether this major version knows a setting.
-fn is_supported(key: &str, major: u32) -> bool {
+pub(super) fn is_supported(key: &str, major: u32) -> bool {
     match key {
         "allow_in_place_tablespaces" => major >= 15,
         "recovery_init_sync_method" => major >= 14,
@@ -136,6 +140,9 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
         let same = value.eq_ignore_ascii_case(fixed)
             || (parse_bool(value).is_some() && parse_bool(value) == parse_bool(fixed));
         return if same { Ok(()) } else { Err(format!("it must be {fixed}, because {why}")) };
+    }
+    if key == "allow_in_place_tablespaces" && parse_bool(value) == Some(false) {
+        return Ok(());
     }
     if let Some((_, why)) = MANAGED.iter().find(|(k, _)| *k == key) {
         return Err((*why).into());
@@ -196,14 +203,6 @@ pub(super) fn strip_auto_conf(text: &str) -> (String, Vec<String>) {
         }
     }
     (rest, taken)
-}
-
-/// The settings that `ALTER SYSTEM` has written. `text` is the content of `postgresql.auto.conf`.
-pub(super) fn settings_in(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    lines
-        .filter_map(|l| Some((l.split_once('=')?.0.trim().to_ascii_lowercase(), value_of(l).to_owned())))
-        .collect()
 }
 
 fn has_bounds(key: &str) -> bool {
@@ -362,6 +361,14 @@ pub(super) fn render(
             write_setting(&mut text, key, value);
         }
     }
+    for (key, value) in of_data::defaults(&paths.data) {
+        if !config.parameters.contains_key(&key) && !is_managed(&key) {
+            write_setting(&mut text, &key, &value);
+        }
+    }
+    if tablespaces::has_in_place(&paths.data) {
+        write_setting(&mut text, "allow_in_place_tablespaces", "on");
+    }
     if !config.parameters.contains_key("cluster_name") {
         // `show cluster_name` tells a client which node answers. The process list shows the name, too.
         write_setting(&mut text, "cluster_name", config.me.as_str());
@@ -412,10 +419,6 @@ fn default_value(key: &str) -> String {
         _ => "0",
     };
     default.into()
-}
-
-fn write_setting(text: &mut String, key: &str, value: &str) {
-    let _ = writeln!(text, "{key} = '{}'", value.replace('\\', "\\\\").replace('\'', "''"));
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ pub(super) struct ControlData {
     pub(super) wal_page: u64,
     /// Whether the pages of the data have checksums.
     pub(super) has_checksums: bool,
+    /// Whether `wal_level` was `logical`.
+    pub(super) is_logical: bool,
     /// The settings for which a standby must not have a lower value than the primary of its data.
     pub(super) min_settings: Vec<(String, u32)>,
 }
@@ -89,6 +91,7 @@ impl ControlData {
             consistent_timeline: number("Min recovery ending loc's timeline")?,
             segment: number("Bytes per WAL segment")?,
             has_checksums: number("Data page checksum version").is_some_and(|version| version != 0),
+            is_logical: lines.get("wal_level setting") == Some(&"logical"),
             wal_page: number("WAL block size")?,
             min_settings: MIN_SETTINGS
                 .iter()

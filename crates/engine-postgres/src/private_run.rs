@@ -15,14 +15,39 @@ use trine_engine_core::common::tool::configure_command;
 use trine_engine_core::guard::process_tree;
 
 use super::binaries::PgBinaries;
-use super::roles;
+use super::config::file::{Settings, text_of};
+use super::config::{is_supported, of_data};
+use super::paths::remove_file;
 use super::session::PgSession;
+use super::{Postgres, roles, tablespaces};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The default of PostgreSQL. A restored copy may have a value of `alter system` for which the machine has no
 /// memory left.
 pub(super) const SMALL_BUFFERS: &str = "shared_buffers=128MB";
+
+/// The file that [`Postgres::configure_extensions`] writes.
+const EXTENSIONS_FILE: &str = "extensions.conf";
+/// The settings that load extensions. The settings of an extension itself have a dot in their names.
+const LIBRARIES: [&str; 3] = ["shared_preload_libraries", "dynamic_library_path", "extension_control_path"];
+
+impl Postgres {
+    /// Lets a run read the data as the cluster does: an extension may have its own types, indexes and records
+    /// in the log. This node's parameters override those of the `original`.
+    pub(crate) fn configure_extensions(
+        &self,
+        private: &PrivateRun<'_>,
+        original: Settings,
+    ) -> Result<(), EngineError> {
+        let mut settings = of_data::defaults(private.data);
+        settings.extend(original.into_iter().chain(self.config.parameters.clone()));
+        let needed = [&LIBRARIES[..], &of_data::LOCALE].concat();
+        settings.retain(|key, _| key.contains('.') || needed.contains(&key.as_str()));
+        self.account.make_dir(&private.folder)?;
+        self.account.write(&private.folder.join(EXTENSIONS_FILE), text_of(&settings).as_bytes())
+    }
+}
 
 /// A private run of the database: no TCP, a separate socket, no password.
 pub(super) struct PrivateRun<'a> {
@@ -56,7 +81,16 @@ impl PrivateRun<'_> {
         let target = format!("recovery_target_timeline={timeline}");
         // PostgreSQL insists on a command. When the command fails, PostgreSQL looks in `pg_wal`.
         let settings = ["restore_command=exit 1", &target, "hot_standby=off", SMALL_BUFFERS];
-        self.single_user_with(&settings.map(|setting| ["-c", setting]).concat(), "").await
+        let options = settings.map(|setting| ["-c", setting]).concat();
+        match self.single_user_with(&options, "").await {
+            // The replay has not begun. A missing library must not keep the data back if the log needs none.
+            Err(error) if self.data.join("backup_label").exists() => {
+                tracing::warn!(error = error.chain(), "replaying the log without extensions");
+                remove_file(&self.folder.join(EXTENSIONS_FILE))?;
+                self.single_user_with(&options, "").await.map_err(|_| error)
+            }
+            ended => ended,
+        }
     }
 
     async fn single_user_with(&self, options: &[&str], statements: &str) -> Result<(), EngineError> {
@@ -113,10 +147,17 @@ impl PrivateRun<'_> {
     fn write_settings(&self) -> Result<(), EngineError> {
         self.account.make_dir(&self.folder)?;
         let write = |name: &str, text: &str| self.account.write(&self.folder.join(name), text.as_bytes());
-        let needed: String = self.settings.iter().map(|(k, v)| format!("{k} = {v}\n")).collect();
+        let mut needed: String = self.settings.iter().map(|(k, v)| format!("{k} = {v}\n")).collect();
+        if self.has_extensions() {
+            needed += &format!("include '{EXTENSIONS_FILE}'\n");
+        }
         write("postgresql.conf", &needed)?;
         write("pg_ident.conf", "")?;
         write("pg_hba.conf", "local all all trust\n")
+    }
+
+    fn has_extensions(&self) -> bool {
+        self.folder.join(EXTENSIONS_FILE).exists()
     }
 
     fn command(&self, first: &[&str]) -> Command {
@@ -138,8 +179,8 @@ impl PrivateRun<'_> {
             ("log_destination", "stderr"),
             ("lc_messages", "C"),
             ("ssl", "off"),
-            ("wal_level", "replica"),
-            ("shared_preload_libraries", ""),
+            // With a lower level, PostgreSQL refuses data that has a logical slot.
+            ("wal_level", "logical"),
             // A subscription would take changes from its publisher that the copy in use then lacks.
             ("max_logical_replication_workers", "0"),
             ("restart_after_crash", "off"),
@@ -153,6 +194,16 @@ impl PrivateRun<'_> {
         command.args(["-c", "max_replication_slots=1000"]);
         if self.binaries.major >= 18 {
             command.args(["-c", "max_active_replication_origins=1000"]);
+        }
+        if !self.has_extensions() {
+            // The workers of an extension may run jobs.
+            command.args(["-c", "shared_preload_libraries="]);
+        }
+        // Versions 13 and 14 have got this setting in minor releases.
+        if is_supported("allow_in_place_tablespaces", self.binaries.major)
+            || tablespaces::has_in_place(self.data)
+        {
+            command.args(["-c", "allow_in_place_tablespaces=on"]);
         }
         command.current_dir(self.data);
         configure_command(&mut command, self.account);

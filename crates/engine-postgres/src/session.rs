@@ -31,10 +31,14 @@ impl Drop for PgSession {
 /// Options that override the settings of the user, the database and the role: the agent's statements have no
 /// time limit, and its commits obey the sync rule. The owner of a database can't give the session another
 /// role, and no policy of row security runs in it.
-const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
+pub(super) const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 \
+    -c idle_in_transaction_session_timeout=0 \
     -c synchronous_commit=on -c default_transaction_read_only=off -c client_min_messages=warning \
     -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c role=none \
     -c row_security=off";
+
+/// The first version with `transaction_timeout`. An older one refuses a connection with this option.
+pub(super) const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
 /// How long connecting may take. A database that has not let the agent in by then counts as not answering.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,6 +85,8 @@ impl PgSession {
             .await
             .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
             .map_err(EngineError::sql("accept the agent's connection"))?;
+        let version = connection.parameter("server_version").unwrap_or_default();
+        let major = version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse().ok());
         let notices = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&notices);
         let task = tokio::spawn(async move {
@@ -93,7 +99,13 @@ impl PgSession {
                 }
             }
         });
-        Ok(Self { client, notices, task })
+        let session = Self { client, notices, task };
+        if major >= Some(TRANSACTION_TIMEOUT_SINCE) {
+            let action = "accept the agent's connection";
+            let lifted = timeout(CONNECT_TIMEOUT, session.run(action, "set transaction_timeout = 0")).await;
+            lifted.map_err(|_| EngineError::Timeout(action))??;
+        }
+        Ok(session)
     }
 
     /// The warnings that the database has sent in this session.

@@ -5,11 +5,16 @@
 //! path on a standby as on the primary, because the log says so. A standby without that folder needs a new
 //! copy. A standby on the primary's own machine needs a new copy, too, because both databases would write to
 //! the same files. The `pg_tblspc` of such a standby is locked, so that the replay can't create the link.
+//!
+//! A copy from the store has its tablespaces *in place*: as folders in `pg_tblspc`, so that it is one tree.
+//! They move to `spaces/` at the first start.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
+use rustix::fs::{RenameFlags, fsync, renameat_with, symlinkat};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 use trine_engine_core::{EngineError, EpochHistory, Finding, Upstream};
@@ -17,10 +22,10 @@ use trine_engine_core::{EngineError, EpochHistory, Finding, Upstream};
 use super::Postgres;
 use super::binaries::PgBinaries;
 use super::config::conninfo;
-use super::paths::{PgPaths, remove_file, remove_tree};
+use super::paths::{PgPaths, remove_file, remove_tree, sync_dir};
 
 /// The folder with the links to tablespaces, in a data directory.
-const LINKS: &str = "pg_tblspc";
+pub(super) const LINKS: &str = "pg_tblspc";
 
 /// A file in the folder of a copy's tablespaces. It exists until the copy has its links.
 const UNFINISHED: &str = "unfinished";
@@ -71,11 +76,7 @@ impl Postgres {
         if theirs.is_empty() {
             return Ok(Tablespaces { folder: None, args: Vec::new() });
         }
-        let spaces = &self.paths.tablespaces;
-        fs::create_dir_all(spaces).map_err(EngineError::io("make the folder", spaces))?;
-        self.account.allow_traversal(spaces)?;
-        let folder = spaces.join(self.clock.wall().as_nanos().to_string());
-        self.account.make_dir(&folder)?;
+        let folder = self.new_tablespace_folder()?;
         self.account.write(&folder.join(UNFINISHED), b"")?;
         let escaped = |path: &str| path.replace('=', "\\=");
         let option = |(number, there): (&str, String)| {
@@ -84,6 +85,46 @@ impl Postgres {
         };
         let args = theirs.into_iter().map(option).collect();
         Ok(Tablespaces { folder: Some(folder), args })
+    }
+
+    fn new_tablespace_folder(&self) -> Result<PathBuf, EngineError> {
+        let spaces = &self.paths.tablespaces;
+        fs::create_dir_all(spaces).map_err(EngineError::io("make the folder", spaces))?;
+        self.account.allow_traversal(spaces)?;
+        let folder = spaces.join(self.clock.wall().as_nanos().to_string());
+        self.account.make_dir(&folder)?;
+        sync_dir(spaces)?;
+        sync_dir(&self.paths.dir)?;
+        Ok(folder)
+    }
+
+    /// Moves the tablespaces that are in place to `spaces/`, because pg_rewind needs links. On another file
+    /// system, as in a clone, they stay and work.
+    pub(super) fn link_tablespaces(&self) {
+        if has_in_place(&self.paths.data)
+            && let Err(error) = self.move_tablespaces()
+        {
+            tracing::info!(error = error.chain(), "the tablespaces stay in the data directory");
+        }
+    }
+
+    fn move_tablespaces(&self) -> Result<(), EngineError> {
+        let (data, folder) = (&self.paths.data, self.new_tablespace_folder()?);
+        let exchange = |name: OsString| -> io::Result<()> {
+            let (links, outside) = (safe_fs::open_folder(&data.join(LINKS))?, safe_fs::open_folder(&folder)?);
+            // The link leads to its own place, which the tablespace takes in one step.
+            symlinkat(folder.join(&name), &outside, &name)?;
+            if let Err(error) = renameat_with(&links, &name, &outside, &name, RenameFlags::EXCHANGE) {
+                let _ = (safe_fs::remove(&folder.join(name)), fs::remove_dir(&folder));
+                return Err(error.into());
+            }
+            Ok(fsync(outside).and_then(|()| fsync(links))?)
+        };
+        let was_locked = fs::metadata(data.join(LINKS)).is_ok_and(|links| links.permissions().readonly());
+        self.lock_tablespaces(data, false)?;
+        let moved = in_place(data).into_iter().try_for_each(exchange);
+        self.lock_tablespaces(data, was_locked)?;
+        moved.map_err(EngineError::io("move a tablespace to", &folder))
     }
 
     /// Lets the replay on this standby create links to tablespaces, unless the primary with this history is
@@ -154,8 +195,19 @@ impl PgPaths {
     }
 }
 
-/// The paths of a copy's tablespaces.
-fn links(copy: &Path) -> Result<Vec<PathBuf>, EngineError> {
+/// The numbers of the tablespaces that are in place.
+fn in_place(copy: &Path) -> Vec<OsString> {
+    let entries = fs::read_dir(copy.join(LINKS)).into_iter().flatten().flatten();
+    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    folders.map(|entry| entry.file_name()).collect()
+}
+
+pub(super) fn has_in_place(copy: &Path) -> bool {
+    !in_place(copy).is_empty()
+}
+
+/// The paths of a copy's tablespaces, except those in place.
+pub(super) fn links(copy: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let folder = copy.join(LINKS);
     let failed = || EngineError::io("read", &folder);
     let entries = match fs::read_dir(&folder) {
@@ -164,7 +216,6 @@ fn links(copy: &Path) -> Result<Vec<PathBuf>, EngineError> {
     };
     let mut found = Vec::new();
     for entry in entries {
-        // An entry that is not a link is not a tablespace.
         found.extend(fs::read_link(entry.map_err(failed())?.path()).ok());
     }
     Ok(found)

@@ -59,6 +59,7 @@ impl<'a> CloneJob<'a> {
             let failed = |error| RestoreError::Replay("clone", error);
             let files = work.join(REPLAY);
             source.recover(&files, job.plan.log, progress).await.map_err(failed)?;
+            source.stop_archiving(&files).map_err(failed)?;
             engine.adopt(&files).await.map(drop).map_err(failed)
         })
         .await

@@ -93,7 +93,9 @@ impl RestoreJob {
         let target = self.target.clone();
         let store = self.store.clone();
         let hold = RestoreHold::take(&store, &self.plan, observer).await;
-        let restored = unless_interrupted(self.fetch_and_replay(&*engine, folder, old, observer)).await;
+        let is_new_cluster = config.incarnation == 0;
+        let restored = self.fetch_and_replay(&*engine, is_new_cluster, folder, old, observer);
+        let restored = unless_interrupted(restored).await;
         hold.release(&store).await;
         restored.map_err(|cause| RestoreError::Unfinished(folder.path.clone(), target, Box::new(cause)))
     }
@@ -101,6 +103,7 @@ impl RestoreJob {
     async fn fetch_and_replay(
         self,
         engine: &dyn Engine,
+        is_new_cluster: bool,
         folder: &RestoreFolder,
         old: &[PathBuf],
         observer: RestoreObserver<'_>,
@@ -120,6 +123,9 @@ impl RestoreJob {
         let log = plan.log.with_cache(folder.pieces(), spare / 4);
         let failed = |error| RestoreError::Replay("restore", error);
         source.recover(&folder.replay(), log, &progress).await.map_err(failed)?;
+        if is_new_cluster {
+            source.stop_archiving(&folder.replay()).map_err(failed)?;
+        }
         engine.adopt(&folder.replay()).await.map(drop).map_err(failed)
     }
 }

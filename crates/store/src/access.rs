@@ -1,9 +1,11 @@
-//! The cluster's rules for clients, which its read replicas apply, too.
+//! The cluster's rules for clients and its settings, for read replicas and restores.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use trine_protocol::Epoch;
 
-use crate::{Store, StoreError};
+use crate::{LogReader, Store, StoreError};
 
 const ACCESS: &str = "access";
 
@@ -16,13 +18,61 @@ pub struct AccessRules {
     pub requires_tls: bool,
 }
 
+/// The [`AccessRules`] of a primary, with what a restore needs of its other settings. They are one object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimarySettings {
+    /// The lines of `engine.hba`.
+    pub hba: Vec<String>,
+    /// Whether clients without TLS are refused.
+    pub requires_tls: bool,
+    /// The offset of the log from which these settings count. `None`: only the rules for clients are known.
+    pub since: Option<u64>,
+    /// `engine.bin_dir`.
+    pub bin_dir: Option<String>,
+    /// `[engine.parameters]`.
+    #[serde(default)]
+    pub parameters: BTreeMap<String, String>,
+    /// The settings of `alter system`.
+    #[serde(default)]
+    pub altered: BTreeMap<String, String>,
+}
+
+impl LogReader {
+    /// The store that the log is in.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.source.0
+    }
+}
+
 impl Store {
+    /// The settings at this offset of the log, or else the oldest ones. The rules for clients are always the
+    /// newest. `None`: no primary has published any.
+    ///
+    /// # Errors
+    /// The storage fails, or the settings can't be read.
+    pub async fn settings_at(&self, offset: u64) -> Result<Option<PrimarySettings>, StoreError> {
+        let mut versions = self.access_versions().await?;
+        let Some(newest) = versions.pop() else { return Ok(None) };
+        let mut found: PrimarySettings = self.read_json(&object_name(newest)).await?;
+        while let Some(version) = versions.pop().filter(|_| found.since > Some(offset)) {
+            match self.read_json::<PrimarySettings>(&object_name(version)).await {
+                Ok(older) if older.since.is_some() => {
+                    found = PrimarySettings { hba: found.hba, requires_tls: found.requires_tls, ..older };
+                }
+                Err(error) if !error.is_damage() => return Err(error),
+                _ => break,
+            }
+        }
+        Ok(Some(found))
+    }
+
     /// The rules that the newest primary has published. `None`: no primary has done so.
     ///
     /// # Errors
     /// The newest rules can't be read. Older ones may be weaker, so they never count instead.
     pub async fn access_rules(&self) -> Result<Option<AccessRules>, StoreError> {
-        let Some(version) = self.newest_access_version().await? else { return Ok(None) };
+        let Some(version) = self.access_versions().await?.pop() else { return Ok(None) };
         self.read_json(&object_name(version)).await.map(Some)
     }
 
@@ -32,25 +82,40 @@ impl Store {
     /// # Errors
     /// The storage fails, or the rules of a later epoch can't be read. No replica starts while they exist.
     pub async fn publish_access_rules(&self, epoch: Epoch, rules: &AccessRules) -> Result<(), StoreError> {
+        let AccessRules { hba, requires_tls } = rules.clone();
+        self.publish_settings(epoch, &PrimarySettings { hba, requires_tls, ..Default::default() }).await
+    }
+
+    /// Like [`publish_access_rules`](Self::publish_access_rules). Unchanged settings keep their first offset.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn publish_settings(&self, epoch: Epoch, settings: &PrimarySettings) -> Result<(), StoreError> {
+        let is_same = |found: &PrimarySettings| {
+            PrimarySettings { since: found.since.and(settings.since), ..found.clone() } == *settings
+        };
         let mut number = 0;
-        if let Some(newest) = self.newest_access_version().await? {
+        if let Some(newest) = self.access_versions().await?.pop() {
             let is_later = newest.0 > epoch;
-            match self.read_json::<AccessRules>(&object_name(newest)).await {
-                Ok(found) if is_later || found == *rules => return Ok(()),
+            match self.read_json::<PrimarySettings>(&object_name(newest)).await {
+                Ok(found) if is_later || is_same(&found) => return Ok(()),
                 Err(error) if is_later || !error.is_damage() => return Err(error),
                 _ => number = newest.1.saturating_add(1),
             }
         }
-        self.create_json(&object_name((epoch, number)), rules).await
+        self.create_json(&object_name((epoch, number)), settings).await
     }
 
-    /// The epoch and the number in the name of the newest rules.
-    async fn newest_access_version(&self) -> Result<Option<(Epoch, u64)>, StoreError> {
+    /// The epochs and the numbers in the names of the objects, oldest first.
+    async fn access_versions(&self) -> Result<Vec<(Epoch, u64)>, StoreError> {
         let parse = |name: &str| {
             let (epoch, number) = name.split_once('-')?;
             Some((Epoch(epoch.parse().ok()?), number.parse().ok()?))
         };
-        Ok(self.list(ACCESS, "").await?.iter().filter_map(|object| parse(&object.name)).max())
+        let objects = self.list(ACCESS, "").await?;
+        let mut versions: Vec<_> = objects.iter().filter_map(|object| parse(&object.name)).collect();
+        versions.sort_unstable();
+        Ok(versions)
     }
 }
 

@@ -5,14 +5,15 @@ mod display;
 mod event;
 mod explain;
 mod in_place;
+mod inherit;
 mod machines;
 mod nodes;
+mod reach;
 
 use std::path::{Path, PathBuf};
 
 use trine_config::Config;
 use trine_restore::{RESTORE_FOLDER, RestoreJob};
-use trine_store::RestoreTarget;
 
 pub(crate) use self::clone::clone;
 pub(super) use self::display::{log_bar, observer};
@@ -35,7 +36,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     }
     let store = open_url(url, key_file, args.cluster.as_deref()).await?;
     let target = args.to.as_ref().map(|to| event::resolve(to, args.events_in.as_slice())).transpose()?;
-    let job = RestoreJob::new(store.clone(), target.unwrap_or(RestoreTarget::Latest), &observer()).await?;
+    let job = reach::plan_new(&store, target).await?;
     if args.dry_run {
         display::preview(job, args.json).await;
         return Ok(());
@@ -44,6 +45,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let (summary, old) = (display::summary(&job), args.delta.as_slice());
     if let Some(dir) = &args.dir {
         let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
+        let set = inherit::with_original(&job, &set, true).await?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,
@@ -65,6 +67,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
         machines::restore_for_machines(args, out, job).await?;
     } else if let Some(path) = &args.config {
         let config = Config::load(path)?;
+        inherit::compare(&job, &config).await?;
         restore_into(&config, job, &config.restore_dir(), old).await?;
         volume::note_password(store.descriptor());
         print::note("restored; start the agents now: the other nodes clone this copy");

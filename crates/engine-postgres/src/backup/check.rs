@@ -1,5 +1,6 @@
 //! Starts a restored copy, and checks it with PostgreSQL's own tools.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use trine_engine_core::EngineError;
@@ -10,14 +11,29 @@ use crate::binaries::{PgBinaries, data_major};
 use crate::control_data::ControlData;
 use crate::paths::remove_tree;
 use crate::private_run::{PrivateRun, SMALL_BUFFERS};
+use crate::session::{OPTIONS, PgSession, TRANSACTION_TIMEOUT_SINCE};
 
 /// Settings of the check. Without background workers, no subscription and no scheduled job of the copy
-/// reaches another machine.
-const SETTINGS: [&str; 4] = ["max_worker_processes=0", "autovacuum=off", "fsync=off", SMALL_BUFFERS];
+/// reaches another machine. As a replica, it fires no event triggers, which may forbid to install amcheck.
+const SETTINGS: [&str; 5] = [
+    "session_replication_role=replica",
+    "max_worker_processes=0",
+    "autovacuum=off",
+    "fsync=off",
+    SMALL_BUFFERS,
+];
 
-/// The connection of the tools. The options override what is set for a role or a database.
-const CONNECTION: &str = "dbname=postgres options='-c statement_timeout=0 -c lock_timeout=0 \
-    -c default_transaction_read_only=off -c default_transaction_isolation=read\\\\ committed'";
+const ACTION: &str = "check the restored indexes";
+
+/// The databases that `pg_amcheck --all` checks. The limit -2 marks one that is half dropped.
+const DATABASES: &str = "select datname::text from pg_database where datallowconn and datconnlimit <> -2";
+
+/// For each B-tree: its name, its number, whether it has an expression, its schema, and that of amcheck.
+const INDEXES: &str = "select c.oid::regclass::text, c.oid, indexprs is not null or indpred is not null, \
+    relnamespace::regnamespace::text, extnamespace::regnamespace::text \
+    from pg_index join pg_class c on c.oid = indexrelid join pg_am a on a.oid = relam, pg_extension \
+    where amname = 'btree' and relkind = 'i' and relpersistence <> 't' and indisvalid and indisready \
+    and indislive and extname = 'amcheck'";
 
 impl Postgres {
     /// Returns the names of the tools that have found nothing.
@@ -42,20 +58,62 @@ impl Postgres {
         let mut args = vec![format!("--host={}", folder.display()), "--username=trine".to_owned()];
         // `pg_amcheck` exists since PostgreSQL 14. Before, a dump at least reads every row.
         let tool = if binaries.program("pg_amcheck").exists() {
-            args.extend(["--all", "--install-missing", "--heapallindexed"].map(str::to_owned));
-            args.push(format!("--maintenance-db={CONNECTION}"));
+            args.extend(["--all", "--install-missing", "--no-dependent-indexes"].map(str::to_owned));
+            let mut options = OPTIONS.replace('\\', "\\\\") + " -c idle_session_timeout=0";
+            if binaries.major >= TRANSACTION_TIMEOUT_SINCE {
+                options += " -c transaction_timeout=0";
+            }
+            args.push(format!("--maintenance-db=dbname=postgres options='{options}'"));
             "pg_amcheck"
         } else {
             args.extend(["--file=/dev/null", "--no-sync"].map(str::to_owned));
             "pg_dumpall"
         };
-        // The types and indexes of some extensions can't be read without their libraries.
-        let libraries = self.config.parameters.get("shared_preload_libraries");
-        let libraries = libraries.map(|names| format!("shared_preload_libraries={names}"));
-        let overrides: Vec<&str> = SETTINGS.into_iter().chain(libraries.as_deref()).collect();
         let (account, settings) = (&self.account, &control.min_settings);
         let private = PrivateRun { binaries: &binaries, account, data, folder, settings };
-        passed.push(private.while_running(&overrides, async |_| run(tool, &args).await).await?);
-        Ok(passed)
+        self.configure_extensions(&private, BTreeMap::new())?;
+        let check = async |session: PgSession| {
+            let databases = session.client.query(DATABASES, &[]).await.map_err(EngineError::sql(ACTION))?;
+            passed.push(run(tool, &args).await?);
+            if tool == "pg_amcheck" {
+                for database in databases {
+                    passed.extend(check_indexes(&private.folder, database.get(0)).await?);
+                }
+            }
+            Ok(passed)
+        };
+        private.while_running(&SETTINGS, check).await
     }
+}
+
+/// Checks that each index is in order, and has each row of its table. pg_amcheck would take an expression
+/// that fails in its session for damage. Returns a text for each index that is checked only in part.
+async fn check_indexes(sockets: &Path, database: &str) -> Result<Vec<&'static str>, EngineError> {
+    let session = PgSession::open(sockets, 5432, "", database).await?;
+    let mut partial = Vec::new();
+    for index in session.client.query(INDEXES, &[]).await.map_err(EngineError::sql(ACTION))? {
+        let [name, schema, amcheck] = [0, 3, 4].map(|column| index.get::<_, &str>(column));
+        let (number, has_expression): (u32, bool) = (index.get(1), index.get(2));
+        // amcheck runs an expression with the rights of the table's owner.
+        let check = |with_rows: bool| {
+            format!(
+                "set search_path = pg_catalog, {schema}, public; \
+                 select {amcheck}.bt_index_check({number}::pg_catalog.regclass, {with_rows})"
+            )
+        };
+        let mut checked = session.client.batch_execute(&check(true)).await;
+        // XX is the class of damaged data.
+        let code = checked.as_ref().err().and_then(|error| error.code());
+        if has_expression && code.is_some_and(|code| !code.code().starts_with("XX")) {
+            checked = session.client.batch_execute(&check(false)).await;
+            // A test restore is a process of its own, so the leak is short.
+            let text = format!("only the order of the index {name} in {database} (its expression fails)");
+            partial.push(&*text.leak());
+        }
+        checked.map_err(|error| {
+            let why = error.as_db_error().map_or_else(|| error.to_string(), |said| said.message().to_owned());
+            EngineError::RestoreFailed(format!("the index {name} in {database} fails its check: {why}"))
+        })?;
+    }
+    Ok(partial)
 }

@@ -2,18 +2,17 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::{fast_read, safe_fs};
 use trine_store::{CHUNK_BYTES, FileChunk};
 
-use super::files::Entry;
+use super::files::{Entry, Roots};
 use super::pages::PageCheck;
 
 /// The files of one base backup. The methods that read block.
 pub(super) struct FileReader {
-    data: PathBuf,
+    roots: Roots,
     /// What is still to be read.
     entries: std::vec::IntoIter<Entry>,
     /// The file that is being read.
@@ -31,15 +30,15 @@ struct OpenFile {
 }
 
 impl FileReader {
-    pub(super) fn new(data: PathBuf, entries: Vec<Entry>, pages: Option<PageCheck>) -> Self {
-        Self { data, entries: entries.into_iter(), open: None, pages, buffer: Vec::new() }
+    pub(super) fn new(roots: Roots, entries: Vec<Entry>, pages: Option<PageCheck>) -> Self {
+        Self { roots, entries: entries.into_iter(), open: None, pages, buffer: Vec::new() }
     }
 
     /// Returns the next folder, or the next chunk of a file. `None`: all entries are read.
     pub(super) fn next_chunk(&mut self) -> Result<Option<FileChunk>, EngineError> {
         loop {
             if let Some(open) = self.open.take() {
-                let path = self.data.join(&open.path);
+                let path = self.roots.locate(&open.path);
                 return self.read_chunk(open).map(Some).map_err(EngineError::io("read", path));
             }
             match self.entries.next() {
@@ -60,12 +59,14 @@ impl FileReader {
     /// Describes the pages that are damaged.
     pub(super) fn finish(self) -> Result<Option<String>, EngineError> {
         let Some(pages) = self.pages else { return Ok(None) };
-        pages.finish(&self.data).map_err(EngineError::io("check the pages in", self.data))
+        pages
+            .finish(|path| self.roots.locate(path))
+            .map_err(EngineError::io("check the pages in", &self.roots.data))
     }
 
     /// `None`: the file was removed meanwhile. The replay removes it, too.
     fn open_file(&self, path: String) -> Result<Option<OpenFile>, EngineError> {
-        let full_path = self.data.join(&path);
+        let full_path = self.roots.locate(&path);
         match safe_fs::open(&full_path).and_then(|file| Ok((file.metadata()?.len(), file))) {
             Ok((size, file)) => Ok(Some(OpenFile { path, rest: file.take(size), offset: 0 })),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::tablespaces::LINKS;
 
 /// This file is read last: it says how far the log must be replayed for all files before it.
 pub(super) const CONTROL_FILE: &str = "global/pg_control";
-
-/// Why a database with tablespaces has no backups, and what to do.
-pub(super) const TABLESPACES: &str = "the database has tablespaces, which the store does not support: \
-    move their tables to pg_default, and drop the tablespaces";
 
 /// The folders whose content PostgreSQL creates anew at a start, or that belongs to one node.
 const EMPTY_FOLDERS: &[&str] = &[
@@ -50,13 +49,49 @@ pub(super) struct Entry {
     pub(super) is_folder: bool,
 }
 
-/// Lists the files and folders of a backup, sorted by their paths. Follows no link.
-pub(super) fn list(data: &Path) -> io::Result<Vec<Entry>> {
+/// Where the files of a backup are. In the backup, each tablespace is a folder in the place of its link.
+pub(super) struct Roots {
+    pub(super) data: PathBuf,
+    /// The relative path of each link, and its target.
+    tablespaces: Vec<(String, PathBuf)>,
+}
+
+impl Roots {
+    pub(super) fn locate(&self, path: &str) -> PathBuf {
+        let below = |(link, to): &(String, PathBuf)| Some(to.join(Path::new(path).strip_prefix(link).ok()?));
+        self.tablespaces.iter().find_map(below).unwrap_or_else(|| self.data.join(path))
+    }
+
+    /// Follows a link of the database's user, but only to this user's folders for this version. Returns their
+    /// relative paths.
+    fn add_tablespace(&mut self, link: &str, major: u32) -> io::Result<Vec<String>> {
+        let (target, owner) = (fs::canonicalize(self.data.join(link))?, fs::metadata(&self.data)?.uid());
+        let mut folders = Vec::new();
+        for child in fs::read_dir(&target)? {
+            let child = child?;
+            let name = child.file_name().to_string_lossy().into_owned();
+            if name.starts_with(&format!("PG_{major}_")) {
+                let found = child.metadata()?;
+                if !found.is_dir() || found.uid() != owner {
+                    let why = format!("{} is not a folder of the database's user", child.path().display());
+                    return Err(io::Error::other(why));
+                }
+                folders.push(format!("{link}/{name}"));
+            }
+        }
+        self.tablespaces.push((link.to_owned(), target));
+        Ok(folders)
+    }
+}
+
+/// Lists the files and folders of a backup, sorted by their paths. Follows only the links to tablespaces.
+pub(super) fn list(data: &Path, major: u32) -> io::Result<(Roots, Vec<Entry>)> {
+    let mut roots = Roots { data: data.to_owned(), tablespaces: Vec::new() };
     let mut entries: Vec<Entry> =
         EMPTY_FOLDERS.iter().map(|path| Entry { path: (*path).to_owned(), is_folder: true }).collect();
     let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
-        let children = match fs::read_dir(data.join(&folder)) {
+        let children = match fs::read_dir(roots.locate(&folder)) {
             // A database was dropped meanwhile. The replay drops it, too.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !folder.is_empty() => continue,
             children => children?,
@@ -74,6 +109,15 @@ pub(super) fn list(data: &Path) -> io::Result<Vec<Entry>> {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 kind => kind?,
             };
+            if kind.is_symlink() && Path::new(&folder) == Path::new(LINKS) {
+                let below = match roots.add_tablespace(&path, major) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    below => below?,
+                };
+                folders.extend(below.iter().map(|path| format!("{path}/")));
+                entries.extend(below.into_iter().chain([path]).map(|path| Entry { path, is_folder: true }));
+                continue;
+            }
             if kind.is_symlink() {
                 return Err(io::Error::other(format!("{path} is a link: replace it with what it leads to")));
             }
@@ -86,16 +130,5 @@ pub(super) fn list(data: &Path) -> io::Result<Vec<Entry>> {
         }
     }
     entries.sort();
-    Ok(entries)
-}
-
-pub(super) fn has_tablespaces(data: &Path) -> bool {
-    fs::read_dir(data.join("pg_tblspc")).is_ok_and(|mut links| links.next().is_some())
-}
-
-/// When a tablespace was last created or dropped, or this copy was made, in milliseconds since the Unix
-/// epoch.
-pub(super) fn tablespaces_changed_ms(data: &Path) -> Option<u64> {
-    let changed = fs::symlink_metadata(data.join("pg_tblspc")).and_then(|folder| folder.modified()).ok()?;
-    u64::try_from(changed.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis()).ok()
+    Ok((roots, entries))
 }

@@ -3,6 +3,7 @@
 //! The log is read from the WAL files, so it needs neither a WAL sender nor `archive_command`. A user's own
 //! archive works beside the store.
 
+mod altered;
 mod check;
 mod file_reader;
 mod files;
@@ -11,6 +12,7 @@ mod rebuild;
 mod recover;
 mod replica;
 mod snapshot;
+mod tablespace_filter;
 mod wal;
 mod wal_feed;
 
@@ -27,6 +29,7 @@ use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
 use super::Postgres;
+use super::config::file::Settings;
 use super::control_data::parse_lsn;
 use super::session::PgSession;
 use wal::WalLayout;
@@ -123,7 +126,10 @@ impl BackupSource for PostgresBackups {
     async fn checkpoint(&self) -> Result<u64, EngineError> {
         let (end, layout) = self.primary_log().await?;
         // This may take long, so it has a connection of its own.
-        self.postgres.new_session().await?.run("make a checkpoint", "checkpoint").await?;
+        let session = self.postgres.new_session().await?;
+        // A backup needs the whole WAL file of its checkpoint, and the store may have lost part of this one.
+        session.run("begin a new WAL file", "select pg_switch_wal()").await?;
+        session.run("make a checkpoint", "checkpoint").await?;
         Ok(layout.segment_start(end.offset))
     }
 
@@ -159,13 +165,23 @@ impl BackupSource for PostgresBackups {
     }
 
     async fn restore_blocker(&self) -> Option<String> {
-        let data = self.postgres.paths.data.clone();
-        blocking(move || files::has_tablespaces(&data)).await.then(|| files::TABLESPACES.to_owned())
+        None
     }
 
     async fn last_replay_barrier(&self) -> Option<u64> {
+        None
+    }
+
+    async fn altered_settings(&self) -> Result<Settings, EngineError> {
         let data = self.postgres.paths.data.clone();
-        blocking(move || files::tablespaces_changed_ms(&data)).await
+        blocking(move || altered::read(&data)).await
+    }
+
+    fn stop_archiving(&self, folder: &Path) -> Result<(), EngineError> {
+        let mut settings = altered::read(folder)?;
+        settings
+            .retain(|key, _| !["archive_mode", "archive_command", "archive_library"].contains(&key.as_str()));
+        self.postgres.write_altered(folder, &settings)
     }
 
     async fn snapshot(&self, after: Position, _rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {

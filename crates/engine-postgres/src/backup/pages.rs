@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::PathBuf;
 
 use trine_engine_core::common::safe_fs;
 use trine_store::FileChunk;
@@ -83,10 +83,10 @@ impl PageCheck {
     }
 
     /// Reads the wrong pages once more, and describes those that are damaged. This blocks.
-    pub(super) fn finish(self, data: &Path) -> io::Result<Option<String>> {
+    pub(super) fn finish(self, locate: impl Fn(&str) -> PathBuf) -> io::Result<Option<String>> {
         let (mut damaged, mut page) = (Vec::new(), [0; PAGE_BYTES]);
         for suspect in &self.suspects {
-            let file = match safe_fs::open(&data.join(&suspect.path)) {
+            let file = match safe_fs::open(&locate(&suspect.path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 file => file?,
             };
@@ -130,7 +130,9 @@ fn segment_number(path: &str) -> Option<u32> {
     let (folder, name) = path.rsplit_once('/')?;
     let (name, segment) = name.split_once('.').unwrap_or((name, "0"));
     let relation = ["_fsm", "_vm", "_init"].iter().find_map(|fork| name.strip_suffix(fork)).unwrap_or(name);
-    let has_relations = folder == "global" || folder.strip_prefix("base/").is_some_and(is_number);
+    let in_tablespace = || folder.strip_prefix("pg_tblspc/")?.splitn(3, '/').nth(2);
+    let has_relations =
+        folder == "global" || folder.strip_prefix("base/").or_else(in_tablespace).is_some_and(is_number);
     segment.parse().ok().filter(|_| has_relations && is_number(relation))
 }
 
@@ -210,7 +212,7 @@ mod tests {
         let mut chunk = FileChunk { path: PATH.into(), offset: 0, bytes: Some(first.into()) };
         check.check(&File::open(&path).unwrap(), &mut chunk).unwrap();
         fs::write(&path, last).unwrap();
-        (chunk.bytes.unwrap(), check.finish(data.path()).unwrap())
+        (chunk.bytes.unwrap(), check.finish(|path| data.path().join(path)).unwrap())
     }
 
     #[test]
@@ -234,6 +236,7 @@ mod tests {
 
     #[test]
     fn only_the_files_of_relations_are_checked() {
+        assert_eq!(segment_number("pg_tblspc/7/PG_15_1/5/9.2"), Some(2));
         assert_eq!(["global/1262", "base/1/9_vm", "base/1/9_fsm.3"].map(segment_number), [0, 0, 3].map(Some));
         for other in ["global/pg_control", "base/1/pg_filenode.map", "base/1/t3_9", "pg_xact/0000", "1"] {
             assert_eq!(segment_number(other), None, "{other}");

@@ -68,9 +68,6 @@ impl Postgres {
         self.write_histories(&wal, &log.history)?;
         self.mark_archived(&wal, layout, &log)?;
         self.account.write(&data.join("standby.signal"), b"")?;
-        // The log may create a tablespace. The links stay locked until it is known which primary the copy
-        // follows.
-        self.lock_tablespaces(data, true)?;
         let (account, settings) = (&self.account, self.recovery_settings(control));
         let private = PrivateRun {
             binaries: &binaries,
@@ -79,10 +76,13 @@ impl Postgres {
             folder: self.paths.private(),
             settings: &settings,
         };
+        self.restore_settings(&private, &mut log).await?;
         let target = format!("recovery_target_timeline={}", log.history.epoch.0);
         let overrides = [&STANDBY_SETTINGS[..], &[target.as_str()]].concat();
         let end = private.while_running(&overrides, async |session| self.replay_all(&session).await).await?;
         remove_tree(&private.folder)?;
+        // The links stay locked until it is known which primary the copy follows.
+        self.lock_tablespaces(data, true)?;
         // A private run removes no WAL file.
         check_reached(&wal, layout, &log, end, &BTreeMap::new())?;
         progress.send_replace(Progress { phase: "writing to disk".into(), done: 0, total: None });

@@ -16,6 +16,7 @@ use trine_engine_core::common::safe_fs;
 use trine_protocol::Epoch;
 use trine_store::LogReader;
 
+use super::tablespace_filter::TablespaceFilter;
 use super::wal::{WalLayout, to_index};
 use crate::binaries::{PgBinaries, data_major};
 use crate::control_data::{ControlData, lsn};
@@ -56,14 +57,13 @@ impl Postgres {
         let first_length = |start| Some((start, read_length(&wal, layout, &log, layout.next_record(start))?));
         let first_lengths: BTreeMap<u64, u32> = starts.filter_map(first_length).collect();
         self.account.write(&data.join("recovery.signal"), b"")?;
-        // The log may create a tablespace. Its folder may be in use by the cluster that the log comes from.
-        self.lock_tablespaces(data, true)?;
+        // Older data has not run with the choices of initdb, so the adoption must not take them.
+        self.keep_defaults(data, BTreeMap::new())?;
         let settings = self.recovery_settings(control);
         let (account, folder) = (&self.account, self.paths.private());
         let private = PrivateRun { binaries: &binaries, account, data, folder, settings: &settings };
-        let recovered = private.recover(log.history.epoch.0).await;
-        self.lock_tablespaces(data, false)?;
-        recovered?;
+        self.restore_settings(&private, &mut log).await?;
+        private.recover(log.history.epoch.0).await?;
         remove_tree(&private.folder)?;
         let timeline = ControlData::read(&binaries, &self.account, data).await?.timeline;
         if timeline != next.0 {
@@ -94,7 +94,14 @@ impl Postgres {
     ) -> Result<(), EngineError> {
         let mut offset = log.from;
         let mut open: Option<File> = None;
-        while let Some(bytes) = log.next_bytes().await? {
+        let mut filter = TablespaceFilter::new(layout, log.from);
+        while offset < log.to {
+            let bytes = match log.next_bytes().await? {
+                Some(bytes) => filter.push(&bytes),
+                None if filter.held.is_empty() => break,
+                // The log ends within a record.
+                None => std::mem::take(&mut filter.held),
+            };
             let mut rest = &*bytes;
             while !rest.is_empty() {
                 let path = wal.join(layout.file_name(&log.history, offset));

@@ -18,6 +18,7 @@ use trine_platform::BoxStream;
 use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
+use super::tablespace_filter::TablespaceFilter;
 use super::wal::WalLayout;
 use super::wal_feed::WalFeed;
 use crate::binaries::{PgBinaries, data_major};
@@ -58,6 +59,7 @@ pub(crate) struct PostgresReplica {
 
 #[derive(Debug)]
 struct OpenCopy {
+    filter: TablespaceFilter,
     feed: WalFeed,
     /// The database can start when it has the log up to this offset. `None`: it was started.
     start_at: Option<u64>,
@@ -79,8 +81,8 @@ impl PostgresReplica {
         // A reload complains if the files name another address than the arguments.
         write_readable(&pg.paths.conf.join("live.conf"), "listen_addresses = ''\n")?;
         self.write_hba("trust")?;
-        // The log may create a tablespace. Its folder may be in use by the cluster.
-        pg.lock_tablespaces(&pg.paths.data, true)?;
+        // An older version has locked them.
+        pg.lock_tablespaces(&pg.paths.data, false)?;
         // The log does not contain `alter system`, so the base backup may have values that are too low now.
         let altered = safe_fs::read_to_string(&pg.paths.data.join("postgresql.auto.conf"));
         let altered = settings_in(&altered.unwrap_or_default());
@@ -174,7 +176,8 @@ impl ReplicaDatabase for PostgresReplica {
         let feed = WalFeed::begin(pg.paths.wal(), pg.account.clone(), layout, (from, control.timeline))?;
         let start_at = Some(backup.end.max(control.consistent_at).max(control.checkpoint + 1));
         let replayed = (0, pg.clock.now());
-        *self.copy.lock().await = Some(OpenCopy { feed, start_at, session: None, replayed });
+        let filter = TablespaceFilter::new(layout, feed.end);
+        *self.copy.lock().await = Some(OpenCopy { filter, feed, start_at, session: None, replayed });
         Ok(())
     }
 
@@ -183,7 +186,7 @@ impl ReplicaDatabase for PostgresReplica {
         const REPLAY: &str = "select pg_last_wal_replay_lsn()::text, pg_is_wal_replay_paused()";
         let mut copy = self.copy.lock().await;
         let copy = copy.as_mut().ok_or(EngineError::NotRunning)?;
-        let received = copy.feed.end;
+        let received = copy.feed.end + copy.filter.held.len() as u64;
         let starting = ReplicaProgress { received, visible: None, is_full: false };
         if copy.start_at.take_if(|needed| received >= *needed).is_some() {
             self.start().await?;
@@ -216,6 +219,7 @@ impl ReplicaDatabase for PostgresReplica {
         let mut copy = self.copy.lock().await;
         let copy = copy.as_mut().ok_or(EngineError::NotRunning)?;
         while let Some(bytes) = log.next_bytes().await? {
+            let bytes = copy.filter.push(&bytes);
             let history = log.history.up_to(copy.feed.end + bytes.len() as u64);
             copy.feed.append(&history, &bytes)?;
         }

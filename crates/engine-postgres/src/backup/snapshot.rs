@@ -1,5 +1,6 @@
 //! Reads the files of a running database, between `pg_backup_start` and `pg_backup_stop`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -77,15 +78,19 @@ impl PostgresBackups {
         };
         let row = session.client.query_one(begin, &[]).await.map_err(EngineError::sql("begin a backup"))?;
         let start = parse_lsn(row.get(0)).ok_or_else(|| failed("PostgreSQL has named no start"))?;
-        let listed = data.clone();
-        let entries = blocking(move || {
-            if files::has_tablespaces(&listed) {
-                return Err(failed(files::TABLESPACES));
+        let (listed, before) = (data.clone(), tablespaces(&session).await?);
+        let (roots, entries) =
+            blocking(move || files::list(&listed, major).map_err(EngineError::io("list", listed))).await?;
+        // A link may lead to a disk that is not mounted. The log has the newer tablespaces.
+        for (number, name) in tablespaces(&session).await?.intersection(&before) {
+            let folder = format!("pg_tblspc/{number}/");
+            if !entries.iter().any(|entry| entry.path.starts_with(&folder)) {
+                return Err(failed(&format!(
+                    "the tablespace {name} has no files in {folder}: check its disk"
+                )));
             }
-            files::list(&listed).map_err(EngineError::io("list", listed))
-        });
-        let entries = entries.await?;
-        let reader = Some(FileReader::new(data.clone(), entries, page_check(&session, start).await?));
+        }
+        let reader = Some(FileReader::new(roots, entries, page_check(&session, start).await?));
         let start = layout.segment_start(start);
         Ok(PostgresSnapshot { session, major, data, reader, damage: None, stage: Stage::Files, start })
     }
@@ -170,6 +175,13 @@ impl PostgresSnapshot {
             bytes: Some(row.get::<_, String>(1).into()),
         })
     }
+}
+
+/// The numbers and names of the users' tablespaces.
+async fn tablespaces(session: &PgSession) -> Result<BTreeSet<(u32, String)>, EngineError> {
+    let rows = session.client.query("select oid, spcname::text from pg_tablespace where oid >= 16384", &[]);
+    let rows = rows.await.map_err(EngineError::sql("list its tablespaces"))?;
+    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
 /// `None`: the pages have no checksums that can be checked.

@@ -79,12 +79,15 @@ impl WalLayout {
     /// The offset at which a record ends that begins at `start`, and has `length` bytes without the headers
     /// of the pages that it crosses. `None`: no record has this length.
     pub(super) fn record_end(self, start: u64, length: u32) -> Option<u64> {
-        let mut left = Some(u64::from(length)).filter(|length| *length >= RECORD_HEADER)?;
-        let mut at = start;
+        (u64::from(length) >= RECORD_HEADER).then(|| self.advance(start, length.into()))
+    }
+
+    /// The offset after `left` more bytes of a record.
+    pub(super) fn advance(self, mut at: u64, mut left: u64) -> u64 {
         loop {
             let room = self.page - at % self.page;
             if left <= room {
-                return Some(at + left);
+                return at + left;
             }
             left -= room;
             at = self.next_record(at + room);

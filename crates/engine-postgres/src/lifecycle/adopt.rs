@@ -1,18 +1,21 @@
 //! The adoption of an existing data directory as the first copy of the cluster's data.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use trine_engine_core::common::adoption::{Adoption, check_owner};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::{AdoptionResult, EngineError};
 
-use crate::Postgres;
 use crate::binaries::{OLDEST_MAJOR, PgBinaries, data_major};
-use crate::config::is_managed;
+use crate::config::file::{Settings, read_with_includes};
+use crate::config::{is_managed, of_data};
 use crate::control_data::ControlData;
 use crate::paths::remove_tree;
 use crate::private_run::PrivateRun;
+use crate::{Postgres, tablespaces};
+
+/// The file with the arguments of the last start, each in double quotes.
+const LAST_START: &str = "postmaster.opts";
 
 impl Postgres {
     pub(crate) async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
@@ -25,7 +28,7 @@ impl Postgres {
                     Adoption::begin(&self.account, from, &self.paths.adopting, &self.paths.fresh)?
                 }
             };
-        match self.finish_adoption(&adoption).await {
+        match self.finish_adoption(from, &adoption).await {
             Ok(adopted) => Ok(adopted),
             Err(e) => {
                 adoption.put_back();
@@ -58,9 +61,7 @@ impl Postgres {
         if ["standby.signal", "recovery.signal", "backup_label"].iter().any(|f| from.join(f).exists()) {
             return refuse("it is a standby or a backup: adopt the primary's directory".into());
         }
-        let spaces = from.join("pg_tblspc");
-        let mut entries = fs::read_dir(&spaces).map_err(EngineError::io("read", spaces))?;
-        if entries.next().is_some() {
+        if !tablespaces::links(from)?.is_empty() {
             return refuse(
                 "it has tablespaces outside the directory, which can't be replicated: move their tables to \
                  pg_default"
@@ -80,7 +81,7 @@ impl Postgres {
         Ok(())
     }
 
-    async fn finish_adoption(&self, adoption: &Adoption) -> Result<AdoptionResult, EngineError> {
+    async fn finish_adoption(&self, from: &Path, adoption: &Adoption) -> Result<AdoptionResult, EngineError> {
         let data = &adoption.at;
         let binaries = PgBinaries::find(self.config.bin_dir.as_deref(), data_major(data))?;
         let control = ControlData::read(&binaries, &self.account, data).await?;
@@ -91,9 +92,27 @@ impl Postgres {
             folder: self.paths.private(),
             settings: &control.min_settings,
         };
-        let notes = own_settings(data);
+        let (mut settings, mut notes) = former_settings(from, data);
+        if control.is_logical {
+            settings.insert("wal_level".to_owned(), "logical".to_owned());
+        }
+        self.keep_defaults(data, settings.clone())?;
+        let mut present = of_data::defaults(data);
+        present.extend(self.config.parameters.clone());
+        notes.extend(settings.iter().map(|(key, value)| {
+            let fate = match present.get(key) {
+                Some(present) if present == value => "kept",
+                _ if is_managed(key) => "ignored: the cluster decides it",
+                _ => "ignored: write it to [engine.parameters] to keep it",
+            };
+            format!("postgresql.conf: {key} = {value} is {fate}")
+        }));
         private.make_superuser().await?;
-        private.set_up(&self.config.superuser_password, &self.config.app_password).await?;
+        let last_start = safe_fs::read(&data.join(LAST_START));
+        let set_up = private.set_up(&self.config.superuser_password, &self.config.app_password).await;
+        // Another attempt must not take the private run for the directory's own.
+        let put_back = last_start.map_or(Ok(()), |text| self.account.write(&data.join(LAST_START), &text));
+        set_up.and(put_back)?;
         remove_tree(&private.folder)?;
         // An earlier cluster may have left its identity in this folder.
         self.paths.identity.replace(control.identity, || adoption.complete(&self.paths.data))?;
@@ -101,37 +120,35 @@ impl Postgres {
     }
 }
 
-/// The settings in the directory's own files that no longer apply.
-fn own_settings(data: &Path) -> Vec<String> {
-    let mut notes = Vec::new();
-    let path: PathBuf = data.join("postgresql.conf");
-    for line in safe_fs::read_to_string(&path).unwrap_or_default().lines() {
-        let line = line.split('#').next().unwrap_or_default().trim();
-        let Some((key, value)) = line.split_once('=') else { continue };
-        let (key, value) = (key.trim().to_ascii_lowercase(), value.trim());
-        // initdb writes these settings itself.
-        if [
-            "datestyle",
-            "default_text_search_config",
-            "dynamic_shared_memory_type",
-            "log_timezone",
-            "timezone",
-        ]
-        .contains(&key.as_str())
-            || key.starts_with("lc_")
-        {
-            continue;
-        }
-        notes.push(if is_managed(&key) {
-            format!("postgresql.conf: {key} = {value} is ignored: the cluster decides it")
-        } else {
-            format!("postgresql.conf: {key} = {value} is ignored: write it to [engine.parameters] to keep it")
-        });
+/// The settings with which the directory has last run at `from`, and notes on its files. It is at `data` now.
+fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>) {
+    let moved = |path: &String| data.join(Path::new(path).strip_prefix(from).unwrap_or(Path::new(path)));
+    let command = safe_fs::read_to_string(&data.join(LAST_START)).unwrap_or_default();
+    let arguments = command.split('"').skip(1).step_by(2).filter_map(|argument| {
+        let (key, value) = argument.trim_start_matches("-c").trim_start_matches("--").split_once('=')?;
+        Some((key.to_ascii_lowercase().replace('-', "_"), value.to_owned()))
+    });
+    let arguments: Settings = arguments.collect();
+    let inside = data.join("postgresql.conf");
+    let named = arguments.get("config_file").map(moved).filter(|file| file.exists() || !inside.exists());
+    let file = named.unwrap_or(inside);
+    let (mut settings, unread) = read_with_includes(&file);
+    settings.extend(arguments);
+    let advice = "write its settings to [engine.parameters], above all timezone, datestyle and \
+        default_text_search_config";
+    let mut notes: Vec<String> =
+        unread.iter().map(|file| format!("! can't read {}: {advice}", file.display())).collect();
+    let hba = settings.get("hba_file").map_or_else(|| file.with_file_name("pg_hba.conf"), moved);
+    let rules = safe_fs::read_to_string(&hba).unwrap_or_default();
+    notes.push(
+        "pg_hba.conf is ignored, so each role can log in with its password: write local lines to engine.hba, \
+         and for hostssl, set endpoint.tls = \"require\""
+            .to_owned(),
+    );
+    for line in rules.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        // An option may be a password.
+        let fields: Vec<&str> = line.split_whitespace().take_while(|field| !field.contains('=')).collect();
+        notes.push(format!("pg_hba.conf: {} is ignored", fields.join(" ")));
     }
-    let hba = safe_fs::read_to_string(&data.join("pg_hba.conf")).unwrap_or_default();
-    let lines = hba.lines().filter(|l| !l.trim().is_empty() && !l.trim().starts_with('#')).count();
-    if lines > 0 {
-        notes.push(format!("pg_hba.conf: its {lines} lines are ignored: write local ones to engine.hba"));
-    }
-    notes
+    (settings, notes)
 }

@@ -5,6 +5,7 @@ use trine_engine_core::{CopyId, EngineError};
 
 use crate::Postgres;
 use crate::binaries::data_major;
+use crate::config::file::read_with_includes;
 use crate::control_data::ControlData;
 use crate::paths::{remove_tree, sync_all, sync_dir};
 use crate::private_run::PrivateRun;
@@ -49,6 +50,7 @@ impl Postgres {
         let said = tool.run(&args, |_| {}).await;
         crate::paths::remove_file(&password)?;
         self.check_tool("initdb", &said?)?;
+        self.keep_defaults(data, read_with_includes(&data.join("postgresql.conf")).0)?;
         let folder = self.paths.private();
         let private = PrivateRun { binaries: &binaries, account: &self.account, data, folder, settings: &[] };
         private.set_up(&self.config.superuser_password, &self.config.app_password).await?;

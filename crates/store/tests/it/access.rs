@@ -1,9 +1,26 @@
 //! The rules for clients that read replicas take from the store.
 
 use trine_protocol::Epoch;
-use trine_store::AccessRules;
+use trine_store::{AccessRules, PrimarySettings};
 
 use crate::fixture::Fixture;
+
+#[tokio::test]
+async fn a_restore_gets_the_parameters_of_its_time_and_the_newest_rules() {
+    let f = Fixture::new().await;
+    let settings = |since, value: &str, requires_tls| {
+        let parameters = [("work_mem".to_owned(), value.to_owned())].into();
+        PrimarySettings { since: Some(since), parameters, requires_tls, ..Default::default() }
+    };
+    f.store.publish_access_rules(Epoch(1), &AccessRules::default()).await.unwrap();
+    for published in [settings(10, "a", false), settings(20, "b", true), settings(30, "b", true)] {
+        f.store.publish_settings(Epoch(2), &published).await.unwrap();
+    }
+    for (offset, since, value) in [(5, 10, "a"), (19, 10, "a"), (20, 20, "b"), (99, 20, "b")] {
+        assert_eq!(f.store.settings_at(offset).await.unwrap(), Some(settings(since, value, true)));
+    }
+    assert!(f.store.access_rules().await.unwrap().unwrap().requires_tls);
+}
 
 #[tokio::test]
 async fn the_newest_primary_decides_and_damage_never_brings_older_rules_back() {

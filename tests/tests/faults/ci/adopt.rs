@@ -24,11 +24,17 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     let (data, sockets) = (old.join("data"), old.to_string_lossy().into_owned());
     let data_text = data.to_string_lossy().into_owned();
     run("initdb", &["-D", &data_text, "-U", "postgres", "-A", "trust", "-N", "--data-checksums"])?;
-    let start = format!("-c listen_addresses= -k {sockets}");
+    // As on Debian, the settings are outside the data directory.
+    fs::remove_file(data.join("postgresql.conf"))?;
+    fs::write(old.join("main.conf"), "timezone = 'UTC'\nwork_mem = 9MB\ninclude_dir 'conf.d'\n")?;
+    fs::create_dir(old.join("conf.d"))?;
+    fs::write(old.join("conf.d/own.conf"), "timezone = 'Asia/Tokyo'\nwal_level = logical\n")?;
+    let start = format!("-c listen_addresses= -k {sockets} -c config_file={sockets}/main.conf");
     let log = old.join("log").to_string_lossy().into_owned();
     run("pg_ctl", &["-D", &data_text, "-l", &log, "-o", &start, "-w", "start"])?;
     let sql = "create table before as select g as id, md5(g::text) as t from generate_series(1, 1000) g";
-    run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", sql])?;
+    let slot = "select pg_create_logical_replication_slot('theirs', 'pgoutput')";
+    run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", sql, "-c", slot])?;
 
     // The database still runs. So `trine adopt` refuses the directory, and the database goes on running.
     let adopt = |cluster: &Cluster| -> Result<std::process::Output> {
@@ -41,6 +47,7 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
 
     let adopted = adopt(&cluster)?;
     ensure!(adopted.status.success(), "adopt: {}", String::from_utf8_lossy(&adopted.stderr));
+    ensure!(String::from_utf8_lossy(&adopted.stdout).contains("work_mem = 9MB is ignored"), "{adopted:?}");
     for n in ["n1", "n2", "n3"] {
         cluster.start_node(n)?;
     }
@@ -54,6 +61,9 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     for n in ["n1", "n2", "n3"] {
         let rows = cluster.sql(n, "postgres")?.value("select count(*) from before")?;
         ensure!(rows == "1000", "{n} has {rows} of the adopted rows");
+        let settings = "select current_setting('timezone') || ' ' || get_current_ts_config()";
+        let found = cluster.sql(n, "postgres")?.value(settings)?;
+        ensure!(found == "Asia/Tokyo simple", "{n} has {found}");
     }
     let dsn = cluster.endpoints()?.writer;
     checks::select(&cluster, &dsn, "create table after as select 1", Duration::from_secs(10)).map(drop)

@@ -1,5 +1,7 @@
 //! Restores in place, and restores that are interrupted, on real clusters.
 
+mod like_original;
+
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

@@ -7,9 +7,8 @@ use tokio_util::sync::CancellationToken;
 use trine_clone::{CloneFolder, CloneSource, CloneStage};
 use trine_config::Config;
 use trine_restore::{CloneJob, RestoreJob};
-use trine_store::RestoreTarget;
 
-use super::{check_engine, display, event, log_bar, observer};
+use super::{check_engine, display, event, inherit, log_bar, reach};
 use crate::args::{CloneArgs, CloneCommand, CloneStatusArgs, StoreArgs};
 use crate::backup::open::{StoreAddress, node_config, open_url};
 use crate::backup::volume;
@@ -31,13 +30,14 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
     let parent_node = node_config(parent.config.as_deref(), parent.dir.as_deref())?.map(|node| node.dir);
     let events_in = args.events_in.clone().or(parent_node);
     let target = args.to.as_ref().map(|to| event::resolve(to, events_in.as_slice())).transpose()?;
-    let job = RestoreJob::new(store.clone(), target.unwrap_or(RestoreTarget::Latest), &observer()).await?;
+    let job = reach::plan_new(&store, target).await?;
     let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
     if !Path::new("/dev/fuse").exists() {
         return Err(Failure::failed("a clone needs /dev/fuse, which does not exist here")
             .hint("load the kernel module (modprobe fuse), or use `trine restore`"));
     }
     print::note(display::describe_as(&job, "clone"));
+    let set = inherit::with_original(&job, &set, true).await?;
     let fill = async |config: &Config| {
         match &args.password_file {
             Some(file) => volume::set_password(config, file)?,

@@ -4,18 +4,15 @@ use serde_json::json;
 use trine_agent::IncarnationSwitch;
 use trine_config::StoreConfig;
 use trine_restore::{CHECK_FACTOR, Nodes, RestoreError, RestoreJob, may_lead};
-use trine_store::{Descriptor, RestoreTarget};
+use trine_store::Descriptor;
 
 use super::nodes::{load, stop};
-use super::{check_engine, display, event, observer};
+use super::{check_engine, display, event, observer, reach};
 use crate::args::RestoreArgs;
 use crate::backup::open::{describe, open_url};
 use crate::failure::{CliResult, Failure};
 use crate::local::{self, LocalCluster};
-use crate::{local_time, print};
-
-/// How far a time may be after the end of the store, in milliseconds. The store is always a little behind.
-const END_TOLERANCE_MS: u64 = 10_000;
+use crate::print;
 
 /// The hint for a failure after the nodes were stopped.
 const UNCHANGED_HINT: &str = "the old data is unchanged, and can be started again";
@@ -101,27 +98,16 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     let in_store = all.iter().filter_map(|series| seed.incarnation_of(&series.series));
     let newest = in_store.chain(nodes.all().map(|node| node.incarnation)).max().unwrap_or(0);
     all.retain(|other| other != store.descriptor() && seed.incarnation_of(&other.series).is_some());
-    let job = RestoreJob::new(store, target, &observer()).await.map_err(Failure::from);
+    let job = reach::plan(store, target).await;
     let job = job.map_err(|failure| match all.as_slice() {
         [] => failure,
         others => {
             failure.add_hint(format!("for another history, add --cluster FOLDER/:{}", describe(others)))
         }
     })?;
-    check_time(&job.target, job.end_ms())?;
+    // The cluster must not go back further than the person expects.
+    reach::check_time(&job.target, job.end_ms(), true)?;
     Ok((job, newest))
-}
-
-/// Refuses a time well after the end of the store. The cluster would go back further than the person expects.
-fn check_time(target: &RestoreTarget, end_ms: Option<u64>) -> CliResult {
-    match (target, end_ms) {
-        (RestoreTarget::Time(time_ms), Some(end_ms)) if time_ms.saturating_sub(end_ms) > END_TOLERANCE_MS => {
-            let (end, time) = (local_time::with_zone(end_ms), local_time::with_zone(*time_ms));
-            Err(Failure::not_safe(format!("the store ends at {end}, so it can't restore {time}"))
-                .hint("nothing was changed; to go back to the end of the store, use --to latest"))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Replaces the data of the nodes. `newest` is the highest known incarnation.
@@ -208,19 +194,4 @@ async fn join(
         print::json(&json!({"incarnation": incarnation, "old_data": aside}));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_well_after_the_end_of_the_store_is_refused() {
-        let end = 1_800_000_000_000;
-        for target in [RestoreTarget::Latest, RestoreTarget::Time(5), RestoreTarget::Time(end + 2000)] {
-            assert!(check_time(&target, Some(end)).is_ok(), "{target:?}");
-        }
-        let refusal = check_time(&RestoreTarget::Time(end + 60_000), Some(end)).unwrap_err();
-        assert!(refusal.hint.unwrap().contains("--to latest"));
-    }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 use trine_restore::RestoreJob;
 
-use super::{check_engine, restore_into};
+use super::{check_engine, inherit, restore_into};
 use crate::args::{NodeSpec, RestoreArgs};
 use crate::backup::volume;
 use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
@@ -26,6 +26,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     let out = std::path::absolute(out).map_err(|e| io_failure("use", out, &e))?;
     let old = job.store.descriptor().clone();
     let set = volume::new_settings(&old, &args.set, args.password_file.as_deref())?;
+    let set = inherit::with_original(&job, &set, false).await?;
     let password = args.password_file.as_deref().map(volume::read_password).transpose()?;
     let overrides = settings::overrides(None, &set)?;
     let wanted = ClusterSpec {
