@@ -50,7 +50,7 @@ mod retention;
 mod store;
 mod verify;
 
-pub use access::AccessRules;
+pub use access::{AccessRules, PrimarySettings};
 pub use audit::{StoreAuditor, StoreLoss};
 pub use base::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
