@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use trine_engine_core::EngineError;
 use trine_engine_core::common::account::Account;
+use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::startup;
 use trine_engine_core::common::tool::configure_command;
 use trine_engine_core::guard::process_tree;
@@ -107,7 +108,7 @@ impl PrivateRun<'_> {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        let said = deciding_lines(&String::from_utf8_lossy(&output.stderr));
         Err(EngineError::Tool { tool: "postgres --single", output: said })
     }
 

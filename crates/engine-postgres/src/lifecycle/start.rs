@@ -90,6 +90,7 @@ impl Postgres {
             let mark = self.log_length();
             self.log_mark.store(mark, Ordering::Relaxed);
             let spec = self.prepare(live).await?;
+            self.link_tablespaces();
             self.guard.spawn(&spec).await?;
         }
         self.wait_until_up().await

@@ -214,6 +214,7 @@ impl Postgres {
             folder: self.paths.private(),
             settings: &control.min_settings,
         };
+        self.configure_extensions(&private, Default::default())?;
         let done = private.single_user("").await;
         remove_tree(&private.folder)?;
         done.map_err(|e| EngineError::NeedsRebuild(e.chain()))
