@@ -55,8 +55,11 @@ impl Observer {
         loop {
             let (leader, membership, votes, ended) = {
                 let m = metrics.borrow_and_update();
-                self.store.held.retain(|id| m.membership_config.membership().get_node(&id).is_some());
                 let votes = m.membership_config.voter_ids().any(|id| id == self.id);
+                // The first metrics after a start list no members yet.
+                if votes {
+                    self.store.held.retain(|id| m.membership_config.membership().get_node(&id).is_some());
+                }
                 (self.leader(&m, updated.elapsed()), self.membership(&m), votes, m.running_state.is_err())
             };
             self.publish(leader, membership);

@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::ensure;
 use trine_tests::namespace::run;
 use trine_tests::scenario::wait_event;
-use trine_tests::{Options, scenario};
+use trine_tests::{Options, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]
 fn a_node_that_has_gone_back_in_time_gets_a_new_vote() {
@@ -24,17 +25,18 @@ fn a_node_that_has_gone_back_in_time_gets_a_new_vote() {
         cluster.wait_healthy()?;
         cluster.trine_ok(&["switchover", "--to", &standbys[1]])?;
         cluster.wait_healthy()?;
-        cluster.kill_node(node)?;
+        // So the other voters have only their disks to tell.
+        cluster.kill_nodes(&NODES)?;
         fs::remove_dir_all(&state)?;
         fs::rename(&snapshot, &state)?;
         let old_vote = fs::read(state.join("consensus.json"))?;
-        cluster.start_node(node)?;
+        NODES.into_iter().try_for_each(|node| cluster.start_node(node))?;
         wait_event(cluster, &[node, "gone back in time"], SOON)?;
         ensure!(fs::read(state.join("consensus.json"))? != old_vote, "{node} has its old vote");
-        // This failover needs the new vote.
-        let epoch = cluster.wait_healthy()?.epoch;
+        // The two nodes that remain need the new vote.
+        cluster.wait_healthy()?;
         cluster.kill_node(&standbys[1])?;
-        cluster.wait_new_primary(epoch)?;
+        s.writer()?.wait_acked(10)?;
         cluster.start_node(&standbys[1])
     });
 }
@@ -57,11 +59,11 @@ fn a_second_group_is_named_with_its_cure() {
         };
         cluster.trine_ok(&["switchover", "--to", "n2"])?;
         cluster.wait_healthy()?;
-        cluster.kill_nodes(&["n1", "n2", "n3"])?;
+        cluster.kill_nodes(&NODES)?;
         empty_folder("first")?;
         fs::write(dir.join("seed"), "")?;
         cluster.start_node("n1")?;
-        trine_tests::wait_until("the second group", SOON, || Ok(!dir.join("seed").exists()))?;
+        wait_until("the second group", SOON, || Ok(!dir.join("seed").exists()))?;
         cluster.start_node("n2")?;
         cluster.start_node("n3")?;
         cluster.query_only(&["n2"]);
