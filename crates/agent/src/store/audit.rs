@@ -154,7 +154,9 @@ fn describe_loss(order: &ShipOrder, found: &NewestBackup) -> Option<String> {
     let had_backup = order.last_backup_ms.is_some();
     match found {
         (None, _) if had_backup => Some("the manifests in bases/ are missing or damaged".to_owned()),
-        (_, Some(loss)) if had_backup || order.log.begun_at.is_none() => Some(error_chain(loss)),
+        (Some(backup), Some(loss)) if had_backup || order.log.begun_at <= Some(backup.start) => {
+            Some(error_chain(loss))
+        }
         _ => None,
     }
 }

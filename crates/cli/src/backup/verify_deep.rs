@@ -14,7 +14,7 @@ use trine_platform::{BootClock, Clock};
 use trine_restore::{RestoreEvent, RestoreJob};
 use trine_store::{
     BackupFetch, BackupFetchError, BackupVerification, Manifest, ReplayTime, RestorePlan, RestoreTarget,
-    Store, check_space,
+    Store, StoreError, check_space,
 };
 
 use super::open::{node_config, open};
@@ -135,7 +135,9 @@ async fn restore_and_check(
     let fetch =
         BackupFetch { report: Box::new(|event| show(RestoreEvent::Fetch(event))), ..BackupFetch::new(&data) };
     let fetched = fetch.exactly(store, &plan.backup, 0).await;
-    if let Err(BackupFetchError::Damaged(..)) = fetched {
+    if let Err(BackupFetchError::Damaged(_, error)) = &fetched
+        && !matches!(error, StoreError::WrongKey { .. })
+    {
         tell_agents(store, &plan.backup).await;
     }
     fetched.map_err(|error| match error {

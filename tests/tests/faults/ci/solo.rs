@@ -393,7 +393,7 @@ fn a_bound_key_never_starts_an_empty_database() {
         let serves = |node: &str, origin: &str| {
             let mut instance = group.start_with(node, &["--cluster", "shop"])?;
             group.wait_event(node, origin)?;
-            group.trine(node, &["sql", "--", "ping"])?;
+            group.trine(node, &["sql"])?;
             group.stop(&mut instance)?;
             refuses("main", "check --cluster")?;
             fs::rename(&objects, objects.with_extension("away"))?;
