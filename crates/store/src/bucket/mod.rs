@@ -50,6 +50,15 @@ pub trait Bucket: Send + Sync + fmt::Debug + 'static {
         Ok(self.list(folder, "").await?.into_iter().take(limit).collect())
     }
 
+    /// Lists as many of the first names after `after` as one request returns. `None`: this storage has
+    /// nothing that is cheaper than [`list`](Self::list).
+    ///
+    /// # Errors
+    /// A failure of the storage.
+    async fn list_page(&self, _folder: &str, _after: &str) -> Result<Option<Vec<ObjectInfo>>, BucketError> {
+        Ok(None)
+    }
+
     /// Lists the first parts of all names.
     ///
     /// # Errors

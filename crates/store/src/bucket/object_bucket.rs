@@ -17,6 +17,9 @@ use super::explain::{bucket_error, is_not_implemented};
 use super::{Bucket, BucketError, ObjectInfo};
 use crate::claims::CLAIMS;
 
+/// How many names S3 returns for one request.
+const PAGE: usize = 1000;
+
 /// A [`Bucket`] that the crate `object_store` provides.
 #[derive(Debug)]
 pub(super) struct ObjectBucket {
@@ -122,6 +125,14 @@ impl Bucket for ObjectBucket {
     async fn list_some(&self, folder: &str, limit: usize) -> Result<Vec<ObjectInfo>, BucketError> {
         let objects = self.objects.list(Some(&Path::from(folder))).take(limit);
         objects.map_ok(object_info).try_collect().await.map_err(bucket_error)
+    }
+
+    async fn list_page(&self, folder: &str, after: &str) -> Result<Option<Vec<ObjectInfo>>, BucketError> {
+        if self.directory.is_some() {
+            return Ok(None);
+        }
+        let objects = self.objects.list_with_offset(Some(&Path::from(folder)), &Path::from(after)).take(PAGE);
+        objects.map_ok(object_info).try_collect().await.map(Some).map_err(bucket_error)
     }
 
     async fn top_folders(&self) -> Result<Vec<String>, BucketError> {

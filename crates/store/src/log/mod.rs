@@ -69,8 +69,16 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn log_end(&self, history: &LogHistory, from: u64) -> Result<Option<u64>, StoreError> {
-        let pieces = self.list_pieces(from).await?;
-        Ok(Cover::new(history, &pieces).spans().last().map(|span| span.to))
+        let end = |pieces: Vec<PieceName>| Cover::new(history, &pieces).spans().last().map(|span| span.to);
+        // After a failover, the log ends about where the new epoch begins. A listing from there is short.
+        let near =
+            history.earlier.last().map_or(0, |end| end.offset.saturating_sub(self.max_piece_length() / 16));
+        if near > from
+            && let Some(end) = end(self.list_pieces(near).await?).filter(|end| *end >= near)
+        {
+            return Ok(Some(end));
+        }
+        Ok(end(self.list_pieces(from).await?))
     }
 
     /// The end of the newest log in the store, if this end is further than `position`.
@@ -95,7 +103,7 @@ impl Store {
     /// The storage fails.
     pub async fn has_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<bool, StoreError> {
         let covers = |pieces: Vec<PieceName>| Cover::new(history, &pieces).between(from, to).is_some();
-        if from >= to || covers(self.list_pieces(from).await?) {
+        if from >= to || self.skim_log(history, from, to).await? || covers(self.list_pieces(from).await?) {
             return Ok(true);
         }
         // `from` may be within the jump of the numbers, whose piece begins at the end of the epoch before.
@@ -105,6 +113,29 @@ impl Store {
             }
             _ => Ok(false),
         }
+    }
+
+    /// Looks for the log from `from` up to `to`, and skips the names of a joined piece's parts.
+    /// `false` proves nothing: a piece of a second shipper may begin among the skipped names.
+    async fn skim_log(&self, history: &LogHistory, mut from: u64, to: u64) -> Result<bool, StoreError> {
+        let folder = self.full_name(LOG);
+        let mut after = PieceName::before_all_that_reach(from, self.max_piece_length());
+        while from < to {
+            let page = self.bucket().list_page(&folder, &format!("{folder}/{after}")).await;
+            let page = page.map_err(StoreError::bucket("list", &folder))?.unwrap_or_default();
+            let parse = |object: &ObjectInfo| PieceName::parse(object.name.strip_prefix(&folder)?.get(1..)?);
+            let pieces: Vec<_> = page.iter().filter_map(parse).collect();
+            let Some(last) = pieces.iter().max().filter(|last| last.name() > after) else { break };
+            after = last.name();
+            for span in Cover::new(history, &pieces).spans() {
+                if span.from > from {
+                    return Ok(from >= to);
+                }
+                from = from.max(span.to);
+                after = after.max(PieceName::before_all_that_reach(span.to, 0));
+            }
+        }
+        Ok(from >= to)
     }
 
     /// Lists at least the pieces that end at or after `from`. Only the piece of an epoch's first transaction

@@ -20,6 +20,7 @@ const HOUR_MS: u64 = 3_600_000;
 struct Meter {
     inner: Arc<MemoryBucket>,
     lists: AtomicUsize,
+    listed_names: AtomicUsize,
     reads: AtomicUsize,
     open_reads: AtomicUsize,
     most_open_reads: AtomicUsize,
@@ -41,7 +42,15 @@ impl Bucket for Meter {
 
     async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, BucketError> {
         self.lists.fetch_add(1, Relaxed);
-        self.inner.list(folder, after).await
+        let listed = self.inner.list(folder, after).await?;
+        // The bucket in memory lists each object twice.
+        self.listed_names.fetch_add(listed.len() / 2, Relaxed);
+        Ok(listed)
+    }
+
+    async fn list_page(&self, folder: &str, after: &str) -> Result<Option<Vec<ObjectInfo>>, BucketError> {
+        self.lists.fetch_add(1, Relaxed);
+        Ok(Some(self.inner.list(folder, after).await?.into_iter().rev().take(10).collect()))
     }
 
     async fn top_folders(&self) -> Result<Vec<String>, BucketError> {
@@ -105,4 +114,43 @@ async fn a_glance_is_one_listing_until_a_new_epoch_has_log() {
 #[tokio::test]
 async fn a_storage_whose_deletions_fail_is_usable() {
     assert!(!BucketFeatures::probe(&Meter::default(), "probes").await.unwrap().can_delete);
+}
+
+#[tokio::test]
+async fn a_check_of_the_log_skips_what_is_joined_and_finds_each_gap() {
+    let ((f, meter), line) = (metered(2).await, history(&[], 1));
+    f.store.join_small_pieces(&line, 2 * HOUR_MS).await.unwrap();
+    meter.lists.store(0, Relaxed);
+    assert!(f.store.has_log(&line, 5, 7200).await.unwrap());
+    assert_eq!(meter.lists.load(Relaxed), 3);
+    // The first of these begins among the names that are skipped.
+    f.ship(&line, 7000..7210).await;
+    f.ship(&line, 7211..7220).await;
+    for (from, to, is_whole) in [(5, 7210, true), (5, 7220, false), (7211, 7220, true), (7211, 7221, false)] {
+        assert_eq!(f.store.has_log(&line, from, to).await.unwrap(), is_whole, "{from}..{to}");
+    }
+    assert!(!f.store.has_log(&history(&[(1, 5000)], 2), 5, 5001).await.unwrap());
+}
+
+#[tokio::test]
+async fn the_end_of_the_log_is_sought_near_the_new_epoch_first() {
+    let ((f, meter), far) = (metered(1).await, 1 << 30);
+    let line = history(&[(1, far + 100)], 2);
+    assert_eq!(f.store.log_end(&line, 0).await.unwrap(), Some(3600));
+    f.store.write_log(line.earlier[0].epoch, far, vec![0; 10], &Default::default()).await.unwrap();
+    meter.listed_names.store(0, Relaxed);
+    assert_eq!(f.store.log_end(&line, 0).await.unwrap(), Some(far + 10));
+    assert_eq!(meter.listed_names.load(Relaxed), 1);
+}
+
+/// The claims that can't be deleted here stand for the markers in a bucket with versions.
+#[tokio::test]
+async fn a_new_instance_lists_the_claims_only_from_the_last_signpost() {
+    let (f, meter) = metered(0).await;
+    for number in 16_300..=16_392 {
+        f.store.create_claim(number, &()).await.unwrap();
+        f.store.delete_claim(number - 8).await.unwrap_err();
+    }
+    assert_eq!(f.store.newest_claim(0).await.unwrap(), Some(16_392));
+    assert_eq!(meter.listed_names.load(Relaxed), 1 + 8);
 }
