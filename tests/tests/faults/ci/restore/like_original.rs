@@ -57,8 +57,11 @@ fn each_kind_of_copy_has_the_tablespaces_extensions_and_settings() {
     solo_scenario("like-original", options, |group| {
         let (disk, library) = (group.machines.dir().join("disk"), group.machines.dir().join("own_log.so"));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/ci/restore/own_log.c");
-        let headers = format!("-I{POSTGRES_18}/include/server");
-        namespace::run(Command::new("cc").args(["-shared", "-fPIC", &headers, source, "-o"]).arg(&library))?;
+        // PostgreSQL was built with an older libc, which had this header.
+        fs::write(library.with_file_name("xlocale.h"), "")?;
+        let mut compiler = Command::new("cc");
+        compiler.arg(format!("-I{POSTGRES_18}/include/server")).arg("-I").arg(group.machines.dir());
+        namespace::run(compiler.args(["-shared", "-fPIC", source, "-o"]).arg(&library))?;
         let library = library.display();
         let preload = ["--set", &format!("engine.parameters.shared_preload_libraries={library}")];
         let mut first = group.start_with("n1", &preload)?;
