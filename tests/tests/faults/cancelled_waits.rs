@@ -17,8 +17,8 @@ fn client(cluster: &Cluster, sql: &str) -> Result<()> {
     checks::select(cluster, &cluster.writers()?, sql, SOON).map(drop)
 }
 
-/// Runs `first` while the processes `frozen` acknowledge nothing, and ends its wait with `cancel`. Checks that
-/// neither it nor `retry` is answered before the processes go on, and that the retry then succeeds.
+/// Runs `first` while the processes `frozen` acknowledge nothing, and ends its wait with `cancel`. Checks
+/// that neither it nor `retry` gets OK before the processes go on, and that the retry then succeeds.
 fn is_held(
     cluster: &Cluster,
     frozen: &[u32],
@@ -29,13 +29,13 @@ fn is_held(
         let first = scope.spawn(|| client(cluster, first));
         cancel()?;
         let retry = scope.spawn(|| client(cluster, retry));
-        let is_answered = || first.is_finished() || retry.is_finished();
         let said = cluster.wait_status("the reason for the silence", SOON, |now| {
-            is_answered() || format!("{:?}", now.nodes).contains("whose wait was cancelled")
+            retry.is_finished() || format!("{:?}", now.nodes).contains("whose wait was cancelled")
         });
-        let is_early = is_answered();
+        let early = (first.is_finished(), retry.is_finished());
         frozen.iter().try_for_each(|pid| cluster.signal(*pid, Signal::CONT))?;
         let (first, retry) = (first.join().unwrap(), retry.join().unwrap());
+        let is_early = early.0 && first.is_ok() || early.1;
         ensure!(!is_early, "answered while no standby had the row: {first:?}, {retry:?}");
         said.and(retry)
     })
@@ -66,21 +66,21 @@ fn mariadb_holds_the_answers_after_a_kill() {
     scenario("m-killed-wait", &Options::local().with(TestDatabase::Mariadb), |s| {
         client(&s.cluster, "create table t (id int primary key)")?;
         let superuser = NodeSession::of(&s.cluster, &s.cluster.primary()?)?;
-        for (id, limit) in ["", "set statement max_statement_time = 1 for"].into_iter().enumerate() {
+        for (id, what) in ["query", "connection"].into_iter().enumerate() {
             let standbys = s.cluster.wait_healthy()?.standbys();
             let frozen = standbys.iter().map(|node| s.cluster.database(node)).collect::<Result<Vec<_>>>()?;
             frozen.iter().try_for_each(|pid| s.cluster.signal(*pid, Signal::STOP))?;
-            let insert = format!("{limit} insert into t values ({id})");
+            let insert = format!("insert into t values ({id})");
             let read = format!("select 1 from app.t where id = {id}");
             // A probe of the agents may wait in front of the insert.
             let waiting = "select id from information_schema.processlist where state like '%semi-sync ACK%' \
-                and info not like 'set statement%' and exists (select 1 from information_schema.processlist \
+                and exists (select 1 from information_schema.processlist \
                 where info like '%into t values%' and id <> connection_id())";
             is_held(&s.cluster, &frozen, [&insert, &read], || {
                 wait_until("the row", SOON, || {
                     let is_shown = superuser.value(&read)? == "1";
                     for row in superuser.rows(waiting)?.iter().filter(|_| !is_shown) {
-                        superuser.rows(&format!("kill query {}", row[0]))?;
+                        superuser.rows(&format!("kill {what} {}", row[0]))?;
                     }
                     Ok(is_shown)
                 })

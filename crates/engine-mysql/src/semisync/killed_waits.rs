@@ -1,6 +1,6 @@
 //! The ways in which MariaDB and MySQL end a commit's wait for the standbys.
 //!
-//! MariaDB does so for a `KILL` and for `max_statement_time`, and then for the whole group of commits. It
+//! MariaDB does so for a `KILL`, and then for the whole group of commits. It
 //! logs nothing, but counts such commits before it shows them. MySQL does so only when it shuts down, and
 //! logs this first.
 
