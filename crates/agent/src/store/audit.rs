@@ -16,7 +16,7 @@ use crate::node::{Audit, BackupSurvey, Node, ShipOrder, StoreTask};
 
 /// The pause between two audits. Each request to a bucket costs money.
 const INTERVAL: Duration = Duration::from_secs(90);
-/// A directory is audited up to this often, while this takes a hundredth of the time.
+/// A directory is audited up to this often, while this takes a fiftieth of the time.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(15);
 /// A request lists a thousand packs, so a large database costs at most one request a second.
 const PAUSE_PER_PACK: Duration = Duration::from_millis(1);
@@ -124,7 +124,7 @@ async fn make_audit(
     }
     let least = if config.url.directory().is_some() { DIRECTORY_INTERVAL } else { INTERVAL };
     let for_packs = PAUSE_PER_PACK * u32::try_from(auditor.listed_objects).unwrap_or(u32::MAX);
-    let until = node.clock.now() + (took * 100).clamp(least, INTERVAL).max(for_packs);
+    let until = node.clock.now() + (took * 50).clamp(least, INTERVAL).max(for_packs);
     Ok(Audit { log: order.log.clone(), backup, loss, until })
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::Signal;
 use trine_platform::{BootClock, Clock};
-use trine_tests::cluster::TestDatabase;
+use trine_tests::cluster::{TestDatabase, trine_binary};
 use trine_tests::docker::{self, Docker};
 use trine_tests::figures::measure;
 use trine_tests::solo::{SOLO_LEASE, SoloGroup, solo_scenario};
@@ -393,7 +393,8 @@ fn a_bound_key_never_starts_an_empty_database() {
         let serves = |node: &str, origin: &str| {
             let mut instance = group.start_with(node, &["--cluster", "shop"])?;
             group.wait_event(node, origin)?;
-            group.trine(node, &["sql"])?;
+            let mut shell = group.machines.node_namespace(node).command(trine_binary()?.as_os_str());
+            namespace::run(shell.args(["sql", "--dir"]).arg(group.dir(node)).args(["--", "ping"]))?;
             group.stop(&mut instance)?;
             refuses("main", "check --cluster")?;
             fs::rename(&objects, objects.with_extension("away"))?;
