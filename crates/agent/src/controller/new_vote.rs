@@ -31,7 +31,7 @@ pub(crate) fn awaits_new_vote(disk: &dyn Disk) -> Result<bool, DiskError> {
 pub(crate) async fn announce_new_vote(node: Arc<Node>, disk: Arc<dyn Disk>) {
     let me = node.me();
     let cause = format!("{me} has gone back in time, as after the restore of a snapshot");
-    let waits = format!("{cause}, and has given up its vote: start the other nodes, which give it a new one");
+    let waits = format!("{cause}, and waits for a majority of the voters to give it a new vote");
     node.investigation.record_group_problem(me, Some(waits));
     let wanted = if node.config.me.voter { Membership::Voter } else { Membership::Learner };
     let _ = node.consensus.membership().wait_for(|now| *now == wanted).await;

@@ -28,11 +28,18 @@ pub(crate) fn own_group(node: &Node) -> Option<GroupSummary> {
     (!state.members.is_empty()).then_some(group)
 }
 
-/// Asks `other` for its group, and remembers whether it is another one.
+/// Asks `other` for its group, and remembers whether it has another one, or can't join this one.
 pub(super) async fn compare_group(node: &Node, other: &NodeName) {
-    let theirs: Option<GroupSummary> =
-        node.peers.call(other, "cluster/group", &(), CALL_TIMEOUT).await.unwrap_or_default();
-    let problem = own_group(node).zip(theirs).and_then(|(own, theirs)| describe_second(&own, &theirs));
+    let answer = node.peers.call::<_, Option<GroupSummary>>(other, "cluster/group", &(), CALL_TIMEOUT).await;
+    let problem = match (own_group(node), answer) {
+        (Some(own), Ok(Some(theirs))) => describe_second(&own, &theirs),
+        (Some(_), Ok(None)) if node.consensus.leader().borrow().is_none() => Some(format!(
+            "{other} runs without a vote, because its state was lost or has gone back in time. Only a \
+             majority can give it a new one: start the other voters. If too few are left, stop {other}, run \
+             `trine failover --accept-data-loss`, and start it again"
+        )),
+        _ => None,
+    };
     node.investigation.record_group_problem(other, problem);
 }
 
@@ -51,6 +58,7 @@ fn describe_second(own: &GroupSummary, theirs: &GroupSummary) -> Option<String> 
     let names = second.voters.iter().map(NodeName::as_str).collect::<Vec<_>>().join(" and ");
     Some(format!(
         "a second consensus group of this cluster runs on {names}, with its own data. Stop the agent there, \
-         move everything but trine.toml, secrets.toml, store.key and tls/ out of its folder, and start it again"
+         move everything but trine.toml, secrets.toml, store.key and tls/ out of its folder, and start \
+         it again"
     ))
 }

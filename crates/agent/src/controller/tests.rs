@@ -108,3 +108,13 @@ async fn a_file_that_adds_or_drops_a_voter_is_shown() {
     assert!(problem_in_status(&t, 0).contains("n4 is a voter, but not in trine.toml"));
     assert!(problem_in_status(&t, 2).contains("n3 is not a member"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_no_majority_can_give_a_vote_is_shown() {
+    let t = TestNode::with_answers("n2", |_, _| Some(json!(null))).await;
+    second_group::compare_group(&t.node, &name("n1")).await;
+    assert!(vote_problems(&t.node).is_empty(), "it joins in a moment");
+    t.consensus.set_leader(None);
+    second_group::compare_group(&t.node, &name("n1")).await;
+    assert!(problem_in_status(&t, 0).contains("n1 runs without a vote"));
+}
