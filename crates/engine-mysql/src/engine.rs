@@ -185,7 +185,7 @@ impl Engine for MysqlEngine {
     }
 
     async fn refuse_writes(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.refuse_writes().await.map(drop) }).await
+        self.run(|this| async move { this.refuse_client_writes().await }).await
     }
 
     async fn rebuild_from(

@@ -31,8 +31,8 @@ impl ClusterState {
     pub fn mark_survivor(&self, rule: &SyncRule) -> Option<Change> {
         let is_chosen = matches!(self.epoch_state, EpochState::Electing { accept_loss: true, .. });
         let waits = self.settings.durability == Durability::Strict && rule.acks < self.settings.acks;
-        let text = "the primary has had too few standbys since a person accepted data loss: it answers reads, \
-            and takes writes only after `trine failover --accept-data-loss --write-alone`";
+        let text = "the primary has had too few standbys since a person accepted data loss: it answers \
+            reads, and takes writes only after `trine failover --accept-data-loss --write-alone`";
         raise_alarm(self, LAST_SURVIVOR, text.to_owned()).pop().filter(|_| is_chosen && waits)
     }
 

@@ -114,9 +114,18 @@ impl Mysql {
         }
     }
 
+    /// Makes a primary read-only again, as it was before its first barrier.
+    pub(crate) async fn refuse_client_writes(&self) -> Result<(), EngineError> {
+        let mut session = self.refuse_writes().await?;
+        match self.info().allow_agent_writes {
+            "" => Ok(()),
+            statement => session.run("accept writes from the agent", statement).await,
+        }
+    }
+
     /// Refuses new writes. Returns once the commits under way are acknowledged, with the session that has
     /// refused the writes.
-    pub(crate) async fn refuse_writes(&self) -> Result<MysqlSession, EngineError> {
+    async fn refuse_writes(&self) -> Result<MysqlSession, EngineError> {
         const ACTION: &str = "refuse new writes";
         let mut session = self.session().await?;
         session.run(ACTION, "set session lock_wait_timeout = 2").await?;

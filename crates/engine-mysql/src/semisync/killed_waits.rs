@@ -31,8 +31,8 @@ struct MysqlWitness {
 
 #[derive(Debug)]
 enum Trace {
-    /// The count up to which all is safe. A query of the status costs more than most statements of clients, so
-    /// it is made only if `counter` has another value, or is missing.
+    /// The count up to which all is safe. A query of the status costs more than most statements of clients,
+    /// so it is made only if `counter` has another value, or is missing.
     Count {
         safe: AtomicU64,
         counter: Option<ExportedCounter>,

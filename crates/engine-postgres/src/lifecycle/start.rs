@@ -244,7 +244,7 @@ impl Postgres {
     }
 }
 
-/// Removes a `postmaster.pid` that would keep PostgreSQL from starting: a power cut has left it unreadable, or
+/// Removes a `postmaster.pid` that would keep PostgreSQL from starting: a power cut has damaged it, or
 /// its process number now belongs to another process. (No process of the database is left when this function
 /// is called. If no process has the number, the file stays: PostgreSQL uses it to check its shared memory.)
 fn remove_stale_pid_file(data: &Path) -> Result<(), EngineError> {

@@ -82,11 +82,14 @@ fn serves_alone(name: &str, options: &Options) -> Result<()> {
     let run = || {
         let (standbys, primary) = (cluster.wait_healthy()?.standbys(), cluster.primary()?);
         cluster.kill_node(&standbys[1])?;
+        let client = |sql| select(&cluster, &cluster.writer_at(&[&standbys[0]])?, sql, SOON);
+        if !cluster.is_on_volume() {
+            client("create table steps (step char(1) primary key)")?;
+        }
         commit_step(&cluster, "a")?;
         cluster.kill_node(&primary)?;
         let said = cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"])?;
         ensure!(said.contains("--write-alone"), "{said}");
-        let client = |sql| select(&cluster, &cluster.writer_at(&[&standbys[0]])?, sql, SOON);
         if !cluster.is_on_volume() {
             let refusal = format!("{:?}", client("insert into steps values ('x')"));
             ensure!(refusal.contains("read-only"), "{refusal}");
