@@ -39,6 +39,16 @@ pub fn select_in(
     serde_json::from_str(&text).with_context(|| format!("the client's answer: {text}"))
 }
 
+/// Waits until the cluster is healthy, and checks that no node has needed a whole new copy for this.
+///
+/// # Errors
+/// A node has. The error has the reason.
+pub fn not_rebuilt(cluster: &Cluster) -> Result<()> {
+    cluster.wait_healthy()?;
+    let found = cluster.events()?.into_iter().find(|e| e.to_string().contains("needs a whole new copy"));
+    found.map_or(Ok(()), |event| Err(anyhow::anyhow!("{}", event["text"])))
+}
+
 /// Checks that every acknowledged row is found through the writer endpoint, that all rows of an epoch were
 /// written by one node, and that no client received an answer that contradicts another answer.
 ///

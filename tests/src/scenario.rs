@@ -183,6 +183,11 @@ pub fn scenario(name: &str, options: &Options, body: impl FnOnce(&Scenario) -> R
     scenario_with(name, options, body, |_, _| Ok(()));
 }
 
+/// Like [`scenario`], but each node must come back with the copy that it had.
+pub fn scenario_without_rebuild(name: &str, options: &Options, body: impl FnOnce(&Scenario) -> Result<()>) {
+    scenario(name, options, |s| body(s).and_then(|()| checks::not_rebuilt(&s.cluster)));
+}
+
 /// Like [`scenario`]. After the checks, `after` gets what the writers saw.
 ///
 /// # Panics

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use trine_tests::scenario::scenario_without_rebuild;
 use trine_tests::{Options, Scenario, checks, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -30,7 +31,7 @@ fn agent_back(s: &Scenario, node: &str) -> Result<()> {
 
 #[test]
 fn all_off_and_on_again() {
-    scenario("power-cycle", &Options::local(), |s| {
+    scenario_without_rebuild("power-cycle", &Options::local(), |s| {
         let writer = s.writer()?;
         writer.wait_acked(50)?;
         s.cluster.kill_nodes(&["n1", "n2", "n3"])?;

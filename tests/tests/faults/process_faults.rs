@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use trine_tests::figures::measure;
 use trine_tests::process::Process;
 use trine_tests::scenario::scenario_with;
+use trine_tests::scenario::scenario_without_rebuild;
 use trine_tests::{Options, Scenario, WriterOptions, checks, now_ns, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -155,7 +156,7 @@ fn consensus_leader_lost_and_the_primary_untouched() {
 
 #[test]
 fn agent_killed() {
-    scenario("agent-killed", &Options::local(), |s| {
+    scenario_without_rebuild("agent-killed", &Options::local(), |s| {
         let writer = s.writer()?;
         let (primary, epoch) = primary(s)?;
         let database = s.cluster.postmaster(&primary)?;
@@ -201,7 +202,7 @@ fn agent_frozen_is_fenced_and_yields_when_it_thaws() {
 
 #[test]
 fn guard_killed() {
-    scenario("guard-killed", &Options::local(), |s| {
+    scenario_without_rebuild("guard-killed", &Options::local(), |s| {
         let writer = s.writer()?;
         let (primary, _) = primary(s)?;
         let (guard, database) = (s.cluster.guard(&primary)?, s.cluster.postmaster(&primary)?);

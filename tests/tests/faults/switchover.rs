@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
+use trine_tests::scenario::scenario_without_rebuild;
 use trine_tests::{Options, Scenario, WriterOptions, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn switchover_to_each_node_in_turn() {
-    scenario("switchover", &Options::local(), |s| {
+    scenario_without_rebuild("switchover", &Options::local(), |s| {
         let writer = s.writer_with(WriterOptions {
             dsn: s.cluster.endpoints()?.writer,
             clients: 8,

@@ -29,7 +29,7 @@ fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str)
         cluster.wait_new_primary(epoch)?;
         writer.wait_acked(50)?;
         cluster.start_node(&lost)?;
-        cluster.wait_healthy()?;
+        checks::not_rebuilt(cluster)?;
 
         cluster.trine_ok(&["backup"])?;
         // These rows are only in the log.
