@@ -134,7 +134,11 @@ impl Control for NodeControl {
             return Err(ApiError::wrong_use(flaw));
         }
         let (node, actor) = (&self.0, Some(person.clone()));
-        let state = joined_state(node)?;
+        // With this code, the client asks the next node, which may be the survivor.
+        let state = joined_state(node).map_err(|error| match request {
+            Request::AcceptDataLoss { .. } => ApiError::no_majority(error.message),
+            _ => error,
+        })?;
         match request {
             Request::Switchover { to } => {
                 submit(node, actor, OperatorRequest::Switchover { to: check_member(&state, to)? }).await

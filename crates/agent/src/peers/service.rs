@@ -110,6 +110,10 @@ impl Service for NodeService {
 async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
     match method {
         GREETING => response_body(&own_greeting(node)),
+        // An empty machine that waits to join is no survivor, and makes no majority.
+        "node/position" if node.state().members.is_empty() && own_position(node).is_none() => {
+            Err(CallRefused::Unavailable("this node has not joined the cluster".to_owned()))
+        }
         "node/position" => response_body(&own_position(node)),
         "node/read-position" => response_body(&read_own_position(node, true)),
         "node/show-position" => response_body(&read_own_position(node, false)),
