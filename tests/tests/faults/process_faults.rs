@@ -80,7 +80,7 @@ fn node_lost_and_back() {
             s.cluster.start_node(&primary)?;
             ensure!(fs::metadata(&log)?.len() < 16 << 20, "{} goes on growing", log.display());
             ensure!(log.with_file_name("agent.log.1").is_file(), "the old log is gone");
-            Ok(())
+            checks::not_rebuilt(&s.cluster)
         },
         |s, _| checks::amcheck(&s.cluster),
     );
@@ -105,7 +105,7 @@ fn standby_lost_and_back() {
                 "a lost standby changed the primary's epoch from {epoch} to {}",
                 status.epoch
             );
-            Ok(())
+            checks::not_rebuilt(&s.cluster)
         },
         |_, reports| {
             let gap = reports[0].summary().longest_gap_s;

@@ -137,7 +137,7 @@ impl Bucket for Connection {
             let objects = self.storage.objects();
             let object = objects.get(name).filter(|object| object.deleted_ms.is_none());
             let content = &object.ok_or(BucketError::NotFound)?.content;
-            let index = |at: u64| usize::try_from(at).unwrap();
+            let index = |at: u64| usize::try_from(at).unwrap().min(content.len());
             Ok(range.map_or(content.clone(), |range| content.slice(index(range.start)..index(range.end))))
         };
         self.request(1, read).await
