@@ -4,6 +4,7 @@
 # stay unchanged.
 # Usage: mysql-for-tests.sh [FOLDER]    (default: /var/cache/trine-mysql)
 #        mysql-for-tests.sh --mariadb   (MariaDB 11 of Debian 13, in /var/cache/trine-mariadb-11)
+#        mysql-for-tests.sh 8.0|8.4     (this MySQL of conda-forge, in /var/cache/trine-mysql-VERSION)
 #
 # If the folder exists, the script only prints the two lines. To get a newer MySQL, remove the folder.
 #
@@ -13,6 +14,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 unavailable() { printf 'unavailable: %s of Debian %s: %s\n' "$server" "$suite" "$*" >&2; exit 3; }
 
+series=
+if [[ ${1:-} =~ ^[0-9]+\.[0-9]+$ ]]; then
+    series=$1
+    set -- "/var/cache/trine-mysql-$series"
+fi
 if [ "${1:-}" = --mariadb ]; then
     dir=/var/cache/trine-mariadb-11 suite=trixie
     wanted=(mariadb-server mariadb-backup)
@@ -39,6 +45,15 @@ present() {
     install -m 755 "$here/mysqld-for-tests.sh" "$dir/quick/mysqld"
 }
 if present; then exit 0; fi
+if [ -n "$series" ]; then
+    command -v micromamba >/dev/null || die "MySQL $series comes from conda-forge: install micromamba"
+    rm -rf "$dir"
+    micromamba create -qy -p "$dir" -c conda-forge "mysql-server=$series" "mysql-client=$series" >&2
+    version=$("$dir/bin/mysqld" --no-defaults --version | awk '{ print $3 }')
+    printf '%s\n' "$version" >"$dir/version"
+    present
+    exit
+fi
 for program in apt-get dpkg-deb flock; do
     command -v "$program" >/dev/null || unavailable "$program is missing: this needs Debian"
 done

@@ -14,6 +14,11 @@ for version in 17 18; do
 done
 part env "PATH=/var/cache/trine-mariadb-11/bin:$PATH" \
     bash scripts/test.sh --tier soak -E "$scenarios and test(/mariadb/)"
+for version in 8.0 8.4; do
+    mysql=TRINE_TEST_MYSQL=/var/cache/trine-mysql-$version
+    part env "$mysql" bash scripts/test.sh --tier soak -E "$scenarios and test(/mysql/)"
+    part env "$mysql" make torture ENGINE=mysql "SEED=$RANDOM"
+done
 for engine in postgres mariadb mysql redis; do part make torture "ENGINE=$engine" "SEED=$RANDOM"; done
 part make fuzz
 

@@ -23,7 +23,7 @@ if [ "$tier" != default ]; then
     say "Installing other servers and versions"
     bash scripts/install.sh ci
     bash scripts/mysql-for-tests.sh
-    bash scripts/mysql-for-tests.sh --mariadb
+    for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
     bash scripts/patroni-for-tests.sh
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done

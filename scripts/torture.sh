@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds with optimization and runs trine-torture with the arguments (see `trine-torture --help`).
 # --record keeps the table, the picture and the numbers in bench/results/.
+# On MySQL 8.4: run `mysql-for-tests.sh 8.4`, and set TRINE_TEST_MYSQL=/var/cache/trine-mysql-8.4.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
