@@ -71,6 +71,61 @@ fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String>
     }
 }
 
+/// Returns the defaults that the user has left alone, and then the user's settings.
+fn chosen(config: &MysqlConfig) -> impl Iterator<Item = (String, &str)> {
+    let defaults = config.dialect.settings().defaults.iter().copied();
+    defaults
+        .filter(|(key, _)| value_of(&config.parameters, key).is_none())
+        .chain(config.parameters.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        .map(|(key, value)| (normalize_name(key), value))
+}
+
+/// What a private run is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    /// It creates or fetches data.
+    NewCopy,
+    /// It works with the user's tables.
+    UserData,
+}
+
+/// The beginnings of the names of the settings that are left out for [`Purpose::NewCopy`].
+const NOT_FOR_NEW_COPY: [&str; 13] = [
+    // The old copy may still need the memory and the disk.
+    "innodb_buffer_pool_",
+    "innodb_dedicated_server",
+    "innodb_log_file",
+    "innodb_redo_log_capacity",
+    // These name what empty data does not have: a time zone, a plugin's engine, a component.
+    "default_time_zone",
+    "default_storage_engine",
+    "default_tmp_storage_engine",
+    "enforce_storage_engine",
+    "log_error_services",
+    // These are meant for clients, and would break the creation of the system tables.
+    "autocommit",
+    "sql_",
+    "transaction_read_only",
+    "max_join_size",
+];
+
+/// Returns the settings of each server that is not the node's own: those of the node, without replication.
+/// Data can't be read with another page size or without its keys, and a clone needs the character sets and
+/// the plugins of its source.
+pub(super) fn render_private(config: &MysqlConfig, purpose: Purpose) -> String {
+    let mut text = format!("[{}]\n", config.dialect.info().section);
+    for (key, value) in chosen(config) {
+        let name = key.trim_start_matches("loose_");
+        let is_left_out = config.dialect.settings().fixed.iter().any(|(fixed, ..)| *fixed == name)
+            || (purpose == Purpose::NewCopy && NOT_FOR_NEW_COPY.iter().any(|start| name.starts_with(start)));
+        if !is_left_out {
+            // The setting may belong to a plugin that this server lacks.
+            let _ = writeln!(text, "loose_{name} = {value}");
+        }
+    }
+    text + "event_scheduler = OFF\n"
+}
+
 /// Returns the content of this node's settings file. It has no secrets.
 pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
     let (rules, section) = (config.dialect.settings(), config.dialect.info().section);
@@ -80,13 +135,8 @@ pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
     let mut put = |key: &str, value: &str| {
         let _ = writeln!(text, "{key} = {value}");
     };
-    for (key, value) in rules.defaults {
-        if value_of(&config.parameters, key).is_none() {
-            put(key, value);
-        }
-    }
-    for (key, value) in &config.parameters {
-        put(&normalize_name(key), value);
+    for (key, value) in chosen(config) {
+        put(&key, value);
     }
     for (key, value, _) in rules.fixed {
         put(key, value);

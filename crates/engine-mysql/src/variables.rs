@@ -12,13 +12,14 @@ use super::session::{MysqlSession, column};
 use super::state::Mysql;
 
 /// The settings that the agent itself changes while the database runs.
-const AGENT_SETTINGS: [&str; 10] = [
+const AGENT_SETTINGS: &[&str] = &[
     "read_only",
     "super_read_only",
     "sync_relay_log",
     "event_scheduler",
     "innodb_max_dirty_pages_pct",
     "clone_valid_donor_list",
+    "clone_max_data_bandwidth",
     "init_connect",
     "skip_slave_start",
     "binlog_expire_logs_seconds",

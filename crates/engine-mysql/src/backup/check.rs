@@ -7,6 +7,7 @@ use trine_engine_core::EngineError;
 use trine_engine_core::common::startup;
 
 use crate::session::{MysqlSession, USER};
+use crate::settings::Purpose;
 use crate::state::Mysql;
 
 const ACTION: &str = "check the restored tables";
@@ -21,7 +22,7 @@ const TABLES: &str = "select concat('`', replace(table_schema, '`', '``'), '`.`'
 impl Mysql {
     /// Returns the names of the checks that have found nothing.
     pub(super) async fn check_restored(&self, data: &Path) -> Result<Vec<&'static str>, EngineError> {
-        let mut server = self.start_private_run(data, &self.replay_arguments())?;
+        let mut server = self.start_private_run(data, Purpose::UserData, &self.replay_arguments())?;
         let (socket, log) = (self.paths.private_socket(), self.private_log());
         let open = || MysqlSession::open(&socket, self.info(), USER, &self.config.superuser_password);
         let mut session = startup::private_session(&mut server, &log, POLL_INTERVAL, open).await?;

@@ -23,6 +23,7 @@ use crate::dialect::Dialect;
 use crate::dialect::mariadb::last_in_list;
 use crate::paths::own;
 use crate::session::{MysqlSession, USER, column};
+use crate::settings::Purpose;
 use crate::state::Mysql;
 
 const ACTION: &str = "replay the log";
@@ -34,13 +35,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const SERVER_ID: &str = "--server-id=4294967294";
 
 /// The arguments for the replay. The clean stop at the end makes all commits durable.
-const ARGUMENTS: [&str; 5] = [
-    SERVER_ID,
-    "--relay-log=received",
-    "--event-scheduler=OFF",
-    "--read-only=OFF",
-    "--innodb-flush-log-at-trx-commit=0",
-];
+const ARGUMENTS: [&str; 3] = [SERVER_ID, "--relay-log=received", "--innodb-flush-log-at-trx-commit=0"];
 
 /// How many threads of the applier have work.
 const BUSY_APPLIERS: &str = "select count(*) from information_schema.processlist where user = 'system user' \
@@ -73,7 +68,9 @@ const MARIADB: Applier = Applier {
 };
 
 const MYSQL: Applier = Applier {
-    arguments: &["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--replica-parallel-workers=1"],
+    // With workers, MySQL 8.0 expects logical timestamps to grow, but they begin anew in each file of each
+    // node. Versions that always have a worker take 0 for 1.
+    arguments: &["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--replica-parallel-workers=0"],
     reset: "reset replica all",
     change: (
         "change replication source to source_host = 'none', relay_log_file = '",
@@ -96,7 +93,7 @@ impl Mysql {
         }
         // The base backup has the old cluster's password. The file sets this cluster's, without a GTID.
         self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;
-        let mut server = self.start_private_run(data, &self.replay_arguments())?;
+        let mut server = self.start_private_run(data, Purpose::UserData, &self.replay_arguments())?;
         let (socket, private_log) = (self.paths.private_socket(), self.private_log());
         let open = || MysqlSession::open(&socket, self.info(), USER, &self.config.superuser_password);
         let mut session = startup::private_session(&mut server, &private_log, POLL_INTERVAL, open).await?;
@@ -131,15 +128,9 @@ impl Mysql {
         }
     }
 
-    /// The user's settings come first: some data can't be read without them. They are `loose`,
-    /// because a private run lacks the plugins that some of them belong to.
     pub(super) fn replay_arguments(&self) -> Vec<String> {
         let mut all: Vec<String> =
-            self.config.parameters.iter().map(|(k, v)| format!("--loose-{k}={v}")).collect();
-        all.extend(ARGUMENTS.iter().chain(self.applier().arguments).map(|&argument| argument.to_owned()));
-        if self.config.dialect == Dialect::MySql {
-            all.push("--super-read-only=OFF".to_owned());
-        }
+            ARGUMENTS.iter().chain(self.applier().arguments).map(|&argument| argument.to_owned()).collect();
         all.push(format!("--tmpdir={}", self.paths.tools.display()));
         all.push(format!("--init-file={}", self.paths.init_file().display()));
         all
@@ -215,7 +206,7 @@ impl Mysql {
                 return Ok(());
             }
             if text(is_running).as_deref() != Some("Yes") {
-                // MySQL has the reason only in its log.
+                // With a worker, MySQL has the reason only in its log.
                 let log = safe_fs::read_to_string(&self.private_log()).unwrap_or_default();
                 let logged = log.lines().rfind(|line| line.contains("[ERROR]") && line.contains("Worker "));
                 let why = logged.map(str::to_owned).or(text("Last_SQL_Error")).unwrap_or_default();

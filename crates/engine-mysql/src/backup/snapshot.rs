@@ -13,13 +13,12 @@ use trine_engine_core::EngineError;
 use trine_engine_core::common::files::remove_tree;
 use trine_engine_core::common::kept_log::free_space;
 use trine_engine_core::common::safe_fs;
-use trine_engine_core::common::tool::Tool;
 use trine_engine_core::guard::blocking;
 use trine_protocol::Position;
 
 use super::MysqlBackups;
 use super::folder::FolderSnapshot;
-use crate::copy::{POSITION_FILES, folder_size, parse_position, remove_isl_files};
+use crate::copy::{POSITION_FILES, folder_size, parse_position};
 use crate::dialect::Dialect;
 use crate::dialect::mariadb::last_in_list;
 use crate::log_end::{LogEnd, epoch_of};
@@ -142,7 +141,8 @@ impl MysqlBackups {
         let mysql = &self.mysql;
         match mysql.config.dialect {
             Dialect::MariaDb => {
-                self.run_mariadb_backup(to, rate).await?;
+                mysql.copy_at_rate(to, rate).await?;
+                mysql.prepare_backup(to).await?;
                 let last = copied_to(to, session).await?;
                 mysql.account.write(&to.join(own::COPIED_TO), format!("{}\n", last.text).as_bytes())?;
                 Ok(last.number..last.number)
@@ -159,18 +159,6 @@ impl MysqlBackups {
                 Ok(before..mysql.log_end(session).await?.number)
             }
         }
-    }
-
-    /// Copies and prepares the data. A copy that is prepared needs no particular version of the tool later.
-    async fn run_mariadb_backup(&self, to: &Path, rate: u64) -> Result<(), EngineError> {
-        let mysql = &self.mysql;
-        mysql.copy_at_rate(to, rate).await?;
-        remove_isl_files(to)?;
-        let program = mysql.binaries.tool("mariadb-backup");
-        let tool = Tool { program, account: &mysql.account, workdir: &mysql.paths.tools };
-        let target = format!("--target-dir={}", to.display());
-        let said = tool.run(&["--no-defaults".to_owned(), "--prepare".to_owned(), target], |_| {}).await?;
-        mysql.check_tool("mariadb-backup --prepare", &said)
     }
 
     /// On MySQL: names a table whose rows a base backup would lack.

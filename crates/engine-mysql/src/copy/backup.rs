@@ -34,7 +34,7 @@ impl Mysql {
     pub(super) fn backup_command(&self) -> Command {
         let program = self.binaries.tool("mariadb-backup");
         let mut command = Command::new(&program);
-        command.arg(format!("--defaults-extra-file={}", self.paths.credentials().display()));
+        command.arg(format!("--defaults-file={}", self.paths.credentials().display()));
         command.args(["--backup", "--stream=xbstream", "--parallel=1"]);
         command.arg(format!("--datadir={}", self.paths.data.display()));
         command.arg(format!("--target-dir={}", self.paths.tools.display()));
@@ -109,14 +109,8 @@ impl Mysql {
         let fresh = &self.paths.fresh;
         self.account.make_dir(fresh)?;
         self.unpack(&mut stream, offer, node, progress).await?;
-        remove_isl_files(fresh)?;
         progress.send_replace(Progress { phase: "preparing".into(), done: 0, total: None });
-        let program = self.binaries.tool("mariadb-backup");
-        let tool = Tool { program, account: &self.account, workdir: &self.paths.tools };
-        let args =
-            ["--no-defaults".to_owned(), "--prepare".into(), format!("--target-dir={}", fresh.display())];
-        let said = tool.run(&args, |_| {}).await?;
-        self.check_tool("mariadb-backup --prepare", &said)?;
+        self.prepare_backup(fresh).await?;
         let reaches = POSITION_FILES.iter().find_map(|name| safe_fs::read_to_string(&fresh.join(name)).ok());
         let place = reaches.as_deref().map(parse_position).ok_or_else(|| EngineError::Tool {
             tool: "mariadb-backup",
@@ -130,6 +124,17 @@ impl Mysql {
             self.account.write(&fresh.join(own::COPIED_TO), format!("{}\n", place.text).as_bytes())?;
         }
         Ok(())
+    }
+
+    /// Makes a data directory of a backup. After this, it needs no particular version of the tool.
+    pub(crate) async fn prepare_backup(&self, folder: &Path) -> Result<(), EngineError> {
+        remove_isl_files(folder)?;
+        let program = self.binaries.tool("mariadb-backup");
+        let tool = Tool { program, account: &self.account, workdir: &self.paths.tools };
+        // The tool reads only the backup's own settings, such as the page size and the plugin with the keys.
+        // `--no-defaults` would hide them.
+        let args = ["--prepare".to_owned(), format!("--target-dir={}", folder.display())];
+        self.check_tool("mariadb-backup --prepare", &tool.run(&args, |_| {}).await?)
     }
 
     /// Receives the pieces, and passes them to `mbstream`, which writes the files.
@@ -204,7 +209,7 @@ pub(super) fn failure_reason(said: &str) -> String {
 /// Removes the `.isl` files of tables that were created with `data directory`. The copy has the data of these
 /// tables in its own folder, but an `.isl` file still names the old path. It would lead the database to
 /// another file of the same table: an older one, or, on the same machine, the primary's.
-pub(crate) fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
+fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
     for entry in fs::read_dir(folder).map_err(EngineError::io("read", folder))?.flatten() {
         let path = entry.path();
         if entry.file_type().is_ok_and(|t| t.is_dir()) {

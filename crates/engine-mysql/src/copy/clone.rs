@@ -22,7 +22,7 @@ use trine_protocol::NodeName;
 
 use super::{CopyOffer, receive_offer};
 use crate::session::{MysqlSession, USER, column, literal};
-use crate::settings::value_of;
+use crate::settings::{Purpose, value_of};
 use crate::state::Mysql;
 
 /// The error code of a primary that is making a copy for another node: it makes one at a time
@@ -103,7 +103,8 @@ impl Mysql {
         remove_tree(&scratch)?;
         self.account.make_dir(&scratch)?;
         self.mysql_install(&scratch).await?;
-        let mut server = self.start_private_run(&scratch, &["--plugin-load-add=mysql_clone.so"])?;
+        let mut server =
+            self.start_private_run(&scratch, Purpose::NewCopy, &["--plugin-load-add=mysql_clone.so"])?;
         let done = async {
             let sessions =
                 (self.private_session(&mut server).await?, self.private_session(&mut server).await?);

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
-pub(super) use self::backup::{POSITION_FILES, parse_position, remove_isl_files};
+pub(super) use self::backup::{POSITION_FILES, parse_position};
 use trine_engine_core::common::files::{remove_tree, sync_all};
 use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
 use trine_engine_core::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};

@@ -18,6 +18,7 @@ use trine_engine_core::{AdoptionResult, EngineError};
 
 use crate::paths::own;
 use crate::session::{MysqlSession, column, literal};
+use crate::settings::Purpose;
 use crate::state::Mysql;
 
 /// The error code for a statement that the database does not understand (`ER_PARSE_ERROR`).
@@ -89,9 +90,11 @@ impl Mysql {
 
     async fn finish_adoption(&self, from: &Path, adoption: &Adoption) -> Result<Vec<String>, EngineError> {
         let data = &adoption.at;
-        let read_only = self.private_run_arguments(&["--innodb-read-only"]);
+        let read_only = ["--skip-grant-tables", "--innodb-read-only"];
         let seen = self
-            .with_private_run(data, &read_only, async |session| self.check_data(session, data).await)
+            .with_private_run(data, Purpose::UserData, &read_only, async |session| {
+                self.check_data(session, data).await
+            })
             .await;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
         let seen = match seen {
@@ -107,9 +110,11 @@ impl Mysql {
             seen => seen?.map_err(refuse)?,
         };
         let logs = MovedLogs::take(data, &self.paths.dir.join("kept/adopted"))?;
-        let set_up = self.private_run_arguments(&[]);
+        let set_up = ["--skip-grant-tables"];
         let done = self
-            .with_private_run(data, &set_up, async |session| self.set_up_users(session, &seen).await)
+            .with_private_run(data, Purpose::UserData, &set_up, async |session| {
+                self.set_up_users(session, &seen).await
+            })
             .await;
         let done = match done {
             Ok(()) => self.complete_adoption(adoption).await,
@@ -120,14 +125,6 @@ impl Mysql {
             return Err(e);
         }
         Ok(seen.notes(&logs))
-    }
-
-    /// Returns the arguments for a private run. They include the user's settings: some data can't be read
-    /// without them.
-    fn private_run_arguments(&self, more: &[&str]) -> Vec<String> {
-        let own = self.config.parameters.iter().map(|(k, v)| format!("--{k}={v}"));
-        let all = ["--skip-grant-tables", "--event-scheduler=OFF"].iter().chain(more);
-        own.chain(all.map(|&s| s.to_owned())).collect()
     }
 
     /// Checks what only the running database can tell. The inner error is the reason for a refusal.

@@ -11,6 +11,7 @@ use crate::dialect::Dialect;
 use crate::epoch_table::CREATE_TABLES;
 use crate::paths::own;
 use crate::session::{ADMIN, REPLICATION, USER, literal};
+use crate::settings::Purpose;
 use crate::state::Mysql;
 
 impl Mysql {
@@ -49,7 +50,7 @@ impl Mysql {
         }
         let mut statements = self.setup_statements(&["%"]);
         statements.extend(self.info().cleanup.iter().map(|&s| s.to_owned()));
-        self.with_private_run(data, &[""; 0], async |session| {
+        self.with_private_run(data, Purpose::NewCopy, &[""; 0], async |session| {
             for statement in &statements {
                 session.run("set up the first copy", statement).await?;
             }
@@ -66,7 +67,7 @@ impl Mysql {
         let tool =
             Tool { program: self.binaries.tool(TOOL), account: &self.account, workdir: &self.paths.tools };
         let args = [
-            "--no-defaults".to_owned(),
+            format!("--defaults-file=./{}", self.write_private_settings(Purpose::NewCopy)?),
             format!("--datadir={}", data.display()),
             // The server would delete the temporary tables of other servers in /tmp. The script splits this
             // argument at spaces, so the path is relative.
@@ -83,15 +84,14 @@ impl Mysql {
     pub(crate) async fn mysql_install(&self, data: &Path) -> Result<(), EngineError> {
         let tool =
             Tool { program: self.binaries.server(), account: &self.account, workdir: &self.paths.tools };
-        let mut args = vec![
-            "--no-defaults".to_owned(),
+        let args = [
+            format!("--defaults-file=./{}", self.write_private_settings(Purpose::NewCopy)?),
             "--initialize-insecure".into(),
             format!("--datadir={}", data.display()),
             format!("--tmpdir={}", self.paths.tools.display()),
             "--auto-generate-certs=OFF".into(),
             "--secure-file-priv=NULL".into(),
         ];
-        args.extend(self.permanent_argument());
         let said = tool.run(&args, |_| {}).await?;
         self.check_tool("mysqld --initialize-insecure", &said)
     }
@@ -102,7 +102,7 @@ impl Mysql {
         // Users of these names that exist already are dropped with their privileges.
         let mut all =
             [USER, ADMIN, REPLICATION].map(|name| format!("drop user if exists {name}@localhost")).to_vec();
-        all.push("create database if not exists app character set utf8mb4".into());
+        all.push("create database if not exists app".into());
         for host in hosts {
             let app = format!("app@{}", literal(host));
             all.extend(self.config.dialect.password_statements(&app, &self.config.app_password));

@@ -13,7 +13,7 @@ use trine_engine_core::common::startup;
 use trine_engine_core::common::tool::configure_command;
 
 use crate::session::MysqlSession;
-use crate::settings::value_of;
+use crate::settings::{Purpose, render_private};
 use crate::state::Mysql;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,10 +24,11 @@ impl Mysql {
     pub(crate) async fn with_private_run<T>(
         &self,
         data: &Path,
+        purpose: Purpose,
         more: &[impl AsRef<OsStr>],
         work: impl AsyncFnOnce(&mut MysqlSession) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
-        let mut server = self.start_private_run(data, more)?;
+        let mut server = self.start_private_run(data, purpose, more)?;
         let done = match self.private_session(&mut server).await {
             Ok(mut session) => work(&mut session).await,
             Err(e) => Err(e),
@@ -42,27 +43,32 @@ impl Mysql {
     pub(crate) fn start_private_run(
         &self,
         data: &Path,
+        purpose: Purpose,
         more: &[impl AsRef<OsStr>],
     ) -> Result<Child, EngineError> {
         let log = self.account.create_log(&self.private_log())?;
         let program = self.binaries.server();
         let mut command = Command::new(&program);
-        command.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
+        let settings = self.paths.tools.join(self.write_private_settings(purpose)?);
+        command.arg(format!("--defaults-file={}", settings.display()));
+        command.arg(format!("--datadir={}", data.display()));
         command.arg(format!("--socket={}", self.paths.private_socket().display()));
         command.arg(format!("--pid-file={}", self.paths.sockets.join("private.pid").display()));
         // A server that starts deletes the temporary tables of other servers in its `tmpdir`.
         command.arg(format!("--tmpdir={}", self.paths.sockets.display()));
         command.args(["--skip-networking", "--skip-log-bin", "--innodb-flush-log-at-trx-commit=1"]);
-        command.args(self.info().private_run_args).args(self.permanent_argument()).args(more);
+        command.args(self.info().private_run_args).args(more);
         command.current_dir(data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         configure_command(&mut command, &self.account);
         command.spawn().map_err(EngineError::io("run", program))
     }
 
-    /// Returns the argument that every run must get because the data was created with it.
-    pub(crate) fn permanent_argument(&self) -> Option<String> {
-        let names = value_of(&self.config.parameters, "lower_case_table_names")?;
-        Some(format!("--lower-case-table-names={names}"))
+    /// Writes the settings for a private run or an initialization. Returns the file's name in the folder of
+    /// the tools.
+    pub(crate) fn write_private_settings(&self, purpose: Purpose) -> Result<&'static str, EngineError> {
+        const NAME: &str = "private.cnf";
+        let text = render_private(&self.config, purpose);
+        self.account.write_without_sync(&self.paths.tools.join(NAME), text.as_bytes()).map(|()| NAME)
     }
 
     pub(crate) async fn private_session(&self, server: &mut Child) -> Result<MysqlSession, EngineError> {

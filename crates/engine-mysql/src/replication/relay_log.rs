@@ -24,6 +24,8 @@ use crate::state::Mysql;
 
 /// What the names of the relay log's files begin with (`relay_log` in `settings.rs`).
 const RELAY_LOG_PREFIX: &str = "received.";
+/// The highest `max_allowed_packet`.
+const MAX_PACKET: u64 = 1 << 30;
 
 impl Mysql {
     /// Before a start: moves the relay log out of the database's way.
@@ -90,7 +92,14 @@ impl Mysql {
             );
             let failed =
                 |log: String| EngineError::StartFailed { why: format!("{what} can't be applied"), log };
-            self.apply(files, &applied, last).await.map_err(|e| failed(e.chain()))?;
+            // All rows of a statement come in one packet. A session can't raise its own limit.
+            const ACTION: &str = "allow large statements";
+            let limit = |bytes: u64| format!("set global max_allowed_packet = {bytes}");
+            let usual = session.value(ACTION, "select @@global.max_allowed_packet").await?;
+            session.run(ACTION, &limit(MAX_PACKET)).await?;
+            let done = self.apply(files, &applied, last).await;
+            let reset = session.run(ACTION, &limit(usual)).await;
+            done.map_err(|e| failed(e.chain())).and(reset)?;
             let (applied, written) = log_ends(&mut session).await?;
             let reached = applied.furthest(written).number;
             if reached < last.number {
@@ -109,9 +118,17 @@ impl Mysql {
     async fn apply(&self, files: &[PathBuf], from: &LogEnd, to: &LogEnd) -> Result<(), EngineError> {
         const TOOL: &str = "mariadb-binlog";
         let failed = |output: String| EngineError::Tool { tool: TOOL, output };
-        let credentials = format!("--defaults-extra-file={}", self.paths.credentials().display());
+        let credentials = format!("--defaults-file={}", self.paths.credentials().display());
         let mut client = Command::new(self.binaries.tool("mariadb"));
         client.args([credentials.as_str(), "--binary-mode", "--batch"]);
+        client.arg(format!("--max-allowed-packet={MAX_PACKET}"));
+        // The user's limits for clients do not hold for an applier.
+        client.arg(format!(
+            "--init-command={}, idle_transaction_timeout = 0, idle_write_transaction_timeout = 0, \
+             idle_readonly_transaction_timeout = 0, max_session_mem_used = {}, tx_read_only = 0",
+            self.info().session,
+            i64::MAX
+        ));
         client
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -129,6 +146,8 @@ impl Mysql {
         reader.args(files).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         reader.current_dir(&self.paths.tools);
         configure_command(&mut reader, &self.account);
+        // It collects the rows of a statement in a file.
+        reader.env("TMPDIR", &self.paths.tools);
         let mut reader = reader.spawn().map_err(EngineError::io("run", self.binaries.tool(TOOL)))?;
         let pipes = (reader.stdout.take(), client.stdin.take(), reader.stderr.take(), client.stderr.take());
         let (Some(mut out), Some(mut into), Some(of_reader), Some(of_client)) = pipes else {
