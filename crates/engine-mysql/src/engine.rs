@@ -53,7 +53,7 @@ impl MysqlEngine {
             ProcessFilter::MariaDb,
         );
         let mysql = Mysql::new(config, account, paths, binaries, clock, guard)?;
-        mysql.check_table_names()?;
+        mysql.check_permanent_settings()?;
         Ok(Self { inner: Arc::new(mysql) })
     }
 

@@ -33,30 +33,38 @@ impl Mysql {
         args.extend(self.info().check_settings_args.iter().map(|&a| a.to_owned()));
         let said = tool.run(&args, |_| {}).await?;
         remove_file(&path)?;
+        if let Some(error) = self.apparmor_error(&said.stderr).filter(|_| !said.ok) {
+            return Err(error);
+        }
         match refusal_in_output(&config.parameters, said.ok, &said.stderr) {
             Some(why) => Err(EngineError::Config(format!("{why} (message from {})", self.info().product))),
             None => Ok(()),
         }
     }
 
-    /// Refuses a change of `lower_case_table_names` if there is data: it can't be changed for existing data.
-    pub(crate) fn check_table_names(&self) -> Result<(), EngineError> {
-        const NAME: &str = "lower_case_table_names";
+    /// Refuses a change of the settings that the data was created with.
+    pub(crate) fn check_permanent_settings(&self) -> Result<(), EngineError> {
         let Ok(last) = std::fs::read_to_string(self.paths.settings()) else { return Ok(()) };
         if !self.paths.data.join("ibdata1").exists() {
             return Ok(());
         }
-        let made = last.lines().filter_map(|l| l.split_once('=')).find(|(name, _)| name.trim() == NAME);
-        let made = made.map_or("0", |(_, value)| value.trim());
-        let wanted = value_of(&self.config.parameters, NAME).unwrap_or("0");
-        if made == wanted {
-            return Ok(());
+        let number = |text: &str| match text.strip_suffix(['k', 'K']) {
+            Some(kib) => kib.parse::<u64>().ok()?.checked_mul(1024),
+            None => text.parse().ok(),
+        };
+        for (name, default) in [("lower_case_table_names", "0"), ("innodb_page_size", "16k")] {
+            let made = last.lines().filter_map(|l| l.split_once('=')).find(|(key, _)| key.trim() == name);
+            let made = made.map_or(default, |(_, value)| value.trim());
+            let wanted = value_of(&self.config.parameters, name).unwrap_or(default);
+            if number(made) != number(wanted) {
+                return Err(EngineError::Config(format!(
+                    "engine.parameters: {name} = {wanted:?} can't be used: the existing data was created \
+                     with {made}, which can't be changed. For another value create a new cluster, and \
+                     restore a dump there"
+                )));
+            }
         }
-        Err(EngineError::Config(format!(
-            "engine.parameters: {NAME} = {wanted:?} can't be used: the existing data was created with \
-             {made}, which can't be changed. For another value create a new cluster, and restore a dump \
-             there"
-        )))
+        Ok(())
     }
 }
 
@@ -78,6 +86,11 @@ fn refusal_in_output(parameters: &BTreeMap<String, String>, succeeded: bool, sai
 /// Returns which of the user's settings the database has refused at a start, and why. Another start would not
 /// help.
 pub(crate) fn refused_setting(parameters: &BTreeMap<String, String>, said: &str) -> Option<String> {
+    if said.contains("unknown default time zone")
+        && let Some(zone) = parameters.iter().find(|(name, _)| normalize_name(name) == "default_time_zone")
+    {
+        return Some(refusal_message(zone, "start without it, and load the tables of the time zones first"));
+    }
     const REFUSALS: [&str; 3] = ["unknown variable", "unknown option", "Error while setting value"];
     said.lines().filter(|line| REFUSALS.iter().any(|r| line.contains(r))).find_map(|line| {
         let plain = normalize_name(line);

@@ -345,6 +345,9 @@ impl Mysql {
             return EngineError::Config(why);
         }
         // No client has been let in yet, so no client has caused any of these lines.
+        if let Some(error) = self.apparmor_error(&text) {
+            return error;
+        }
         if ENVIRONMENT_ERRORS.iter().any(|s| text.contains(s)) {
             return EngineError::StartRefused { why, log };
         }
@@ -361,7 +364,9 @@ impl Mysql {
             said if said.is_disk_full() => {
                 Err(EngineError::DiskFull { path: self.paths.dir.clone(), what: said.last_lines() })
             }
-            said => Err(EngineError::Tool { tool, output: said.last_lines() }),
+            said => Err(self
+                .apparmor_error(&said.text)
+                .unwrap_or(EngineError::Tool { tool, output: said.last_lines() })),
         }
     }
 

@@ -38,6 +38,9 @@ async fn settings_are_refused_by_name_and_names_of_tables_are_chosen_once(cluste
     assert_eq!(standby.root().await.value("select count(*) from app.mixedcase").await, "0");
     let other = MysqlEngine::open(cluster.config("n1"), Arc::new(BootClock)).unwrap_err().to_string();
     assert!(other.contains("lower_case_table_names = \"0\"") && other.contains("created with 1"), "{other}");
+    let pages = with(config.clone(), &[("innodb_page_size", "8k")]);
+    let other = MysqlEngine::open(pages, Arc::new(BootClock)).unwrap_err().to_string();
+    assert!(other.contains("created with 16k"), "{other}");
     primary.kill_and_wait().await;
     let wrong = cluster.open(with(config, &[("max_conections", "5")]));
     let refused = wrong.engine.start().await.unwrap_err();
