@@ -74,7 +74,11 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         (alarm, seen.alarm.as_ref()),
         (ProblemKind::NotReady, seen.not_ready.as_ref()),
         (ProblemKind::NotReady, admission.as_ref()),
-        (ProblemKind::Unwell, seen.unwell.as_ref()),
+        // A rebuild ends the old database on purpose.
+        (
+            ProblemKind::Unwell,
+            seen.unwell.as_ref().filter(|_| reconciler.needs != Some(trine_protocol::Repair::Rebuild)),
+        ),
         (ProblemKind::DiskSpace, space.as_ref()),
     ];
     let problem = |(kind, text): (ProblemKind, Option<&String>)| {

@@ -126,12 +126,12 @@ async fn copy(
     };
     node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
     node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
+    node.inspect().await;
     node.update_reconciler(|r| {
         r.needs = None;
         r.rebuilds_for = None;
         r.sealed = None;
     });
-    node.inspect().await;
     end_request(node, Ok(())).await;
     Ok(Outcome::RetrySoon)
 }
