@@ -22,6 +22,8 @@ pub enum PeerRequest {
     Compare,
     /// No data: only checks that a stream can be opened.
     Nothing,
+    /// The tables that a clone of MySQL leaves out. Only a node that has offered them is asked.
+    TableFiles,
 }
 
 /// Opens streams to the engines of the other nodes. Both ends of a stream are authenticated.

@@ -314,7 +314,7 @@ fn table_findings(tables: &[UserTable], dialect: Dialect) -> Vec<Finding> {
     let copied = match dialect {
         Dialect::MariaDb => "",
         // MySQL's clone plugin copies only InnoDB tables.
-        Dialect::MySql => " In a new copy of the data they are empty.",
+        Dialect::MySql => " Their writers wait during the end of each new copy, and base backups fail.",
     };
     let others = Finding::warning(
         "tables of other engines than InnoDB",

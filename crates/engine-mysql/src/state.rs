@@ -57,6 +57,8 @@ pub(super) struct Mysql {
     pub(super) operation_lock: Arc<AsyncMutex<()>>,
     /// Held while a new copy is made. The old copy can be used meanwhile.
     pub(super) copy_lock: AsyncMutex<()>,
+    /// Held while tables are locked for the copy of another node.
+    pub(super) table_files_lock: AsyncMutex<()>,
     /// Idle connections, each with the id of the database process that it is connected to.
     idle: Mutex<Vec<(u32, MysqlSession)>>,
     pub(super) agent_sessions: AgentSessions,
@@ -134,6 +136,7 @@ impl Mysql {
             peers: OnceLock::new(),
             operation_lock: Arc::default(),
             copy_lock: AsyncMutex::new(()),
+            table_files_lock: AsyncMutex::new(()),
             idle: Mutex::new(Vec::new()),
             agent_sessions: AgentSessions::default(),
             running: Mutex::default(),

@@ -115,7 +115,10 @@ impl Engine for VolumeEngine {
             let served = match ask {
                 PeerRequest::Log => replication::send_log(&volume, &from, stream).await,
                 PeerRequest::Copy => replication::send_copy(&volume, from.as_str(), stream).await,
-                PeerRequest::Progress | PeerRequest::Compare | PeerRequest::Nothing => Ok(()),
+                PeerRequest::Progress
+                | PeerRequest::Compare
+                | PeerRequest::Nothing
+                | PeerRequest::TableFiles => Ok(()),
             };
             if let Err(error) = served {
                 tracing::debug!(%from, ?ask, %error, "a stream to another node has ended");

@@ -1,17 +1,14 @@
 //! Starts a restored copy, and checks its tables.
 
 use std::path::Path;
-use std::time::Duration;
 
 use trine_engine_core::EngineError;
-use trine_engine_core::common::startup;
 
 use crate::session::{MysqlSession, USER};
 use crate::settings::Purpose;
 use crate::state::Mysql;
 
 const ACTION: &str = "check the restored tables";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The tables with data in the copy. The check of another engine's table could reach another machine.
 const TABLES: &str = "select concat('`', replace(table_schema, '`', '``'), '`.`', \
@@ -23,9 +20,7 @@ impl Mysql {
     /// Returns the names of the checks that have found nothing.
     pub(super) async fn check_restored(&self, data: &Path) -> Result<Vec<&'static str>, EngineError> {
         let mut server = self.start_private_run(data, Purpose::UserData, &self.replay_arguments())?;
-        let (socket, log) = (self.paths.private_socket(), self.private_log());
-        let open = || MysqlSession::open(&socket, self.info(), USER, &self.config.superuser_password);
-        let mut session = startup::private_session(&mut server, &log, POLL_INTERVAL, open).await?;
+        let mut session = self.private_session_as(&mut server, USER, &self.config.superuser_password).await?;
         let checked = check_tables(&mut session).await;
         // Nobody uses the copy afterwards, so it needs no clean stop.
         let _ = server.kill().await;

@@ -3,7 +3,6 @@
 //! Only the databases' own tools can copy InnoDB while it runs: `mariadb-backup`, and MySQL's `clone`. They
 //! give the files in no fixed order, but an incremental backup compares them in the order of their names.
 
-use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +17,7 @@ use trine_protocol::Position;
 
 use super::MysqlBackups;
 use super::folder::FolderSnapshot;
-use crate::copy::{POSITION_FILES, folder_size, parse_position};
+use crate::copy::{POSITION_FILES, folder_size, parse_position, table_files};
 use crate::dialect::Dialect;
 use crate::dialect::mariadb::last_in_list;
 use crate::log_end::{LogEnd, epoch_of};
@@ -33,8 +32,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 const RESERVE_BYTES: u64 = 512 << 20;
 /// How often the free space is looked at during the copy.
 const SPACE_INTERVAL: Duration = Duration::from_millis(200);
-/// The extensions of the files with rows that a clone leaves out: MyISAM, CSV and ARCHIVE.
-const NOT_CLONED: [&str; 3] = ["MYD", "CSV", "ARZ"];
 
 impl MysqlBackups {
     /// The folder of the copy.
@@ -167,7 +164,7 @@ impl MysqlBackups {
             return None;
         }
         let data = self.mysql.paths.data.clone();
-        let file = blocking(move || find_not_cloned(&data)).await?;
+        let file = blocking(move || table_files(&data).ok()?.first().map(|file| data.join(file))).await?;
         Some(format!(
             "a base backup of MySQL has only the rows of InnoDB tables, but {} belongs to another table: run \
              `alter table … engine = InnoDB`",
@@ -191,31 +188,4 @@ async fn copied_to(copy: &Path, session: &mut MysqlSession) -> Result<LogEnd, En
     let logged: String =
         session.value(ACTION, &format!("select binlog_gtid_pos({}, {at})", literal(file))).await?;
     Ok(parse_position(&text).furthest(last_in_list(&logged).map_err(|_| unreadable())?))
-}
-
-fn find_not_cloned(data: &Path) -> Option<PathBuf> {
-    let folders = fs::read_dir(data).ok()?.flatten();
-    let databases = folders.filter(|f| f.file_name() != "mysql" && f.file_type().is_ok_and(|t| t.is_dir()));
-    let files = databases.filter_map(|folder| fs::read_dir(folder.path()).ok()).flatten().flatten();
-    files
-        .map(|file| file.path())
-        .find(|path| path.extension().is_some_and(|e| NOT_CLONED.iter().any(|n| e == *n)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_users_table_that_a_clone_would_empty_is_found() {
-        let data = tempfile::tempdir().unwrap();
-        let create = |name: &str| {
-            let path = data.path().join(name);
-            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, "")).unwrap();
-        };
-        ["mysql/general_log.CSV", "app/t.ibd"].into_iter().for_each(create);
-        assert_eq!(find_not_cloned(data.path()), None);
-        create("app/old.MYD");
-        assert_eq!(find_not_cloned(data.path()), Some(data.path().join("app/old.MYD")));
-    }
 }

@@ -20,6 +20,7 @@ use trine_engine_core::{EngineError, PeerConnector, PeerRequest, Progress};
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
+use super::table_files::ReceivedTables;
 use super::{CopyOffer, receive_offer};
 use crate::session::{MysqlSession, USER, column, literal};
 use crate::settings::{Purpose, value_of};
@@ -34,6 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_PIECE: usize = 256 << 10;
 /// How often the progress of a copy is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The tables of `table_files.rs` are locked when a clone has this many bytes of files left to copy.
+const LAST_BYTES: i64 = 1 << 30;
 
 impl Mysql {
     /// The primary's side: forwards the connection of the other node's database to this node's database.
@@ -76,16 +79,20 @@ impl Mysql {
                 done.inspect_err(
                     |e| tracing::info!(error = %e.chain(), "the old copy's database can't fetch the new one"),
                 )
-                .is_ok()
+                .ok()
             }
-            _ => false,
+            _ => None,
         };
-        if !by_the_old {
+        let completed = async {
+            let tables = match by_the_old {
+                Some(tables) => tables,
+                None => self.clone_with_temporary_database(&data, offer, node, progress).await?,
+            };
+            self.install_tables(&data, tables).await
+        };
+        if let Err(e) = completed.await {
             remove_tree(&data)?;
-            if let Err(e) = self.clone_with_temporary_database(&data, offer, node, progress).await {
-                remove_tree(&data)?;
-                return Err(e);
-            }
+            return Err(e);
         }
         let fresh = &self.paths.fresh;
         fs::rename(&data, fresh).map_err(EngineError::io("move the new copy to", fresh))
@@ -98,7 +105,8 @@ impl Mysql {
         offer: &CopyOffer,
         node: &NodeName,
         progress: &watch::Sender<Progress>,
-    ) -> Result<(), EngineError> {
+    ) -> Result<ReceivedTables, EngineError> {
+        remove_tree(data)?;
         let scratch = self.paths.tools.join("clone");
         remove_tree(&scratch)?;
         self.account.make_dir(&scratch)?;
@@ -125,13 +133,41 @@ impl Mysql {
         offer: &CopyOffer,
         node: &NodeName,
         progress: &watch::Sender<Progress>,
-    ) -> Result<(), EngineError> {
-        let copied = self.clone_through(node, &mut session, data);
-        tokio::pin!(copied);
+    ) -> Result<ReceivedTables, EngineError> {
+        let broke = |source| EngineError::Peer { action: "copy the data of", node: node.clone(), source };
+        // The lock makes clients wait, so the first try takes it late. If there is nothing to lock, or the
+        // first try was too late, the lock comes first.
+        let mut is_late = offer.has_table_files == Some(true);
         loop {
+            let mut lock = None;
+            if !is_late && offer.has_table_files.is_some() {
+                lock = Some(self.lock_tables_of(node).await.map_err(broke)?);
+            }
+            let watched = async {
+                loop {
+                    sleep(POLL_INTERVAL).await;
+                    // The end of the first try may have cancelled a statement.
+                    if watch.is_usable() {
+                        report_progress(&mut watch, offer, progress).await;
+                    }
+                    if let Some(lock) = &mut lock {
+                        // `fetch` reports a lost lock. A clone that is abandoned would go on writing.
+                        let _ = lock.renew().await;
+                    } else if is_late && bytes_left(&mut watch).await.is_some_and(|left| left < LAST_BYTES) {
+                        let taken = self.lock_tables_of(node).await.ok();
+                        // A clone shows a moment after the copy of the files.
+                        lock = bytes_left(&mut watch).await.and(taken);
+                    }
+                }
+            };
             tokio::select! {
-                done = &mut copied => return done,
-                () = sleep(POLL_INTERVAL) => report_progress(&mut watch, offer, progress).await,
+                done = self.clone_through(node, &mut session, data) => done?,
+                () = watched => {}
+            }
+            match lock {
+                Some(lock) => return lock.fetch(data, self.account.owner()).await.map_err(broke),
+                None if std::mem::take(&mut is_late) => remove_tree(data)?,
+                None => return Ok(ReceivedTables::default()),
             }
         }
     }
@@ -212,6 +248,13 @@ async fn forward_connection(
     let mut stream = peers.open(node, PeerRequest::Copy).await?;
     receive_offer(&mut stream).await?;
     copy_bidirectional(&mut database, &mut stream).await.map(drop)
+}
+
+/// Returns how many bytes of files the clone still has to copy. `None`: it is in another stage.
+async fn bytes_left(session: &mut MysqlSession) -> Option<i64> {
+    let asked = "select estimate - data from performance_schema.clone_progress \
+                 where stage = 'FILE COPY' and state = 'In Progress'";
+    session.value("report the progress of the copy", asked).await.ok()
 }
 
 async fn report_progress(session: &mut MysqlSession, offer: &CopyOffer, progress: &watch::Sender<Progress>) {

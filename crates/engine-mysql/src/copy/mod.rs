@@ -5,11 +5,13 @@
 //! | `backup.rs`, `backup_filter.rs` | copies by `mariadb-backup`; folders that it must leave out |
 //! | `paced_backup.rs` | a copy of this node's own data by `mariadb-backup`, at a limited rate |
 //! | `clone.rs` | copies by MySQL's clone plugin |
+//! | `table_files.rs` | the tables that this plugin leaves out |
 
 mod backup;
 mod backup_filter;
 mod clone;
 mod paced_backup;
+mod table_files;
 
 use std::io;
 use std::path::Path;
@@ -23,6 +25,7 @@ use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
 pub(super) use self::backup::{POSITION_FILES, parse_position};
+pub(super) use self::table_files::table_files;
 use trine_engine_core::common::files::{remove_tree, sync_all};
 use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
 use trine_engine_core::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
@@ -41,6 +44,9 @@ pub(super) struct CopyOffer {
     identity: CopyId,
     /// The approximate size of the primary's data directory, in bytes.
     pub(super) bytes: u64,
+    /// Whether the primary has tables that a clone leaves out. `None`: its release can't send them.
+    #[serde(default)]
+    has_table_files: Option<bool>,
 }
 
 /// Reads the other node's answer to the request for a copy.
@@ -71,8 +77,9 @@ impl Mysql {
             .await;
         }
         let data = this.paths.data.clone();
-        let bytes = trine_engine_core::guard::blocking(move || folder_size(&data)).await;
-        send_json(&mut stream, &Ok::<_, String>(CopyOffer { identity, bytes })).await?;
+        let look = move || (folder_size(&data), Some(!table_files(&data).is_ok_and(|all| all.is_empty())));
+        let (bytes, has_table_files) = trine_engine_core::guard::blocking(look).await;
+        send_json(&mut stream, &Ok::<_, String>(CopyOffer { identity, bytes, has_table_files })).await?;
         match this.config.dialect {
             Dialect::MariaDb => this.send_backup(from, stream).await,
             Dialect::MySql => this.serve_clone(from, stream).await,

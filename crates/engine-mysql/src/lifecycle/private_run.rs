@@ -47,6 +47,7 @@ impl Mysql {
         more: &[impl AsRef<OsStr>],
     ) -> Result<Child, EngineError> {
         let log = self.account.create_log(&self.private_log())?;
+        remove_file(&self.paths.private_socket())?;
         let program = self.binaries.server();
         let mut command = Command::new(&program);
         let settings = self.paths.tools.join(self.write_private_settings(purpose)?);
@@ -72,9 +73,26 @@ impl Mysql {
     }
 
     pub(crate) async fn private_session(&self, server: &mut Child) -> Result<MysqlSession, EngineError> {
+        self.private_session_as(server, "root", "").await
+    }
+
+    pub(crate) async fn private_session_as(
+        &self,
+        server: &mut Child,
+        user: &str,
+        password: &str,
+    ) -> Result<MysqlSession, EngineError> {
         let socket = self.paths.private_socket();
-        let open = || MysqlSession::open(&socket, self.info(), "root", "");
-        startup::private_session(server, &self.private_log(), POLL_INTERVAL, open).await
+        // The recovery of a large copy has no time limit. The socket appears after it.
+        while !socket.exists() && matches!(server.try_wait(), Ok(None)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let open = || MysqlSession::open(&socket, self.info(), user, password);
+        let opened = startup::private_session(server, &self.private_log(), POLL_INTERVAL, open).await;
+        opened.map_err(|error| match &error {
+            EngineError::StartFailed { log, .. } => self.apparmor_error(log).unwrap_or(error),
+            _ => error,
+        })
     }
 
     pub(crate) fn private_log(&self) -> PathBuf {

@@ -36,6 +36,7 @@ impl Mysql {
         let outcome = match request {
             PeerRequest::Log => Self::serve_log(this, from, stream).await,
             PeerRequest::Progress => Self::serve_progress(this, from, stream).await,
+            PeerRequest::TableFiles => this.serve_table_files(from, stream).await,
             PeerRequest::Copy => Self::serve_copy(this, from, stream).await,
             PeerRequest::Compare => this.serve_comparison(stream).await,
             PeerRequest::Nothing => Ok(()),

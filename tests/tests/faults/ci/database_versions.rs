@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
 use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Cluster, Options, checks, scenario};
 
@@ -14,9 +15,23 @@ fn check_version(cluster: &Cluster, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// Settings that every server and tool must have, or it can't make or read a copy.
+fn unusual(options: Options) -> Options {
+    options.set("engine.parameters.collation_server=utf8mb4_bin").set("engine.parameters.innodb_page_size=8k")
+}
+
 fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str) {
-    let programs = format!("engine.bin_dir=/var/cache/trine-{name}/bin");
-    let options = Options::network().with(database).set(&programs);
+    let folder = if database == TestDatabase::Mysql { "quick" } else { "bin" };
+    let programs = format!("engine.bin_dir=/var/cache/trine-{name}/{folder}");
+    let mut options = Options::network().with(database).set(&programs);
+    if database != TestDatabase::Postgres {
+        options = unusual(options);
+    }
+    if name == "mysql-8.4" {
+        // A clone needs the plugins of its source.
+        options = options.set("engine.parameters.mysql_native_password=ON");
+    }
+    let name = &name.replace('.', "");
     let store = TestStore::create(name).unwrap();
     scenario(name, &store.options(options.clone()), |s| {
         let cluster = &s.cluster;
@@ -29,11 +44,26 @@ fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str)
         cluster.wait_new_primary(epoch)?;
         writer.wait_acked(50)?;
         cluster.start_node(&lost)?;
-        checks::not_rebuilt(cluster)?;
+        // MySQL can't cut off what nobody has acknowledged.
+        if database != TestDatabase::Mysql {
+            checks::not_rebuilt(cluster)?;
+        }
+        cluster.wait_healthy()?;
 
         cluster.trine_ok(&["backup"])?;
         // These rows are only in the log.
         writer.wait_acked(50)?;
+        if database != TestDatabase::Postgres {
+            for node in cluster.nodes() {
+                let session = NodeSession::of(cluster, &node.name)?;
+                session.rows("use app")?;
+                ensure!(session.value("select @@collation_database")? == "utf8mb4_bin");
+                session.rows("flush local binary logs")?;
+            }
+            writer.wait_acked(50)?;
+            let said = String::from_utf8(cluster.trine(&["doctor"])?.stdout)?;
+            ensure!(!said.contains("SET GLOBAL"), "{said}");
+        }
         let written = writer.stop()?;
         let time = wait_restorable(cluster)?;
 
@@ -60,4 +90,14 @@ fn postgres_18() {
 #[test]
 fn mariadb_11() {
     fails_over_and_is_restored(TestDatabase::Mariadb, "mariadb-11", "11.");
+}
+
+#[test]
+fn mysql_8_0() {
+    fails_over_and_is_restored(TestDatabase::Mysql, "mysql-8.0", "8.0.");
+}
+
+#[test]
+fn mysql_8_4() {
+    fails_over_and_is_restored(TestDatabase::Mysql, "mysql-8.4", "8.4.");
 }

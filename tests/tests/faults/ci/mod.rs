@@ -18,6 +18,7 @@ mod load_balancer;
 mod logins;
 mod monitoring;
 mod notifications;
+mod other_engines;
 mod rebuild_room;
 mod replica;
 mod replica_routing;
