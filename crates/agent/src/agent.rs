@@ -34,12 +34,13 @@ use crate::lease::start_lease_tasks;
 use crate::node::{
     Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
     LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry,
-    Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks, Verifying,
+    Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks, Trimming,
+    Verifying,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
     run_availability_monitor, run_clone_monitor, run_disk_space_monitor, run_event_writer, run_inspector,
-    run_kept_data_cleanup, run_metrics, run_reachability_checks, run_reporter,
+    run_kept_data_cleanup, run_log_trimmer, run_metrics, run_reachability_checks, run_reporter,
 };
 use crate::operator::{drill_database, run_drills, run_verifier, status};
 use crate::peers::PeerEngines;
@@ -233,6 +234,7 @@ pub async fn start(
         verification: watch::channel(None).0,
         verify_now: Notify::new(),
         clone_problem: watch::channel(None).0,
+        held_log: watch::Sender::default(),
         low_disk_space: watch::channel(None).0,
         dns_problem: watch::channel(None).0,
         store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
@@ -275,6 +277,7 @@ pub async fn start(
     }
     task("generation", Box::pin(run_peer_checks(node.clone())));
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
+    task("log", Box::pin(run_log_trimmer(node.clone(), Trimming::of(engine.clone()))));
     task("events", Box::pin(run_event_writer(node.clone())));
     task("kept", Box::pin(run_kept_data_cleanup(node.clone(), disk.clone())));
     task("reconciler", Box::pin(run_reconciler(node.clone(), Replication::of(engine.clone()))));

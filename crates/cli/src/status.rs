@@ -139,6 +139,12 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
     let mut lines =
         vec![format!("{}  {}  {health}  epoch {}  {primary}", colors.bold(&s.cluster), s.engine, s.epoch)];
     lines.push(sync(s));
+    if let Some(ms) = s.nodes.iter().find_map(|n| n.flow_delay_ms) {
+        let text = format!(
+            "flow control delays each commit by {ms} ms, because no standby applies the log fast enough"
+        );
+        lines.extend(print::wrap(&text, width, 2));
+    }
     lines.extend(s.availability.as_ref().and_then(availability::headline));
     lines.extend(s.store.iter().flat_map(|store| print::wrap(&backups(store), width, 2)));
     if let Some(reason) = &s.paused {

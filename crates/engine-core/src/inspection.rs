@@ -57,6 +57,11 @@ pub struct Inspection {
     pub not_ready: Option<String>,
     /// The failure of the last health check, for a database that was up before. `None`: the check succeeded.
     pub unwell: Option<String>,
+    /// On a primary: how long flow control now delays the answer to each commit.
+    #[serde(default)]
+    pub flow_delay: Duration,
+    /// On a standby that is cut off from its primary: what its applier is still busy with, for people.
+    pub applying: Option<String>,
 }
 
 /// The state of the database's processes.
@@ -122,6 +127,8 @@ impl Inspection {
             notices: Vec::new(),
             not_ready: None,
             unwell: None,
+            flow_delay: Duration::ZERO,
+            applying: None,
         }
     }
 

@@ -19,6 +19,7 @@ pub mod finding;
 pub mod guard;
 pub mod history;
 mod inspection;
+mod log_room;
 pub mod measurements;
 mod offset_unit;
 mod peers;
@@ -51,6 +52,7 @@ pub use fetched_backup::FetchedBackup;
 pub use finding::{Finding, Severity};
 pub use history::{EpochHistory, Fork};
 pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
+pub use log_room::{LogHolder, LogRoom};
 pub use measurements::{ConnectionCounts, Measurements};
 pub use offset_unit::OffsetUnit;
 pub use peers::{PeerConnector, PeerRequest};
@@ -201,6 +203,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
+
+    /// On any node: removes the oldest log that no holder needs, if the disk needs the room. `None`: the
+    /// database does this by itself, and needs no further calls.
+    async fn trim_log(&self, _holders: Vec<LogHolder>) -> Option<LogRoom> {
+        None
+    }
 
     /// On a primary: the epochs that its log consists of. The agent sends this history to the nodes that
     /// follow the primary.

@@ -25,6 +25,10 @@ pub struct Verification {
     pub compared: BTreeSet<NodeName>,
     /// The tables that were not compared, and why.
     pub left_out: Vec<String>,
+    /// Set by the caller before the comparison: descriptions of known differences. Then only the rows of
+    /// their tables are compared. Empty: the rows of all tables.
+    #[serde(default)]
+    pub only: Vec<String>,
 }
 
 impl Verification {

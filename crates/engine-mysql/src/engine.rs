@@ -14,9 +14,9 @@ use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
-    Finding, FollowOutcome, Inspection, Measurements, OffsetUnit, PeerConnector, PeerRequest, ProcessState,
-    Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream,
-    Verification, Versions, WriterProbe,
+    Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements, OffsetUnit, PeerConnector,
+    PeerRequest, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed,
+    SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
@@ -143,8 +143,12 @@ impl Engine for MysqlEngine {
     }
 
     async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        // The log is kept by age, not for certain members: see `binlog_expire_logs_seconds`.
+        // The log is kept by age, and as long as there is room: see `trim_log`.
         self.inner.must_be_primary("keep the log for its members").map(drop)
+    }
+
+    async fn trim_log(&self, holders: Vec<LogHolder>) -> Option<LogRoom> {
+        Some(self.run(|this| async move { this.trim_log(holders).await }).await)
     }
 
     async fn history(&self) -> Result<EpochHistory, EngineError> {

@@ -249,6 +249,8 @@ metrics! {
             "The deadlocks";
         database_cache: MeasuredCounter[result] kept (if "the database is PostgreSQL, MariaDB or MySQL")
             "The pages that were found in the database's cache (`hit`) and not found there (`miss`)";
+        flow_control_delay_seconds: Gauge[]
+            "How long flow control delays each commit, because no standby applies the log fast enough";
         commit_seconds: Gauge[part] kept
             (if "the node is the primary, and a commit was measured in the last 5 s")
             "How long a commit takes until it is on the primary's disk (`local`), and how long it then waits \

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::{Change, Durability, Evidence, OperatorRequest};
-use crate::election::{ElectionResult, are_leases_over, elect, elect_without, rule_for};
+use crate::election::{ElectionResult, are_leases_over, elect, elect_without, missing_after_seals, rule_for};
 use crate::failure_history::{DATABASE_FAILS, FailureHistory};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
 use crate::report::{CopyState, DatabaseState, NodeReport, Repair, is_streaming};
 use crate::stall::StallDetector;
 use crate::state::{ClusterState, EpochState, Leadership};
 use crate::survivor::end_exceptions;
-use crate::{Epoch, Moment, NodeName};
+use crate::{Epoch, Moment, NodeName, differing_copies};
 
 /// The age from which a report no longer counts. Five polls of 100 ms.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(500);
@@ -29,6 +29,10 @@ const NOT_OPEN_ALARM_AFTER: Duration = Duration::from_secs(30);
 
 /// The name of the alarm that no primary can be elected safely.
 pub const NO_PRIMARY: &str = "no-primary";
+
+/// The text of the alarm [`NO_PRIMARY`] while the election lacks nothing but time.
+pub const WAITS_FOR_APPLY: &str = "the election waits for nodes that still apply their log. Every \
+    acknowledged commit is safe: wait, and the cluster goes on by itself. `trine status` shows the progress";
 
 /// The name of the alarm that an epoch has a primary and its open barrier does not pass. The alarm also
 /// allows a node to rebuild a copy that must not be rewound because it is evidence (see
@@ -86,6 +90,10 @@ pub struct Controller {
     failures: FailureHistory,
     /// The members of the consensus group. `None`: all members of the cluster.
     group: Option<BTreeSet<NodeName>>,
+    /// The nodes whose seals are under way and have not failed.
+    applying: BTreeSet<NodeName>,
+    /// When the election last waited only for such nodes.
+    waited_for_apply: Option<Moment>,
 }
 
 impl Controller {
@@ -93,6 +101,11 @@ impl Controller {
     /// nodes: consensus accepts a node only if its version knows the cluster's level.
     pub fn set_group(&mut self, group: BTreeSet<NodeName>) {
         self.group = Some(group);
+    }
+
+    /// Sets the nodes that still apply their log for a seal. This only decides the text of an alarm.
+    pub fn set_applying(&mut self, applying: BTreeSet<NodeName>) {
+        self.applying = applying;
     }
 
     /// Returns the changes to propose next. Each change names the epoch in which it was decided, so consensus
@@ -174,9 +187,17 @@ impl Controller {
                 });
                 changes
             }
-            ElectionResult::Wait(missing) => {
+            ElectionResult::Wait(_) => {
                 if now.since(since) < NO_PRIMARY_ALARM_AFTER {
                     return Vec::new();
+                }
+                let missing = missing_after_seals(state, fresh, &self.applying);
+                if missing.is_empty() {
+                    self.waited_for_apply = Some(now);
+                }
+                // One late report of a busy node must not make people think of a loss.
+                if self.waited_for_apply.is_some_and(|at| now.since(at) < NO_PRIMARY_ALARM_AFTER) {
+                    return raise_alarm(state, NO_PRIMARY, WAITS_FOR_APPLY.to_owned());
                 }
                 let text = format!("no primary can be elected safely: {}", missing.join("; "));
                 raise_alarm(state, NO_PRIMARY, text)
@@ -476,7 +497,7 @@ fn have_voters_changed(
 }
 
 /// Returns a standby that may lead, streams, and has entries of the present epoch. A standby with little room
-/// on its disk takes over only from a caretaker.
+/// on its disk, or with a copy that differs, takes over only from a caretaker.
 fn successor(
     state: &ClusterState,
     fresh: &BTreeMap<NodeName, &NodeReport>,
@@ -485,8 +506,11 @@ fn successor(
     let may = |n: &NodeName| state.members.get(n).is_some_and(|m| m.priority > 0);
     let has_all =
         |r: &NodeReport| is_streaming(r, state.epoch) && r.position.is_some_and(|p| p.epoch == state.epoch);
-    let candidates = fresh.iter().filter(|(n, r)| may(n) && has_all(r) && (caretaker || !r.short_of_room));
-    candidates.min_by_key(|(_, r)| r.short_of_room).map(|(n, _)| n.clone())
+    let differing = differing_copies(state);
+    let flaws = |n: &NodeName, r: &NodeReport| (differing.contains_key(n), r.short_of_room);
+    let candidates =
+        fresh.iter().filter(|(n, r)| may(n) && has_all(r) && (caretaker || flaws(n, r) == (false, false)));
+    candidates.min_by_key(|(n, r)| flaws(n, r)).map(|(n, _)| n.clone())
 }
 
 /// Returns the node that is to take over in a switchover, or the reason why no node can.
@@ -519,12 +543,19 @@ fn switchover_target(
     if let Some(to) = to {
         return fit(to).map(|_| to.clone());
     }
+    let differing = differing_copies(state);
     let best =
         eligible.iter().filter_map(|n| fit(n).ok().map(|applied| (n, applied))).min_by_key(|(n, applied)| {
-            std::cmp::Reverse((state.members.get(*n).map_or(0, |m| m.priority), *applied))
+            let priority = state.members.get(*n).map_or(0, |m| m.priority);
+            (differing.contains_key(*n), std::cmp::Reverse((priority, *applied)))
         });
-    best.map(|(n, _)| n.clone())
-        .ok_or_else(|| "no standby is streaming, is allowed to lead and has almost caught up".to_owned())
+    match best {
+        Some((n, _)) if differing.contains_key(n) => Err(format!(
+            "only a copy that differs could take over now: see `trine doctor`, or choose it with --to {n}"
+        )),
+        Some((n, _)) => Ok(n.clone()),
+        None => Err("no standby is streaming, is allowed to lead and has almost caught up".to_owned()),
+    }
 }
 
 /// Returns `true` if a complete copy must lose the end of its log before it can follow. (An incomplete copy

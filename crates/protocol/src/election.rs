@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{CopyState, NodeReport, Seal};
 use crate::state::{ClusterState, EpochState};
-use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule};
+use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule, differing_copies};
 
 /// The result of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,13 +111,14 @@ pub(crate) fn elect_without(
         return ElectionResult::Wait(missing);
     };
     let equals = sealed.iter().filter(|(_, p)| **p == furthest).map(|(n, _)| n);
+    let differing = differing_copies(state);
     let best = equals.max_by_key(|n| {
         let priority = state.members.get(*n).map_or(0, |m| m.priority);
         let lag = reports.get(*n).map_or(u64::MAX, |r| r.replay_lag);
         let has_room = reports.get(*n).is_some_and(|r| !r.short_of_room);
         let last = (std::cmp::Reverse(lag), std::cmp::Reverse((*n).clone()));
         // A node of priority 0 loses even if it is the preferred node.
-        (priority > 0, prefer.as_ref() == Some(*n), has_room, priority, last)
+        (priority > 0, prefer.as_ref() == Some(*n), !differing.contains_key(*n), has_room, priority, last)
     });
     let Some(primary) = best.cloned() else { return ElectionResult::Wait(missing) };
     let may_lead = |n: &NodeName| state.members.get(n).is_some_and(|m| m.priority > 0);
@@ -160,6 +161,27 @@ pub(crate) fn elect_without(
         evidence.insert("left out".to_owned(), out.to_string());
     }
     ElectionResult::Elect { primary, rule, caretaker, position: furthest, evidence }
+}
+
+/// Returns what an election will still miss once the nodes in `applying` have finished their seals. This is
+/// only for people: the positions of these nodes are not final.
+pub(crate) fn missing_after_seals(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeName, &NodeReport>,
+    applying: &BTreeSet<NodeName>,
+) -> Vec<String> {
+    let finish = |(name, report): (&NodeName, &&NodeReport)| {
+        let mut report = (*report).clone();
+        if let Some(seal) = report.seal.as_mut().filter(|_| applying.contains(name)) {
+            seal.position.get_or_insert(report.position.unwrap_or_default());
+        }
+        report
+    };
+    let finished: Vec<NodeReport> = reports.iter().map(finish).collect();
+    match elect_without(state, &reports.keys().cloned().zip(&finished).collect(), None) {
+        ElectionResult::Elect { .. } => Vec::new(),
+        ElectionResult::Wait(missing) => missing,
+    }
 }
 
 /// Returns the sync rule for these standbys under the cluster's settings.

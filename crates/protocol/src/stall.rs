@@ -10,7 +10,7 @@ use crate::command::{Change, Evidence};
 use crate::proposals::first_seen;
 use crate::report::{CopyState, DatabaseState, NodeReport, is_streaming};
 use crate::state::{ClusterState, Leadership};
-use crate::{Epoch, Moment, NodeName};
+use crate::{Epoch, Moment, NodeName, differing_copies};
 
 /// How long the primary must have had too few streaming standbys before its epoch ends. A receiver reconnects
 /// within tenths of a second. Before a receiver reports that it has no stream, it has already waited for its
@@ -126,9 +126,10 @@ fn successor<'a>(
     });
     let best = with_witnesses.filter(|(.., witnesses)| witnesses.len() >= acks);
     // Chooses among equals in the same way as an election.
+    let differing = differing_copies(state);
     let best = best.max_by_key(|(successor, lag, _)| {
         let priority = state.members.get(*successor).map_or(0, |m| m.priority);
-        (priority, Reverse(*lag), Reverse(*successor))
+        (!differing.contains_key(*successor), priority, Reverse(*lag), Reverse(*successor))
     });
     best.map(|(successor, _, witnesses)| (successor.clone(), witnesses))
 }

@@ -21,6 +21,9 @@ pub(crate) struct FullReport {
     /// Whether the node is a standby that does not apply what it receives, and has said so in an alarm.
     #[serde(default)]
     pub(crate) is_replay_stuck: bool,
+    /// Whether the node still applies its log, and can seal or follow only after that.
+    #[serde(default)]
+    pub(crate) is_applying: bool,
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<NodeProblem>,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use trine_engine_core::{
     CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup, Finding, FollowOutcome,
-    Inspection, Measurements, OffsetUnit, PeerRequest, ProcessState, Progress, ReplicationStopped, Sealed,
-    SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    Inspection, LogHolder, LogRoom, Measurements, OffsetUnit, PeerRequest, ProcessState, Progress,
+    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::BoxStream;
 use trine_protocol::{Epoch, Moment, NodeName};
@@ -136,4 +136,10 @@ duty! {
     Measuring:
     async fn measure() -> Option<Measurements>;
     async fn commit_times() -> Option<CommitTimes>;
+}
+
+duty! {
+    /// Removes old log. Only the task that knows who needs the log has it.
+    Trimming:
+    async fn trim_log(holders: Vec<LogHolder>) -> Option<LogRoom>;
 }

@@ -50,7 +50,7 @@ pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
-pub(crate) use duties::{Connections, Fencing, Measuring, Observation, Replication, Verifying};
+pub(crate) use duties::{Connections, Fencing, Measuring, Observation, Replication, Trimming, Verifying};
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
 pub(crate) use log_witness::LogWitness;
@@ -143,6 +143,8 @@ pub(crate) struct Node {
     pub(crate) clone_problem: watch::Sender<Option<String>>,
     /// Set while there is too little room on the disk: a text for people.
     pub(crate) low_disk_space: watch::Sender<Option<String>>,
+    /// Set while the database's log takes too much of the disk and can't be removed: a text for people.
+    pub(crate) held_log: watch::Sender<Option<String>>,
     /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for
     /// people.
     pub(crate) dns_problem: watch::Sender<Option<String>>,
@@ -171,6 +173,8 @@ pub(crate) struct Node {
 pub(crate) struct ReconcilerState {
     /// The sealed epoch, and the position of the data once it may be read.
     pub(crate) sealed: Option<(Epoch, Option<Position>)>,
+    /// When the seal of this epoch began.
+    pub(crate) seal_began: Option<Moment>,
     /// Whether somebody had reset the log of the copy when its position was read.
     pub(crate) log_reset: bool,
     /// The epoch of the primary whose log this node applies.

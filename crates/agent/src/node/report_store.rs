@@ -61,6 +61,12 @@ impl ReportStore {
         reports.iter().map(to_received).collect()
     }
 
+    /// The nodes that still apply their log.
+    pub(crate) fn applying(&self) -> BTreeSet<NodeName> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.iter().filter(|(_, (a, _))| a.is_applying).map(|(n, _)| n.clone()).collect()
+    }
+
     /// The reports in the form that the trouble monitor takes. `group` contains the members of the consensus
     /// group.
     pub(crate) fn observed(&self, group: BTreeSet<NodeName>) -> ObservedCluster {

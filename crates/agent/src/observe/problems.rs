@@ -3,9 +3,9 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use trine_engine_core::{Finding, Inspection, Role, Severity};
+use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
 use trine_platform::{shorten, strip_os_error_codes};
-use trine_protocol::{NodeName, NodeProblem, ProblemKind};
+use trine_protocol::{CopyState, NodeName, NodeProblem, ProblemKind};
 
 use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
 
@@ -14,6 +14,12 @@ const MAX_LAG: Duration = Duration::from_secs(60);
 
 /// After this time, failed probes of the writer endpoint are a problem. A failover is much shorter.
 const MAX_PROBE_FAILURES: Duration = Duration::from_secs(15);
+
+/// A seal that takes longer than this is explained to people.
+const SLOW_SEAL: Duration = Duration::from_secs(2);
+
+/// A database that has not answered for this time hangs, and is not just busy.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// The maximum length of a problem's text in a report, in bytes. Each report goes to every node.
 const MAX_TEXT_BYTES: usize = 500;
@@ -49,10 +55,32 @@ fn waiting_answers(node: &Node) -> Option<String> {
     node.serving.waits_for_store().then(text)
 }
 
+/// Whether the node still applies its log, and nothing says that it will fail.
+pub(super) fn is_applying(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> bool {
+    let state = node.state();
+    let is_sealing = reconciler.sealed == Some((state.epoch, None))
+        && state.leadership().is_none()
+        && reconciler.seal_began.is_some_and(|began| node.clock.now().since(began) >= SLOW_SEAL);
+    let works = seen.process != ProcessState::Stopped && seen.silent < MAX_SILENCE;
+    seen.copy == CopyState::Complete
+        && (seen.applying.is_some() || (is_sealing && works && reconciler.problem.is_none()))
+}
+
+fn apply_progress(unit: OffsetUnit, seen: &Inspection) -> String {
+    let left = seen.received.zip(seen.replayed).map_or(0, |(got, done)| got.saturating_sub(done));
+    let bytes =
+        (unit == OffsetUnit::Bytes && left > 0).then(|| format!("{} KiB are left", left.div_ceil(1024)));
+    let progress = seen.applying.clone().or(bytes).map(|text| format!(" ({text})")).unwrap_or_default();
+    format!("it still applies its log{progress}: wait, because a restart only makes this take longer")
+}
+
 /// The problems of this node alone, the most important first. `trine status` shows the first one beside the
 /// node.
 pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
-    let space = node.low_disk_space.borrow().clone();
+    let space = [&node.low_disk_space, &node.held_log].into_iter().filter_map(|text| text.borrow().clone());
+    let space = space.reduce(|low, held| format!("{low}; {held}"));
+    let applying =
+        is_applying(node, seen, reconciler).then(|| apply_progress(node.engine.offset_unit(), seen));
     let disk = node.investigation.check_disk(node.clock.now()).and_then(Result::err);
     let disk = disk.map(|why| format!("its disk fails: {why}"));
     // The only alarms of a standby are about its replay.
@@ -72,6 +100,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
+        (ProblemKind::NotReady, applying.as_ref()),
         (ProblemKind::NotReady, seen.not_ready.as_ref()),
         (ProblemKind::NotReady, admission.as_ref()),
         // A rebuild ends the old database on purpose.

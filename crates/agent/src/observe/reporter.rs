@@ -12,7 +12,7 @@ use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeReport, Position, Seal};
 
 use super::events::ready_level;
-use super::problems::{all_problems, own_problems};
+use super::problems::{all_problems, is_applying, own_problems};
 use super::view_history::ViewHistory;
 use crate::lease::fence;
 use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
@@ -196,7 +196,8 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     let is_replay_stuck = seen.role == Some(Role::Standby) && seen.alarm.is_some();
     let problems = all_problems(node, &seen, &reconciler);
     let autoscaling = node.config.autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
-    FullReport { report, status, readable, is_replay_stuck, problems, autoscaling }
+    let is_applying = is_applying(node, &seen, &reconciler);
+    FullReport { report, status, readable, is_replay_stuck, is_applying, problems, autoscaling }
 }
 
 fn standbys(seen: &Inspection, epoch: Epoch) -> BTreeMap<trine_protocol::NodeName, Position> {
@@ -314,6 +315,9 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         },
         store: store_status(node),
         cpu_percent: *node.replicas.cpu_percent.borrow(),
+        flow_delay_ms: u64::try_from(seen.flow_delay.as_nanos().div_ceil(1_000_000))
+            .ok()
+            .filter(|ms| *ms > 0),
         backup: node.store.requested.borrow().as_ref().map(|(_, status)| status.clone()),
     }
 }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine_core::OffsetUnit;
-use trine_protocol::{Actor, EpochState, Moment, NodeName, OperatorRequest, Position};
+use trine_protocol::{
+    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, WAITS_FOR_APPLY,
+    differing_copies,
+};
 
 use super::request::{propose, read_state};
 use super::status::status;
@@ -62,7 +65,7 @@ pub(crate) async fn accept(
         }
         reasons = read.reasons;
     }
-    let Some((winner, position)) = most_advanced(present, to.as_ref()) else {
+    let Some((winner, position)) = most_advanced(&state, present, to.as_ref()) else {
         let what = match &to {
             Some(to) => format!("{to} does not answer, or has no usable copy of the data"),
             None => "no node that answers has a usable copy of the data".to_owned(),
@@ -76,6 +79,9 @@ pub(crate) async fn accept(
         position,
         node.clock.now(),
     );
+    if is_majority && state.alarms.values().any(|text| text == WAITS_FOR_APPLY) {
+        estimate.text = format!("There is no need for this: {WAITS_FOR_APPLY}. {}", estimate.text);
+    }
     for reason in reasons {
         // This node may have more data than the winner.
         estimate.text = format!("{}. Left out: {reason}", estimate.text);
@@ -130,9 +136,14 @@ pub(crate) async fn accept(
 }
 
 /// Of the nodes that may lead, the one with the most data.
-fn most_advanced(present: Survivors, to: Option<&NodeName>) -> Option<(NodeName, Position)> {
+fn most_advanced(
+    state: &ClusterState,
+    present: Survivors,
+    to: Option<&NodeName>,
+) -> Option<(NodeName, Position)> {
+    let differing = differing_copies(state);
     let copies = present.into_iter().filter_map(|(node, position)| Some((node, position?)));
-    copies.filter(|(n, _)| to.is_none_or(|to| to == n)).max_by_key(|(_, p)| *p)
+    copies.filter(|(n, _)| to.is_none_or(|to| to == n)).max_by_key(|(n, p)| (*p, !differing.contains_key(n)))
 }
 
 /// Estimates what would be lost if `winner`, whose data ends at `position`, led now.

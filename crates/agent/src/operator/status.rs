@@ -156,6 +156,7 @@ const fn is_risk(problem: ProblemKind) -> bool {
         ProblemKind::DnsUpdate
             | ProblemKind::WriterEndpoint
             | ProblemKind::Disk
+            | ProblemKind::DiskSpace
             | ProblemKind::Store
             | ProblemKind::Replicas
             | ProblemKind::Autoscaling
@@ -204,6 +205,7 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         store: None,
         backup: None,
         cpu_percent: None,
+        flow_delay_ms: None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trine_api::{Accepted, ApiError};
 use trine_engine_core::{Difference, Remedy, Verification};
 use trine_protocol::{
@@ -18,6 +18,9 @@ use crate::node::{Node, Verifying};
 /// The pause between two checks of whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The same while a difference is known. After each pause, the tables that differ are compared again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 /// For a database that keeps its copies equal itself: the pause between two quick checks for data that exists
 /// on one node only, most likely a restored dump. Also how soon after a failover everything is compared, and
 /// how soon again while a known difference exists.
@@ -26,7 +29,7 @@ const QUICK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The highest speed of an automatic comparison of such a database, in bytes per second.
 const MAX_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// How long the primary may take to confirm that it begins.
+/// How long the primary may take to confirm that it begins, and consensus to record a difference.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the primary to compare the copies, on behalf of an operator.
@@ -82,11 +85,13 @@ struct VerifySchedule {
     epoch: Epoch,
     last_check: Moment,
     last_comparison: Option<Moment>,
+    /// Everything that differs. Empty if that is not known, as after a failover.
+    suspects: Vec<String>,
 }
 
 impl VerifySchedule {
     const fn new(epoch: Epoch, now: Moment) -> Self {
-        Self { epoch, last_check: now, last_comparison: None }
+        Self { epoch, last_check: now, last_comparison: None, suspects: Vec::new() }
     }
 
     /// Whether the next quick check is due. If it is, the pause begins again.
@@ -108,9 +113,10 @@ impl VerifySchedule {
 pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
     let mut schedule = VerifySchedule::new(Epoch::ZERO, node.clock.now());
     loop {
+        let pause = if known_problems(&node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
         let asked = tokio::select! {
             () = node.verify_now.notified() => true,
-            () = sleep(CHECK_INTERVAL) => false,
+            () = sleep(pause) => false,
         };
         if !leads(&node) {
             continue;
@@ -125,19 +131,58 @@ pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
             _ if asked => None,
             Some(volume) if engine.is_verification_due().await => Some(volume.verify_rate),
             None if is_due(&node, &engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
-            _ => continue,
+            _ => tokio::select! {
+                () = node.verify_now.notified() => None,
+                () = recheck(&node, &engine, &mut schedule.suspects) => continue,
+            },
         };
-        while verify(&node, &engine, pace).await == VerifyOutcome::Restart {
+        while verify(&node, &engine, pace, &mut schedule.suspects).await == VerifyOutcome::Restart {
             pace = None;
         }
         schedule.last_comparison = Some(node.clock.now());
     }
 }
 
+fn known_problems(node: &Node) -> BTreeMap<NodeName, String> {
+    node.verification.borrow().as_ref().map(|v| v.problems.clone()).unwrap_or_default()
+}
+
+/// What differs, if this comparison lists all of it.
+fn all_differences(node: &Node, seen: &Verification) -> Vec<String> {
+    let is_complete = seen.more == 0 && known_problems(node).keys().all(|n| seen.compared.contains(n));
+    seen.differences.iter().filter(|_| is_complete).map(|d| d.what.clone()).collect()
+}
+
+/// Compares what is known to differ, so that the alarm ends soon after a table is dropped or a copy rebuilt.
+async fn recheck(node: &Node, engine: &Verifying, suspects: &mut Vec<String>) {
+    let before = known_problems(node);
+    if !before.keys().any(|n| n == node.me() || node.inspection.borrow().standbys.contains_key(n)) {
+        return;
+    }
+    let sender = watch::Sender::new(Verification { only: suspects.clone(), ..Verification::default() });
+    let ended = engine.verify(Some(MAX_BYTES_PER_SECOND), &sender).await;
+    let seen = sender.borrow().clone();
+    // A table that can't be read now may still differ.
+    if ended.is_err() || seen.compared.is_empty() || !(suspects.is_empty() || seen.left_out.is_empty()) {
+        return;
+    }
+    let mut problems = problems(&seen, &before);
+    // Two copies can't tell which of them is wrong.
+    problems.retain(|n, _| seen.compared.len() > 2 || before.contains_key(n));
+    node.verification.send_modify(|latest| {
+        let latest = latest.get_or_insert_default();
+        (latest.differences, latest.unrepaired) = (descriptions(&seen), seen.differences.len());
+        latest.problems = problems;
+    });
+    if suspects.is_empty() {
+        *suspects = all_differences(node, &seen);
+    }
+}
+
 async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) -> bool {
     let Some(every) = node.config.engine.verify_every else { return false };
     let now = node.clock.now();
-    let differ = node.verification.borrow().as_ref().is_some_and(|v| !v.problems.is_empty());
+    let differ = !known_problems(node).is_empty();
     schedule.start_quick_check(now)
         && (schedule.is_comparison_due(now, every, differ) || engine.is_verification_due().await)
 }
@@ -150,7 +195,12 @@ enum VerifyOutcome {
     Restart,
 }
 
-async fn verify(node: &Arc<Node>, engine: &Verifying, pace: Option<u64>) -> VerifyOutcome {
+async fn verify(
+    node: &Arc<Node>,
+    engine: &Verifying,
+    pace: Option<u64>,
+    suspects: &mut Vec<String>,
+) -> VerifyOutcome {
     let before = node.verification.borrow().clone().unwrap_or_default();
     let number = before.number + 1;
     let (sender, mut receiver) = watch::channel(Verification::default());
@@ -194,6 +244,12 @@ async fn verify(node: &Arc<Node>, engine: &Verifying, pace: Option<u64>) -> Veri
     if leads(node) {
         request_repair(node, &seen).await;
     }
+    show(&seen, true, None);
+    *suspects = all_differences(node, &seen);
+    // Elections read the cluster's state. It should have the differences before a person hears of them.
+    let (known, mut states) = (known_problems(node), node.consensus.state());
+    let recorded = states.wait_for(|state| known.keys().all(|n| differing_copies(state).contains_key(n)));
+    let _ = timeout(RESPONSE_TIMEOUT, recorded).await;
     // Requests that arrived during this comparison are answered by it.
     let _ = futures::FutureExt::now_or_never(node.verify_now.notified());
     show(&seen, false, problem);

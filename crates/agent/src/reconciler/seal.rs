@@ -21,6 +21,9 @@ pub(super) async fn seal(
     node.update_reconciler(|r| {
         if r.sealed.is_none_or(|(e, _)| e != epoch) {
             r.sealed = Some((epoch, None));
+            r.seal_began = Some(node.clock.now());
+            // An error from the epoch before, such as a primary that did not answer, explains nothing now.
+            r.problem = None;
         }
         r.following = None;
         r.leading = None;

@@ -104,6 +104,7 @@ impl TestNode {
             verification: watch::Sender::default(),
             verify_now: Notify::new(),
             clone_problem: watch::Sender::default(),
+            held_log: watch::Sender::default(),
             low_disk_space: watch::Sender::default(),
             store: crate::node::StoreState::default(),
             replicas: ReplicaRegistry::new(&config, Arc::new(NoNetwork)),

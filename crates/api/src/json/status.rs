@@ -209,6 +209,9 @@ pub struct NodeStatus {
     /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_percent: Option<f64>,
+    /// By how many milliseconds flow control delays each commit on this node. `None`: it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flow_delay_ms: Option<u64>,
 }
 
 fn default_true() -> bool {

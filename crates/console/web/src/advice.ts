@@ -101,7 +101,10 @@ const ADVICE: Record<string, Advice> = {
 };
 
 /** What to do about a trouble. */
-export function adviceFor({ id, about }: Pick<Trouble, "id" | "about">): Advice {
+export function adviceFor({ id, about, text }: Pick<Trouble, "id" | "about" | "text">): Advice {
+    if (/still appl(y their|ies its) log/.test(text)) {
+        return { todo: "Wait, and restart nothing. The nodes below show their progress." };
+    }
     const kind = id.split("/")[0] ?? "";
     const advice = ADVICE[kind] ?? { todo: "Read the log of the node that the text names.", command: LOG };
     return { ...advice, todo: advice.todo.replaceAll("NODE", about ?? "the node") };

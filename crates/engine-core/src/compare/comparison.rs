@@ -38,7 +38,13 @@ impl<R: Reader> Comparison<'_, R> {
     /// Compares everything.
     pub async fn run(mut self) -> Result<(), EngineError> {
         let odd = self.objects().await?;
-        let tables = self.own.tables().await?;
+        let mut tables = self.own.tables().await?;
+        let only = self.progress.borrow().only.clone();
+        tables.retain(|table| {
+            let label = table_label(&table.name);
+            only.is_empty()
+                || only.iter().any(|what| *what == label || what.starts_with(&format!("{label} (")))
+        });
         self.progress.send_modify(|v| v.total = tables.iter().map(|t| t.bytes).sum());
         for table in tables {
             // A table that is missing or superfluous on a node was reported above.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `log_file.rs`, `log_reader.rs` | the transactions in one file of the binary log, and in all its files |
 //! | `expiry.rs` | keeps the files that the store lacks |
+//! | `trim.rs` | removes the files that nobody needs, before the disk is full |
 //! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
 //! | `recover.rs`, `relay_writer.rs` | the replay, by the database's own applier |
 //! | `replica.rs` | a read replica, which replays the log as it arrives |
@@ -26,6 +27,7 @@ mod replica;
 mod snapshot;
 #[cfg(test)]
 mod testing;
+mod trim;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -14,6 +14,7 @@ use trine_protocol::Moment;
 
 use crate::dialect::Dialect;
 use crate::log_end;
+use crate::paths::own;
 use crate::session::MysqlSession;
 use crate::state::Mysql;
 
@@ -214,6 +215,16 @@ impl Mysql {
                 age: seen.lag,
             };
             seen.alarm = self.check_applier(&mut session, progress).await?;
+            let has_saved_log = || {
+                [own::SAVED_RELAY_LOG, own::SAVED_LOG_TAIL].iter().any(|name| self.own_file(name).exists())
+            };
+            if self.running().following.is_none() && ((status.applies && received > last) || has_saved_log())
+            {
+                // The numbers jump at each epoch.
+                let left =
+                    if log_end::epoch_of(received) == log_end::epoch_of(last) { received - last } else { 0 };
+                seen.applying = self.applier_work(&mut session, left).await.unwrap_or_default();
+            }
             if !seen.streaming {
                 seen.receiver_error = status.applier_error.or(status.receiver_error);
             }

@@ -1,5 +1,6 @@
 //! What the agent reads from a running database: inspections and metrics.
 
+mod applier_work;
 pub(super) mod inspect;
 pub(super) mod long_transactions;
 pub(super) mod measure;

@@ -12,6 +12,7 @@ use crate::node::Node;
 pub(super) fn update(node: &Node, measured: &Measurements) {
     let metrics = &node.metrics;
     metrics.database_up.set([], flag(node.inspection.borrow().process == ProcessState::Running));
+    metrics.flow_control_delay_seconds.set([], node.inspection.borrow().flow_delay.as_secs_f64());
     let seconds = |duration: Option<Duration>| duration.map(|duration| duration.as_secs_f64());
     let number = |number: Option<u64>| number.map(|number| number as f64);
     for (gauge, value) in [

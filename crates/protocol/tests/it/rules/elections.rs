@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_protocol::{
     Change, ClusterState, Controller, CopyState, DatabaseState, ElectionResult, Epoch, EpochState,
-    NodeReport, OperatorRequest, Position, Repair, SyncRule,
+    FeatureLevel, NodeReport, OperatorRequest, Position, Repair, SyncRule, TroubleSeverity, WAITS_FOR_APPLY,
 };
 
 use super::common::{
@@ -442,4 +442,68 @@ fn an_election_with_loss_waits_for_the_chosen_node_until_a_person_chooses_again(
 
     accept_loss_of(&mut state, 3);
     assert_eq!(elected(&state, without_n2(&state)), name(3));
+}
+
+#[test]
+fn a_copy_that_differs_leads_only_if_it_is_further_or_chosen() {
+    let mut state = open_cluster();
+    apply_ok(&mut state, Change::RaiseLevel { level: FeatureLevel::NEWEST });
+    let differs = Change::BeginTrouble {
+        id: "copies-differ/n2".to_owned(),
+        about: Some(name(2)),
+        severity: TroubleSeverity::Critical,
+        text: "a test".to_owned(),
+        since_ms: 0,
+        evidence: BTreeMap::new(),
+    };
+    apply_ok(&mut state, differs);
+    let target = |request: Option<OperatorRequest>, full: usize| {
+        let (mut state, mut all) = (state.clone(), reports(&state));
+        if let Some(asked) = request.map(|request| state.new_request(request)) {
+            apply_ok(&mut state, asked);
+        }
+        all.entry(name(full)).and_modify(|report| report.short_of_room = true);
+        match step(&mut Controller::default(), &state, &all, at(0)).pop() {
+            Some(Change::StartSwitchover { target, .. }) => Some(target),
+            _ => None,
+        }
+    };
+    let switchover = |to| Some(OperatorRequest::Switchover { to });
+    assert_eq!(target(switchover(None), 0), Some(name(3)));
+    assert_eq!(target(switchover(None), 3), None);
+    assert_eq!(target(switchover(Some(name(2))), 0), Some(name(2)));
+    assert_eq!(target(None, 1), Some(name(3)));
+
+    let begun = begin_epoch(&state);
+    apply_ok(&mut state, begun);
+    let mut all = reports(&state);
+    all.remove(&name(1));
+    for (offset, winner) in [(10, 3), (11, 2)] {
+        let seal = all.get_mut(&name(2)).unwrap().seal.as_mut().unwrap();
+        seal.position = Some(Position { epoch: Epoch(1), offset });
+        let result = run_election(&state, &all);
+        assert!(matches!(result, ElectionResult::Elect { primary, .. } if primary == name(winner)));
+    }
+}
+
+#[test]
+fn the_alarm_advises_to_wait_only_if_waiting_is_enough() {
+    let mut state = open_cluster();
+    let begun = begin_epoch(&state);
+    apply_ok(&mut state, begun);
+    let mut all = reports(&state);
+    all.remove(&name(1));
+    all.values_mut().for_each(|report| report.seal.as_mut().unwrap().position = None);
+    let mut controller = Controller::default();
+    assert_eq!(step(&mut controller, &state, &all, at(0)), []);
+    let mut alarm = |applying: &[usize], ms| {
+        controller.set_applying(names(applying));
+        match step(&mut controller, &state, &all, at(ms)).as_slice() {
+            [Change::RaiseAlarm { text, .. }] => text.clone(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(alarm(&[2, 3], 6000), WAITS_FOR_APPLY);
+    assert_eq!(alarm(&[2], 7000), WAITS_FOR_APPLY, "one late report");
+    assert!(alarm(&[2], 12_000).ends_with("may be only on n1, n3"));
 }

@@ -1,0 +1,121 @@
+//! Binary logs on disks that are smaller than what is written.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
+use trine_tests::{Cluster, DiskKind, Options, checks, scenario_on, wait_until};
+
+const SOON: Duration = Duration::from_secs(60);
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const DISK_MIB: u32 = 2000;
+
+fn own_disks() -> Options {
+    Options { disks: NODES.map(|node| (node, DiskKind::Small(DISK_MIB))).into(), ..Options::network() }
+}
+
+fn leave_free(cluster: &Cluster, mib: u32) -> Result<()> {
+    NODES.iter().filter_map(|node| cluster.disk_of(node)).try_for_each(|disk| {
+        let space = rustix::fs::statvfs(disk.at())?;
+        disk.resize(u32::try_from(((space.f_blocks - space.f_bfree) * space.f_frsize) >> 20)? + mib)
+    })
+}
+
+fn write_log(cluster: &Cluster, mib: u32) -> Result<()> {
+    let session = NodeSession::of(cluster, &cluster.primary()?)?;
+    session.rows("create table if not exists app.large (i int primary key, b longblob)")?;
+    session.rows("insert ignore into app.large values (1, repeat('x', 1 << 20))")?;
+    (0..mib / 2).try_for_each(|_| session.rows("update app.large set i = i + 1 limit 1").map(drop))
+}
+
+/// Waits until the binary log and the relay log of these nodes are small.
+fn wait_trimmed(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
+    let is_log = |file: &fs::DirEntry| {
+        ["binlog.", "received."].iter().any(|name| file.file_name().to_string_lossy().starts_with(name))
+    };
+    nodes.iter().try_for_each(|node| {
+        wait_until(&format!("small logs on {node}"), SOON, || {
+            let logs = fs::read_dir(cluster.node(node).data())?.flatten().filter(is_log);
+            Ok(logs.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() < 60 << 20)
+        })
+    })
+}
+
+fn wait_held(cluster: &Cluster, holder: &str) -> Result<()> {
+    let names =
+        |alarm: &&String| alarm.contains("binary logs") && alarm.contains(&format!("kept for {holder}."));
+    cluster.wait_status("the holder's name", SOON, |s| s.alarms.iter().filter(names).count() >= 2).map(drop)
+}
+
+fn logs_go_unless_a_node_needs_them(cluster: &Cluster) -> Result<()> {
+    leave_free(cluster, 340)?;
+    cluster.kill_node("n3")?;
+    write_log(cluster, 70)?;
+    wait_held(cluster, "n3")?;
+    cluster.start_node("n3")?;
+    checks::not_rebuilt(cluster)?;
+    wait_trimmed(cluster, &NODES)
+}
+
+#[test]
+fn mariadb_11_removes_logs_for_room_and_by_age() {
+    let options = own_disks().set("engine.bin_dir=/var/cache/trine-mariadb-11/bin");
+    scenario_on(TestDatabase::Mariadb, "log-room", options, |s| {
+        logs_go_unless_a_node_needs_them(&s.cluster)?;
+        // By default, this version lets nothing expire on a server without replicas.
+        let standby = NodeSession::of(&s.cluster, &s.cluster.wait_healthy()?.standbys()[0])?;
+        let newest = standby.value("show master status")?;
+        standby.rows("set global binlog_expire_logs_seconds = 1")?;
+        wait_until("the files to expire", SOON, || {
+            standby.rows("flush local binary logs")?;
+            Ok(standby.value("show binary logs")? > newest)
+        })
+    });
+}
+
+mod soak {
+    use super::*;
+
+    fn the_store_keeps_its_log_and_a_lost_node_does_not(database: TestDatabase) {
+        let store = TestStore::create(&format!("room-{database:?}")).unwrap();
+        scenario_on(database, "log-holders", store.options(own_disks()), |s| {
+            let cluster = &s.cluster;
+            wait_restorable(cluster)?;
+            logs_go_unless_a_node_needs_them(cluster)?;
+            let outage = StoreOutage::begin(&store, store.objects())?;
+            write_log(cluster, 70)?;
+            wait_held(cluster, "the store")?;
+            drop(outage);
+            wait_trimmed(cluster, &NODES)?;
+
+            cluster.kill_node("n3")?;
+            cluster.wait_status("a rule without n3", SOON, |s| s.sync.standbys.len() == 1)?;
+            for _ in 0..10 {
+                write_log(cluster, 40)?;
+                wait_restorable(cluster)?;
+            }
+            leave_free(cluster, DISK_MIB)?;
+            cluster.start_node("n3")?;
+            cluster.wait_healthy()?;
+            let events = format!("{:?}", cluster.events()?);
+            ensure!(
+                events.contains("n3 needs a whole new copy") && !events.contains("has a gap"),
+                "{events}"
+            );
+            verify_deep(cluster).map(drop)
+        });
+    }
+
+    #[test]
+    fn mariadb() {
+        the_store_keeps_its_log_and_a_lost_node_does_not(TestDatabase::Mariadb);
+    }
+
+    #[test]
+    fn mysql() {
+        the_store_keeps_its_log_and_a_lost_node_does_not(TestDatabase::Mysql);
+    }
+}

@@ -1,0 +1,89 @@
+//! Failovers that wait for standbys which still apply their log.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rustix::process::Signal;
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::{Cluster, Options, on_both, scenario, scenario_on, wait_until};
+
+const SOON: Duration = Duration::from_secs(90);
+
+on_both!(soak: the_table_is_named_and_the_copy_that_differs_is_passed_over);
+
+/// Waits until the status advises to wait, and says these words about `node`.
+fn is_called_waiting(cluster: &Cluster, node: &str, words: &str) -> Result<()> {
+    cluster.wait_status("the advice to wait", Duration::from_secs(30), |status| {
+        let problem = status.node(node).and_then(|node| node.problem.as_ref());
+        status.alarms.iter().any(|alarm| alarm.contains("still apply their log"))
+            && problem.is_some_and(|problem| problem.contains(words))
+    })?;
+    let said = format!("{:?} {:?}", cluster.trine(&["failover"])?, cluster.trine(&["status"])?);
+    ensure!(!["data-loss", "safely", "history"].iter().any(|word| said.contains(word)), "{said}");
+    Ok(())
+}
+
+fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDatabase) {
+    scenario_on(database, "slow-apply", Options::local(), |s| {
+        let cluster = &s.cluster;
+        let (status, lost) = (cluster.wait_healthy()?, cluster.primary()?);
+        let standbys = status.standbys();
+        let session = NodeSession::of(cluster, &lost)?;
+        let odd = NodeSession::of(cluster, &standbys[0])?.value("select @@server_id")?;
+        for statement in [
+            "create table app.odd (i int primary key)",
+            "create table app.slow (i int)",
+            "insert into app.slow values (1), (2)",
+            // On a standby, the second row takes until the test changes a setting.
+            "create function app.held(i int) returns int begin while i = 2 and @@global.read_only and \
+             @@global.max_connect_errors <> 77 do do sleep(0.1); end while; return i + 2; end",
+            "set session binlog_format = statement",
+            &format!("insert into app.odd values (@@global.server_id = {odd})"),
+        ] {
+            session.rows(statement)?;
+        }
+        let said = format!("{:?}", cluster.trine(&["verify"])?);
+        ensure!(said.contains(&format!("differs on {}:", standbys[0])), "{said}");
+        session.rows("update app.slow set i = app.held(i)")?;
+        for standby in &standbys {
+            let session = NodeSession::of(cluster, standby)?;
+            let sleeps = "select count(*) from information_schema.processlist where state = 'User sleep'";
+            wait_until("the applier to be held", SOON, || Ok(session.value(sleeps)? == "1"))?;
+        }
+        cluster.kill_node(&lost)?;
+        is_called_waiting(cluster, &standbys[1], "(table app.slow, rows changed so far: ")?;
+        for standby in &standbys {
+            let release = || NodeSession::of(cluster, standby)?.rows("set global max_connect_errors = 77");
+            wait_until("the applier to be released", SOON, || Ok(release().is_ok()))?;
+        }
+        let primary = cluster.wait_new_primary(status.epoch)?.primary;
+        ensure!(primary.as_ref() == standbys.get(1), "{primary:?} is elected");
+
+        NodeSession::of(cluster, &standbys[1])?.rows("drop table app.odd")?;
+        cluster.start_node(&lost)?;
+        cluster.wait_status("the end of the alarm", SOON, |s| s.is_healthy() && s.alarms.is_empty()).map(drop)
+    });
+}
+
+#[test]
+fn postgres_says_how_much_is_left() {
+    scenario("slow-replay", &Options::local(), |s| {
+        let cluster = &s.cluster;
+        let (status, lost) = (cluster.wait_healthy()?, cluster.primary()?);
+        let slow = &status.standbys()[0];
+        let replay = cluster.backend(slow, "startup")?;
+        cluster.signal(replay, Signal::STOP)?;
+        cluster.sql(&lost, "app")?.rows("create table public.t as select generate_series(1, 1000)")?;
+        let (sql, lags) = (
+            cluster.sql(slow, "app")?,
+            "select 1 where pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()",
+        );
+        wait_until("the log to arrive", SOON, || Ok(!sql.rows(lags)?.is_empty()))?;
+        cluster.kill_node(&lost)?;
+        is_called_waiting(cluster, slow, "KiB are left")?;
+        cluster.signal(replay, Signal::CONT)?;
+        cluster.wait_new_primary(status.epoch)?;
+        cluster.start_node(&lost)
+    });
+}
