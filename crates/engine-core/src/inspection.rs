@@ -53,6 +53,8 @@ pub struct Inspection {
     pub alarm: Option<String>,
     /// Recent events that people should hear of, once each.
     pub notices: Vec<String>,
+    /// Whether tables in memory still lack their rows. Readers are led elsewhere meanwhile.
+    pub lacks_rows: bool,
     /// Why a database that has been starting for a long time does not count as up yet.
     pub not_ready: Option<String>,
     /// The failure of the last health check, for a database that was up before. `None`: the check succeeded.
@@ -125,6 +127,7 @@ impl Inspection {
             receiver_error: None,
             alarm: None,
             notices: Vec::new(),
+            lacks_rows: false,
             not_ready: None,
             unwell: None,
             flow_delay: Duration::ZERO,

@@ -24,6 +24,8 @@ pub enum PeerRequest {
     Nothing,
     /// The tables that a clone of MySQL leaves out. Only a node that has offered them is asked.
     TableFiles,
+    /// The rows of a table that is only in memory.
+    MemoryTable,
 }
 
 /// Opens streams to the engines of the other nodes. Both ends of a stream are authenticated.

@@ -306,10 +306,8 @@ fn table_findings(tables: &[UserTable], dialect: Dialect) -> Vec<Finding> {
     let memory = Finding::warning(
         "tables in memory",
         names(&|t| t.engine == "MEMORY", false),
-        "These tables are empty after a restart of a node's database. If the primary then changes a row that \
-         a standby has lost, the standby stops and needs a new copy.",
-        "alter table … engine = InnoDB; or empty them on the primary after each restart of a standby's \
-         database.",
+        "Their rows are lost when the databases of all nodes are down at once, and are in no backup.",
+        "alter table … engine = InnoDB, if the rows must last.",
     );
     let copied = match dialect {
         Dialect::MariaDb => "",

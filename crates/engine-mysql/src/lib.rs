@@ -8,6 +8,7 @@
 //! | `copy/` | new copies |
 //! | `backup/` | the log and the base backups for the store; restores |
 //! | `replication/` | what the database itself does to follow a primary, and to complete its log |
+//! | `memory_tables/` | the rows of MEMORY tables, which a start of the database loses |
 //! | `semisync/` | the sync rule; the log and the acknowledgements on their way through the agents |
 //! | `observe/` | inspections, metrics, and work that holds up commits or a switchover |
 //! | `contents/` | the content of a copy, to compare it with the other copies |
@@ -53,6 +54,7 @@ pub mod fuzzing;
 mod last_measurement;
 mod lifecycle;
 mod log_end;
+mod memory_tables;
 mod observe;
 mod paths;
 mod probe_tls;

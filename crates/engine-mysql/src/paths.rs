@@ -36,6 +36,11 @@ impl MysqlPaths {
         self.sockets.join("mysqld.sock")
     }
 
+    /// Exists from before a start until the MEMORY tables, which the start has emptied, are placeholders.
+    pub(super) fn memory_emptied(&self) -> PathBuf {
+        self.run.join("memory-emptied")
+    }
+
     /// The socket of a private run.
     pub(super) fn private_socket(&self) -> PathBuf {
         self.sockets.join(PRIVATE_SOCKET)
@@ -86,6 +91,8 @@ impl MysqlPaths {
 
 /// trine's own files in a data directory. They are moved together with the directory.
 pub(super) mod own {
+    /// The statements that create the triggers of a MEMORY table, while this table is filled.
+    pub(crate) const TRIGGERS: &str = "trine.triggers";
     /// The identity of the data.
     pub(crate) const IDENTITY: &str = "trine.id";
     /// How far a new copy reaches, while the database does not know this yet.

@@ -59,6 +59,8 @@ pub(super) struct Mysql {
     pub(super) copy_lock: AsyncMutex<()>,
     /// Held while tables are locked for the copy of another node.
     pub(super) table_files_lock: AsyncMutex<()>,
+    /// Held while the rows of MEMORY tables are fetched.
+    pub(super) refill_lock: Arc<AsyncMutex<()>>,
     /// Idle connections, each with the id of the database process that it is connected to.
     idle: Mutex<Vec<(u32, MysqlSession)>>,
     pub(super) agent_sessions: AgentSessions,
@@ -107,12 +109,22 @@ pub(super) struct RunningState {
     /// Whether the database has refused the agent's login after a start that had repaired the agent's
     /// account.
     pub(super) refuses: bool,
-    /// The process of the database whose tables in memory the agent has read.
-    pub(super) memory_tables_read: Option<u32>,
+    pub(super) memory: MemoryState,
     /// What people should hear once about this run of the database.
     pub(super) notice: Option<String>,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
+}
+
+/// The state of `memory_tables/`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct MemoryState {
+    /// The tables that lack their rows. `None`: this agent has not searched yet.
+    pub(super) missing: Option<Vec<String>>,
+    /// Whether the primary's agent is of a release that can't send rows.
+    pub(super) has_old_primary: bool,
+    /// The event about the tables that this primary has emptied.
+    pub(super) loss: Option<String>,
 }
 
 impl Mysql {
@@ -137,6 +149,7 @@ impl Mysql {
             operation_lock: Arc::default(),
             copy_lock: AsyncMutex::new(()),
             table_files_lock: AsyncMutex::new(()),
+            refill_lock: Arc::default(),
             idle: Mutex::new(Vec::new()),
             agent_sessions: AgentSessions::default(),
             running: Mutex::default(),

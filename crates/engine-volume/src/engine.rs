@@ -118,7 +118,8 @@ impl Engine for VolumeEngine {
                 PeerRequest::Progress
                 | PeerRequest::Compare
                 | PeerRequest::Nothing
-                | PeerRequest::TableFiles => Ok(()),
+                | PeerRequest::TableFiles
+                | PeerRequest::MemoryTable => Ok(()),
             };
             if let Err(error) = served {
                 tracing::debug!(%from, ?ask, %error, "a stream to another node has ended");

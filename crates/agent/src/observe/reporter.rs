@@ -267,7 +267,7 @@ fn may_serve_reads(
         (DatabaseState::Sealed, streamed) => streamed.is_some(),
         _ => false,
     };
-    is_standby && reconciler.needs.is_none() && fit
+    is_standby && reconciler.needs.is_none() && !seen.lacks_rows && fit
 }
 
 fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: &NodeReport) -> NodeStatus {

@@ -153,6 +153,7 @@ impl Mysql {
             )));
         }
         session.run(ACTION, applier.reset).await?;
+        self.make_placeholders(session).await?;
         let mut writer =
             RelayWriter::new(data, self.account.owner(), self.config.dialect, log.history.clone(), base);
         let mut counted = log.from;

@@ -106,6 +106,7 @@ impl ReplicaDatabase for MysqlReplica {
         mysql.wait_until_up().await?;
         let mut session = mysql.session().await?;
         session.run(ACTION, applier.reset).await?;
+        mysql.make_placeholders(&mut session).await?;
         if let Err(error) = mysql.cache_password("app", &mysql.config.app_password).await {
             tracing::warn!(
                 error = error.chain(),

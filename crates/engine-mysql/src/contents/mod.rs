@@ -30,7 +30,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::layout::ACTION;
 use self::objects::{add, raw};
-use self::part::{RowRange, quoted};
+use self::part::RowRange;
+pub(crate) use self::part::quoted;
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
 use super::session::{MysqlSession, USER, column, literal};
@@ -219,7 +220,7 @@ impl Reader for MysqlContentReader {
 }
 
 /// Returns the error code, if the error comes from the server.
-fn error_code(error: &EngineError) -> Option<u16> {
+pub(crate) fn error_code(error: &EngineError) -> Option<u16> {
     match error {
         EngineError::MySql { source: Error::Server(e), .. } => Some(e.code),
         _ => None,

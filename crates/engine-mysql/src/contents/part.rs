@@ -155,7 +155,7 @@ fn sql_literal(kind: &KeyType, value: &[u8]) -> String {
     }
 }
 
-pub(super) fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -54,6 +54,7 @@ impl Mysql {
             // What it would still receive could never be applied: it must acknowledge nothing more.
             this.cut_replication(&mut session).await?;
         }
+        Self::start_refill(this);
         this.return_session(session);
         Ok(found)
     }

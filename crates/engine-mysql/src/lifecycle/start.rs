@@ -230,6 +230,8 @@ impl Mysql {
             Dialect::MySql => Vec::new(),
         };
         remove_file(&self.paths.leading())?;
+        let emptied = self.paths.memory_emptied();
+        fs::write(&emptied, "").map_err(EngineError::io("write", emptied))?;
         let cuts = !more.is_empty();
         Ok((self.launch_spec(more)?, cuts))
     }
@@ -306,10 +308,7 @@ impl Mysql {
     /// reaches, and applies what an earlier run had received.
     async fn apply_relay_log(&self) -> Result<(), EngineError> {
         match self.config.dialect {
-            Dialect::MariaDb => {
-                self.read_memory_tables_once().await?;
-                self.mariadb_apply_relay_log().await
-            }
+            Dialect::MariaDb => self.mariadb_apply_relay_log().await,
             Dialect::MySql => self.mysql_apply_relay_log().await,
         }
     }

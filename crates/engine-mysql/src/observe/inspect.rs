@@ -49,6 +49,7 @@ impl Mysql {
     fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
         seen.add_process_state(self.guard.pids(), answered, self.clock.now());
         seen.notices.extend(self.running().notice.clone());
+        self.report_memory_tables(&mut seen);
         let following = self.running().following.clone().map(|(node, _)| node);
         seen.following = following.filter(|_| seen.role == Some(Role::Standby));
         seen

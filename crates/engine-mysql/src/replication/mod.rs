@@ -6,13 +6,13 @@
 //! | `mariadb.rs`, `mysql.rs` | following a primary, on each of the two databases |
 //! | `relay_log.rs` | MariaDB: relay logs that the database would delete when it starts |
 //! | `log_tail.rs` | MariaDB: the end of a lost primary's log, which perhaps nobody has acknowledged |
-//! | `memory_tables.rs` | MariaDB: tables in memory |
+//! | `saved_channel.rs` | MariaDB: how these two are applied if there are MEMORY tables |
 
 mod log_tail;
 mod mariadb;
-mod memory_tables;
 mod mysql;
 mod relay_log;
+mod saved_channel;
 
 use std::net::SocketAddr;
 

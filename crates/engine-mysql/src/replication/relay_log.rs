@@ -82,6 +82,7 @@ impl Mysql {
         what: &'static str,
     ) -> Result<(), EngineError> {
         let mut session = self.session().await?;
+        self.close_channel(&mut session).await?;
         let (applied, written) = log_ends(&mut session).await?;
         let applied = applied.furthest(written);
         if last.number > applied.number {
@@ -117,6 +118,9 @@ impl Mysql {
     /// `mariadb`. They keep their GTIDs.
     async fn apply(&self, files: &[PathBuf], from: &LogEnd, to: &LogEnd) -> Result<(), EngineError> {
         const TOOL: &str = "mariadb-binlog";
+        if self.may_lack_rows() {
+            return self.apply_on_channel(files, from.number, to.number).await;
+        }
         let failed = |output: String| EngineError::Tool { tool: TOOL, output };
         let credentials = format!("--defaults-file={}", self.paths.credentials().display());
         let mut client = Command::new(self.binaries.tool("mariadb"));

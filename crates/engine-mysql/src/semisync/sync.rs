@@ -181,6 +181,7 @@ impl Mysql {
         {
             return Err(EngineError::BarrierCancelled(epoch));
         }
+        self.refill_primary().await?;
         self.kill_unlogged_sessions(&mut session).await?;
         session.run("accept writes", self.info().allow_writes).await?;
         self.return_session(session);

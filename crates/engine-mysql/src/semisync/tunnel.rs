@@ -39,6 +39,7 @@ impl Mysql {
             PeerRequest::TableFiles => this.serve_table_files(from, stream).await,
             PeerRequest::Copy => Self::serve_copy(this, from, stream).await,
             PeerRequest::Compare => this.serve_comparison(stream).await,
+            PeerRequest::MemoryTable => this.serve_rows(from, stream).await,
             PeerRequest::Nothing => Ok(()),
         };
         let Err(error) = outcome else { return };

@@ -71,11 +71,7 @@ fn tables_and_settings(database: TestDatabase) {
         ] {
             writes.rows(statement)?;
         }
-        // MySQL refuses to create a MEMORY table here.
-        let memory = database == TestDatabase::Mariadb;
-        if memory {
-            writes.rows("create table app.gone (a int primary key) engine = MEMORY")?;
-        }
+        writes.rows("create table app.gone (a int primary key) engine = MEMORY")?;
         reads.rows("set global sync_binlog = 0")?;
         for statement in [
             "xa start 'left-open'",
@@ -89,9 +85,7 @@ fn tables_and_settings(database: TestDatabase) {
         writes.rows("xa rollback 'left-open'")?;
         must_name(&found, "warning", "left-open", &primary)?;
         for place in ["app.keyless", "app.gone", "app.old (MyISAM)", "app.nightly"] {
-            if memory || place != "app.gone" {
-                must_name(&found, "warning", place, &primary)?;
-            }
+            must_name(&found, "warning", place, &primary)?;
         }
         must_name(&found, "warning", "sync_binlog", &standby)?;
         must_name(&found, "note", "'dba'@'%'", &primary)?;
@@ -100,7 +94,7 @@ fn tables_and_settings(database: TestDatabase) {
             !all.contains("unique_key") && !all.contains("trine.epoch"),
             "what is in order is named: {all}"
         );
-        ensure!(found.findings.len() == if memory { 7 } else { 6 }, "{found:#?}");
+        ensure!(found.findings.len() == 7, "{found:#?}");
         show(s)?;
         reads.rows("set global sync_binlog = 1")?;
         writes.rows("drop table if exists app.keyless, app.gone, app.old, app.unique_key")?;

@@ -17,6 +17,7 @@ mod instance;
 mod load_balancer;
 mod log_room;
 mod logins;
+mod memory_tables;
 mod monitoring;
 mod notifications;
 mod other_engines;

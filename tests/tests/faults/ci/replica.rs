@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::machine_lock::lock_machine;
+use trine_tests::mariadb::NodeSession;
 use trine_tests::replica::TestReplica;
 use trine_tests::sql::SecretsFile;
 use trine_tests::store::{TestStore, wait_restorable};
@@ -177,7 +178,15 @@ fn a_replica_follows(database: TestDatabase) {
                 .arguments
                 .push(format!("--set=engine.bin_dir={}", mysql_folder().join("quick").display()));
         }
-        follow_with_one_copy(s, &store, &mut replica)
+        // The log changes a row that no base backup has.
+        let session = NodeSession::of(&s.cluster, &s.cluster.primary()?)?;
+        session.rows("create table app.m (i int primary key) engine = memory")?;
+        session.rows("insert into app.m values (1)")?;
+        s.cluster.trine_ok(&["backup"])?;
+        session.rows("update app.m set i = 2")?;
+        follow_with_one_copy(s, &store, &mut replica)?;
+        store.json(&s.cluster, &["backup", "verify"])?;
+        on_primary(&s.cluster, &replica, "drop table m").map(drop)
     });
 }
 

@@ -21,14 +21,13 @@ on_both!(
         who_writes_to_a_standby_costs_it_its_copy,
         replication_that_somebody_stops_goes_on,
         what_somebody_does_to_a_primary_that_is_cut_off,
-        a_table_in_memory_costs_a_standby_nothing,
         a_log_that_somebody_resets,
         two_primaries_that_are_lost_before_either_has_a_copy_again,
         both_standbys_that_need_a_copy_while_commits_wait,
 );
 
 /// Returns how often a node has received a new copy.
-fn rebuilt(s: &Scenario, node: &str) -> Result<usize> {
+pub(super) fn rebuilt(s: &Scenario, node: &str) -> Result<usize> {
     let told = format!("{node} has a fresh copy");
     let events = s.cluster.events()?;
     Ok(events.iter().filter(|e| e["text"].as_str().is_some_and(|t| t.starts_with(&told))).count())
@@ -248,42 +247,6 @@ fn what_somebody_does_to_a_primary_that_is_cut_off(database: TestDatabase) {
         let inside = hears.expect("a writer");
         println!("acknowledged inside before {there}, at the end {}", inside.progress().acked);
         Ok(())
-    });
-}
-
-/// A standby's database starts again, so its MEMORY tables are empty. A client that reads such a table must
-/// not cause a write on the standby. MySQL refuses to create a MEMORY table here.
-fn a_table_in_memory_costs_a_standby_nothing(database: TestDatabase) {
-    scenario_on(database, "memory", Options::local(), |s| {
-        let writer = s.writer()?;
-        let status = s.cluster.wait_healthy()?;
-        let (primary, standby) = (status.primary.clone().unwrap(), status.standbys()[0].clone());
-        let leads = NodeSession::of(&s.cluster, &primary)?;
-        let made = leads.rows("create table app.memory (id int primary key) engine = memory");
-        if database == TestDatabase::Mysql {
-            ensure!(made.is_err(), "MySQL made a table in memory");
-            return Ok(());
-        }
-        made?;
-        leads.rows("insert into app.memory values (1)")?;
-        let there = || NodeSession::of(&s.cluster, &standby)?.value("select count(*) from app.memory");
-        wait_until("the row to be there", SOON, || Ok(there()? == "1"))?;
-        let had = rebuilt(s, &standby)?;
-        let killed = s.cluster.database(&standby)?;
-        s.cluster.signal(killed, rustix::process::Signal::KILL)?;
-        wait_until("the database to be back", SOON, || {
-            Ok(s.cluster.database(&standby).is_ok_and(|d| d != killed))
-        })?;
-        s.cluster.wait_healthy()?;
-        ensure!(there()? == "0", "the table was to be empty");
-        writer.wait_acked(100)?;
-        let now = s.cluster.wait_healthy()?;
-        ensure!(
-            now.epoch == status.epoch && rebuilt(s, &standby)? == had,
-            "who reads it costs {standby} its copy"
-        );
-        // The table is not equal on all nodes, so it is removed before the copies are compared.
-        leads.rows("drop table app.memory").map(drop)
     });
 }
 

@@ -29,6 +29,36 @@ pub(crate) fn last_complete(file: &Path, limit: u64) -> io::Result<Option<Gtid>>
     Ok(found.last)
 }
 
+/// Returns where a file has its format events, and the complete transactions after `done` up to `limit`.
+/// Advances `done`.
+///
+/// # Errors
+/// The file can't be read or understood.
+pub(crate) fn parts_to_apply(
+    file: &Path,
+    done: &mut u64,
+    limit: u64,
+) -> io::Result<Vec<std::ops::Range<u64>>> {
+    let mut found = TransactionScan { limit, ..TransactionScan::default() };
+    let (mut at, mut parts, mut open) = (MAGIC.len() as u64, Vec::new(), Vec::new());
+    each_event(file, |event, body| {
+        let part = at..at + (HEADER + event.length) as u64;
+        at = part.end;
+        match event.kind {
+            kind::FORMAT => parts.push(part),
+            kind::MARIADB_GTID => open = Vec::from([part]),
+            kind if kind::OF_NO_TRANSACTION.contains(&kind) => {}
+            _ => open.push(part),
+        }
+        found.add(event, body);
+        if let Some(last) = found.last.filter(|last| last.number > *done) {
+            *done = last.number;
+            parts.append(&mut open);
+        }
+    })?;
+    Ok(parts)
+}
+
 /// Returns the first log file that the database's recovery would search for uncommitted transactions, as this
 /// file names it.
 ///

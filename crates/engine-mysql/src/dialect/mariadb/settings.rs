@@ -109,8 +109,10 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         // Connections that close without a login, such as those of health checks, are not logged as errors.
         ("log_warnings", "1"),
     ],
-    // Folders in the data directory that are not databases, but belong to the agent or to the file system.
     extra: &[
+        // From 11.4 on, a database without a connected replica would never remove a binary log.
+        ("loose_slave_connections_needed_for_purge", "0"),
+        // Folders in the data directory that are not databases, but belong to the agent or the file system.
         ("ignore_db_dirs", "lost+found"),
         ("ignore_db_dirs", ".snapshot"),
         ("ignore_db_dirs", own::SAVED_RELAY_LOG),

@@ -32,11 +32,6 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("skip_name_resolve", "ON", "clients connect through the endpoint on this machine"),
         ("skip_networking", "ON", "clients and standbys connect through the agent"),
         ("persisted_globals_load", "OFF", "settings written by SET PERSIST would override these settings"),
-        (
-            "disabled_storage_engines",
-            "MEMORY",
-            "at its start a standby empties such a table, with a transaction of its own",
-        ),
         ("mysqlx", "OFF", "clients connect through the agent"),
         ("local_infile", "ON", "the client decides"),
     ],
@@ -93,6 +88,7 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("log_bin_index", "the agent manages the log's files"),
         ("relay_log_index", "the agent manages the log's files"),
         ("relay_log_info_file", "the agent manages the log's files"),
+        ("disabled_storage_engines", "the agent needs MEMORY and BLACKHOLE to restore tables in memory"),
         ("plugin_load", "use plugin_load_add instead"),
     ],
     defaults: &[
