@@ -203,7 +203,8 @@ fn what_was_received_and_not_applied_survives_the_end_of_every_database(database
         let locals: Vec<NodeSession> =
             standbys.iter().map(|n| NodeSession::of(&s.cluster, n)).collect::<Result<_>>()?;
         locals.iter().try_for_each(|l| l.rows("lock tables app.ledger read").map(drop))?;
-        // The rows of this statement exceed MariaDB's `max_allowed_packet`. They wait behind the writer's.
+        // Only an applier can repeat this statement as one transaction, and its rows exceed MariaDB's
+        // `max_allowed_packet`. They wait behind the writer's rows.
         writer.wait_acked(20)?;
         let large = "create table app.large (i int primary key, a longtext) \
                      select i, repeat('x', 7 << 20) a from (select 1 i union select 2) two";

@@ -6,15 +6,11 @@
 //! aside before a start. After the start it applies the transactions that the database has not applied.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::{fs, io};
 
-use tokio::process::Command;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
-use trine_engine_core::common::log_excerpt::{deciding_lines, without_values};
 use trine_engine_core::common::safe_fs;
-use trine_engine_core::common::tool::{configure_command, read_output};
 use trine_engine_core::guard::blocking;
 
 use crate::dialect::mariadb::{binlog, log_ends};
@@ -24,8 +20,6 @@ use crate::state::Mysql;
 
 /// What the names of the relay log's files begin with (`relay_log` in `settings.rs`).
 const RELAY_LOG_PREFIX: &str = "received.";
-/// The highest `max_allowed_packet`.
-const MAX_PACKET: u64 = 1 << 30;
 
 impl Mysql {
     /// Before a start: moves the relay log out of the database's way.
@@ -93,14 +87,9 @@ impl Mysql {
             );
             let failed =
                 |log: String| EngineError::StartFailed { why: format!("{what} can't be applied"), log };
-            // All rows of a statement come in one packet. A session can't raise its own limit.
-            const ACTION: &str = "allow large statements";
-            let limit = |bytes: u64| format!("set global max_allowed_packet = {bytes}");
-            let usual = session.value(ACTION, "select @@global.max_allowed_packet").await?;
-            session.run(ACTION, &limit(MAX_PACKET)).await?;
-            let done = self.apply(files, &applied, last).await;
-            let reset = session.run(ACTION, &limit(usual)).await;
-            done.map_err(|e| failed(e.chain())).and(reset)?;
+            // `mariadb-binlog` with a client is no substitute for the applier. It makes two transactions of
+            // `create table … select`, and is bound by the limits for clients, such as `max_allowed_packet`.
+            self.apply_on_channel(files, applied.number, last.number).await.map_err(|e| failed(e.chain()))?;
             let (applied, written) = log_ends(&mut session).await?;
             let reached = applied.furthest(written).number;
             if reached < last.number {
@@ -113,68 +102,6 @@ impl Mysql {
         self.return_session(session);
         Ok(())
     }
-
-    /// Reads the transactions between two positions with `mariadb-binlog`, and applies them with the client
-    /// `mariadb`. They keep their GTIDs.
-    async fn apply(&self, files: &[PathBuf], from: &LogEnd, to: &LogEnd) -> Result<(), EngineError> {
-        const TOOL: &str = "mariadb-binlog";
-        if self.may_lack_rows() {
-            return self.apply_on_channel(files, from.number, to.number).await;
-        }
-        let failed = |output: String| EngineError::Tool { tool: TOOL, output };
-        let credentials = format!("--defaults-file={}", self.paths.credentials().display());
-        let mut client = Command::new(self.binaries.tool("mariadb"));
-        client.args([credentials.as_str(), "--binary-mode", "--batch"]);
-        client.arg(format!("--max-allowed-packet={MAX_PACKET}"));
-        // The user's limits for clients do not hold for an applier.
-        client.arg(format!(
-            "--init-command={}, idle_transaction_timeout = 0, idle_write_transaction_timeout = 0, \
-             idle_readonly_transaction_timeout = 0, max_session_mem_used = {}, tx_read_only = 0",
-            self.info().session,
-            i64::MAX
-        ));
-        client
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .current_dir(&self.paths.tools);
-        configure_command(&mut client, &self.account);
-        let mut client = client.spawn().map_err(EngineError::io("run", self.binaries.tool("mariadb")))?;
-        let mut reader = Command::new(self.binaries.tool(TOOL));
-        reader.args(["--no-defaults", "--verify-binlog-checksum"]);
-        if from.number > 0 {
-            reader.arg(format!("--start-position={}", from.text));
-        }
-        // Incomplete transactions come after this position.
-        reader.arg(format!("--stop-position={}", to.text));
-        reader.args(files).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        reader.current_dir(&self.paths.tools);
-        configure_command(&mut reader, &self.account);
-        // It collects the rows of a statement in a file.
-        reader.env("TMPDIR", &self.paths.tools);
-        let mut reader = reader.spawn().map_err(EngineError::io("run", self.binaries.tool(TOOL)))?;
-        let pipes = (reader.stdout.take(), client.stdin.take(), reader.stderr.take(), client.stderr.take());
-        let (Some(mut out), Some(mut into), Some(of_reader), Some(of_client)) = pipes else {
-            return Err(failed("it has no output".into()));
-        };
-        // All at once, because a program that can't write its errors reads no input.
-        let pass = async move { tokio::io::copy(&mut out, &mut into).await };
-        let (passed, of_reader, of_client) =
-            tokio::join!(pass, read_output(of_reader), read_output(of_client));
-        let ended = (reader.wait().await, client.wait().await);
-        match (passed, ended) {
-            (Ok(_), (Ok(read), Ok(applied))) if read.success() && applied.success() => Ok(()),
-            (passed, ended) => Err(failed(
-                client_error(&of_client)
-                    .unwrap_or_else(|| format!("{} ({passed:?}, {ended:?})", deciding_lines(&of_reader))),
-            )),
-        }
-    }
-}
-
-/// The error in the output of the client `mariadb`, which first repeats the failed statement with its rows.
-fn client_error(output: &str) -> Option<String> {
-    output.lines().rfind(|line| line.starts_with("ERROR ")).map(without_values)
 }
 
 /// For `map_err`: returns the error for a part of this copy's log that can't be read. This part may have
@@ -217,16 +144,6 @@ fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failed_replay_shows_no_rows() {
-        let output = "--------------\nBINLOG '\nc2VjcmV0\n'\n--------------\n\n\
-                      ERROR 1062 (23000) at line 9: Duplicate entry 'secret' for key 'k'\n";
-        assert_eq!(
-            client_error(output).unwrap(),
-            "ERROR 1062 (23000) at line 9: Duplicate entry '…' for key 'k'"
-        );
-    }
 
     #[test]
     fn only_the_received_log_is_taken() {

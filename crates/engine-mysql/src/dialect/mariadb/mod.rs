@@ -62,7 +62,7 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
     app_privileges: "show databases",
     app_upgrades: &["alter user if exists app@'%' password expire never"],
     event_scheduler_default: false,
-    server: "@@server_id",
+    server: "@@global.server_id",
     private_run_args: &["--skip-slave-start"],
     check_settings_args: &["--help", "--verbose"],
     cleanup: &[
@@ -94,7 +94,6 @@ pub(super) const PROGRAMS: RequiredPrograms = RequiredPrograms {
     is_product: |text| text.contains("MariaDB"),
     others: &[
         ("mariadb-install-db", "mariadb-server"),
-        ("mariadb-binlog", "mariadb-server"),
         ("mariadb", "mariadb-client"),
         ("mariadb-backup", "mariadb-backup"),
         ("mbstream", "mariadb-backup"),
