@@ -102,14 +102,20 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn has_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<bool, StoreError> {
-        let covers = |pieces: Vec<PieceName>| Cover::new(history, &pieces).between(from, to).is_some();
-        if from >= to || self.skim_log(history, from, to).await? || covers(self.list_pieces(from).await?) {
+        let covers = |listed_from| async move {
+            let objects = self.list_log(listed_from).await?;
+            // A crash of a file server can leave a name without its content.
+            let filled = objects.iter().filter(|object| object.size > 0);
+            let pieces: Vec<_> = filled.filter_map(|object| PieceName::parse(&object.name)).collect();
+            Ok::<_, StoreError>(Cover::new(history, &pieces).between(from, to).is_some())
+        };
+        if from >= to || self.skim_log(history, from, to).await? || covers(from).await? {
             return Ok(true);
         }
         // `from` may be within the jump of the numbers, whose piece begins at the end of the epoch before.
         match history.earlier.iter().rfind(|end| end.offset < from) {
             Some(end) if self.descriptor().counts_transactions() => {
-                Ok(covers(self.list_pieces(end.offset).await?))
+                covers(end.offset).await
             }
             _ => Ok(false),
         }
@@ -124,7 +130,7 @@ impl Store {
             let page = self.bucket().list_page(&folder, &format!("{folder}/{after}")).await;
             let page = page.map_err(StoreError::bucket("list", &folder))?.unwrap_or_default();
             let parse = |object: &ObjectInfo| PieceName::parse(object.name.strip_prefix(&folder)?.get(1..)?);
-            let pieces: Vec<_> = page.iter().filter_map(parse).collect();
+            let pieces: Vec<_> = page.iter().filter(|object| object.size > 0).filter_map(parse).collect();
             let Some(last) = pieces.iter().max().filter(|last| last.name() > after) else { break };
             after = last.name();
             for span in Cover::new(history, &pieces).spans() {

@@ -233,6 +233,16 @@ async fn failed_test_restores_cause_one_full_backup() {
 }
 
 #[tokio::test]
+async fn an_audit_finds_an_empty_object() {
+    for part in ["/pack-", "/log/"] {
+        let f = full_store().await;
+        let name = f.bucket.names().into_iter().rfind(|name| name.contains(part)).unwrap();
+        replace(&mut f.bucket.state(), &name, Vec::new());
+        assert!(!passes_audit(&f).await, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn an_audit_finds_an_archived_pack_and_reads_no_index() {
     let f = full_store().await;
     let index = f.bucket.names().into_iter().rfind(|name| name.contains("/index-"));
