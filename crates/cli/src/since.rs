@@ -32,6 +32,9 @@ pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, St
     if text.eq_ignore_ascii_case("now") {
         return Some(Ok(now.timestamp()));
     }
+    if let Some(seconds) = text.strip_prefix('@') {
+        return Timestamp::strptime("%s%.f", seconds).ok().map(Ok);
+    }
     let age = match text.strip_suffix(" ago") {
         Some(age) => age.parse::<Span>().ok().filter(|age| !age.is_negative()),
         None => parse_duration(&text),
@@ -71,14 +74,14 @@ fn without_zone(text: &str, now: &Zoned) -> Option<DateTime> {
         "%a %d %b %T %Y",
         "%a %d %b %Y %T",
         "%a %d %b %Y %I:%M:%S %p",
-        // The log of MariaDB has hours of one digit.
-        "%F %T",
     ];
+    let times = ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"];
+    let days = ["%F", "%Y/%m/%d", "%b %d %Y", "%b %d, %Y", "%d %b %Y"];
+    let combined = days.iter().flat_map(|day| times.map(|time| format!("{day} {time}")));
     let of_day =
-        || ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"].iter().find_map(|form| Time::strptime(form, text).ok());
+        || times.iter().find_map(|form| Time::strptime(form, text).ok());
     iso.or_else(|| {
-        with_day
-            .iter()
+        with_day.map(String::from).into_iter().chain(combined)
             .find_map(|form| DateTime::strptime(form, text).ok())
             .filter(|time| time.year() >= 1970)
     })
@@ -129,6 +132,11 @@ mod tests {
             "14:30:00",
             "13:30:00 utc",
             "2:30 pm",
+            "2026-12-28 2:30 PM",
+            "2026/12/28 14:30:00",
+            "Dec 28 2026 14:30",
+            "28 Dec 2026 14:30:00",
+            "@1798464600",
             "Mon 28 Dec 13:30:00 GMT 2026",
             "Mon 28 Dec 2026 02:30:00 PM CET",
             "210m",
