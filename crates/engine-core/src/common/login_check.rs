@@ -1,7 +1,7 @@
 //! Finds a database that answers its open sessions, and takes no new one.
 //!
-//! The agent logs in with its own account, in a place that no client owns. What load, a connection limit or a
-//! password can cause does not count, so no client can make a sound database look broken.
+//! The agent logs in with its own account. What load, a connection limit or a password can cause does not
+//! count, so no client can make a sound database look broken.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -102,11 +102,7 @@ impl LoginCheck {
             // A flood fills the socket's queue. So do the clients of a database that has stopped accepting.
             (_, Some(ErrorKind::WouldBlock)) => before.is_some(),
             (_, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) => true,
-            // Errors of the system, of the configuration and of the server itself, and a shutdown that waits.
-            (EngineError::Sql { source, .. }, _) => source.code().is_some_and(|state| {
-                ["58", "F0", "XX", "57P03"].iter().any(|class| state.code().starts_with(class))
-            }),
-            _ => false,
+            _ => is_server_fault(error),
         };
         logins.failures = error.filter(counts).map(|error| {
             let (count, since, _) = before.unwrap_or((0, began, String::new()));
@@ -114,6 +110,18 @@ impl LoginCheck {
         });
         logins.is_running = false;
     }
+}
+
+/// Whether PostgreSQL has refused a login for a reason that is not a client's: an error of the system, of the
+/// configuration or of the server itself, missing files, or a shutdown that waits.
+#[must_use]
+pub fn is_server_fault(error: &EngineError) -> bool {
+    let EngineError::Sql { source, .. } = error else { return false };
+    // A login trigger can raise any code.
+    source.as_db_error().filter(|error| error.where_().is_none()).is_some_and(|error| {
+        ["58", "F0", "XX", "57P03"].iter().any(|class| error.code().code().starts_with(class))
+            || error.routine() == Some("ValidatePgVersion")
+    })
 }
 
 fn io_kind(error: &EngineError) -> Option<ErrorKind> {

@@ -4,7 +4,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio_postgres::Statement;
+use tokio_postgres::error::SqlState;
+use trine_engine_core::common::login_check::is_server_fault;
 use trine_engine_core::common::replay_monitor::{ReplayProblem, ReplayProgress};
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::blocking;
@@ -17,6 +20,9 @@ use crate::session::PgSession;
 
 /// After this time without progress the replay counts as stalled. As a rule, no single step takes that long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// After this time, the check of logins tries the agent's own database.
+const APP_LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection with prepared statements.
 #[derive(Debug)]
@@ -85,8 +91,8 @@ impl Postgres {
                 }
                 Err(e) => {
                     tracing::debug!(error = %e.chain(), "the database does not answer");
-                    // A database whose connections are all in use is alive.
-                    if e.is_out_of_connections() {
+                    // A database whose connections or locks are all in use is alive.
+                    if e.is_out_of_connections() || is_out_of_locks(&e) {
                         self.inspections.mark_answered(self.clock.now());
                     }
                     if e.refused_login().is_some() {
@@ -98,7 +104,7 @@ impl Postgres {
         }
         let mut seen = self.add_process_state(seen, self.inspections.last_answer());
         let this = Arc::clone(self);
-        self.logins.complete(&mut seen, &self.guard, async move { this.new_session().await.map(drop) });
+        self.logins.complete(&mut seen, &self.guard, async move { this.log_in().await });
         if seen.role == Some(Role::Primary) {
             self.start_role_check();
         }
@@ -106,6 +112,16 @@ impl Postgres {
             seen.receiver_error = self.receiver_error().await;
         }
         seen
+    }
+
+    /// Logs in where the clients do. The owner of that database can lock, close and drop it, so there only
+    /// damage counts.
+    async fn log_in(&self) -> Result<(), EngineError> {
+        match timeout(APP_LOGIN_TIMEOUT, self.new_session_in("app")).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) if is_server_fault(&error) => Err(error),
+            _ => self.new_session().await.map(drop),
+        }
     }
 
     fn update_replay(&self, replay: ReplayProgress) -> (Option<Duration>, Option<String>) {
@@ -178,6 +194,10 @@ impl Postgres {
         self.inspections.return_session(database, prepared);
         Ok(())
     }
+}
+
+fn is_out_of_locks(error: &EngineError) -> bool {
+    matches!(error, EngineError::Sql { source, .. } if source.code() == Some(&SqlState::OUT_OF_MEMORY))
 }
 
 fn replay_alarm(problem: ReplayProblem) -> &'static str {

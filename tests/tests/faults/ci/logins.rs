@@ -61,6 +61,40 @@ mod soak {
     }
 
     #[test]
+    fn damage_of_the_clients_database_ends_the_lead() {
+        scenario("logins-app", &Options::local(), |s| {
+            let cluster = &s.cluster;
+            let (epoch, primary) = (cluster.wait_healthy()?.epoch, cluster.primary()?);
+            let file = cluster.sql(&primary, "app")?.value("select pg_relation_filepath('pg_class')")?;
+            let map = cluster.node(&primary).data().join(file).with_file_name("pg_filenode.map");
+            let intact = fs::read(&map)?;
+            fs::write(&map, "")?;
+            wait_event(cluster, &["takes no new session", "pg_filenode.map"], SOON)?;
+            fs::write(&map, intact)?;
+            cluster.wait_new_primary(epoch).map(drop)
+        });
+    }
+
+    #[test]
+    fn a_client_that_spoils_logins_causes_no_failover() {
+        scenario("logins-locks", &Options::local(), |s| {
+            let epoch = s.cluster.wait_healthy()?.epoch;
+            let client = s.cluster.sql(&s.cluster.primary()?, "app")?;
+            let outlast_checks = || (0..4).try_for_each(|_| client.rows("select pg_sleep(4)").map(drop));
+            client.rows("set role app; select pg_advisory_unlock_all()")?;
+            client.rows("alter database app set local_preload_libraries = 'missing'")?;
+            outlast_checks()?;
+            client.rows("alter database app reset all")?;
+            let locked = client.rows("select count(pg_advisory_lock(i)) from generate_series(1, 1000000) i");
+            ensure!(format!("{locked:?}").contains("out of shared memory"), "{locked:?}");
+            outlast_checks()?;
+            drop(client);
+            ensure!(s.cluster.wait_healthy()?.epoch == epoch);
+            Ok(())
+        });
+    }
+
+    #[test]
     fn a_frozen_postmaster_is_replaced() {
         scenario("logins-hang", &Options::local(), |s| {
             let freeze = |primary: &str| s.cluster.signal(s.cluster.postmaster(primary)?, Signal::STOP);

@@ -212,14 +212,14 @@ async fn a_probe_goes_on_to_the_endpoint_of_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_that_fail_for_more_than_a_minute_are_a_problem() {
+async fn probes_that_keep_failing_are_a_problem() {
     let p = TestProber::new().await;
     tokio::spawn(p.prober().run());
     let is_problem =
         || own_report(&p.t.node).problems.iter().any(|problem| problem.kind == ProblemKind::WriterEndpoint);
     let all = [1, 2, 3].map(|last: u8| IpAddr::from([10, 0, 0, last]));
     p.network.lost.lock().unwrap().extend(all);
-    sleep(Duration::from_secs(55)).await;
+    sleep(Duration::from_secs(10)).await;
     assert!(!is_problem());
     wait_until(is_problem).await;
     p.network.lost.lock().unwrap().clear();
