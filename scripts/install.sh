@@ -51,6 +51,7 @@ package() {
         curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
         pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
+        sysbench)  apt=sysbench   dnf=sysbench     apk=sysbench   pacman=sysbench ;;
         haproxy)   apt=haproxy    dnf=haproxy      apk=haproxy    pacman=haproxy ;;
         prometheus)
             apt=prometheus dnf=golang-github-prometheus apk=prometheus pacman=prometheus ;;
@@ -144,6 +145,7 @@ for what in "$@"; do
             fi
             [ "$what" = tests ] || have haproxy || need haproxy
             [ "$what" != bench ] || have pgbackrest || need pgbackrest
+            [ "$what" != bench ] || have sysbench || need sysbench
             [ "$what" != bench ] || have curl || need curl
             ;;
         *) die "install.sh does not know $what: see its first lines" ;;

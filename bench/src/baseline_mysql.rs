@@ -17,9 +17,14 @@ use crate::engine::Engine;
 /// The ports of the three servers, all on 127.0.0.1 of the cluster's own network namespace.
 const PORTS: [u16; 3] = [7511, 7512, 7513];
 
+/// The same for Galera. Its own ports are 10, 20 and 30 higher.
+const GALERA_PORTS: [u16; 3] = [7611, 7612, 7613];
+
 /// Settings that are not copied from the cluster's primary: they belong to one node, or block direct
-/// connections. Here, clients and standbys connect directly, because there is no agent.
-const EXCLUDED_SETTINGS: [&str; 9] = [
+/// connections. Here, clients and standbys connect directly, because there is no agent. The relay log is not
+/// flushed for a commit, as people run such servers.
+const EXCLUDED_SETTINGS: [&str; 10] = [
+    "sync_relay_log",
     "datadir",
     "socket",
     "pid_file",
@@ -85,7 +90,8 @@ pub(crate) struct BaselineMysql<'a> {
     dir: PathBuf,
     /// The settings that were copied from the cluster's primary.
     pub(crate) settings: Vec<String>,
-    primary: Option<NodeSession>,
+    /// A session of each server. The primary is the first.
+    pub(crate) servers: Vec<NodeSession>,
 }
 
 impl<'a> BaselineMysql<'a> {
@@ -96,23 +102,20 @@ impl<'a> BaselineMysql<'a> {
         let dir = cluster.dir().join("plain");
         fs::create_dir_all(&dir)?;
         chown_to_mysql(&dir)?;
-        let mut made = Self { cluster, engine, statements, dir, settings, primary: None };
-        let sessions =
-            [0, 1, 2].map(|n| made.create(n).with_context(|| format!("plain {} {}", engine.name(), n + 1)));
+        let mut made = Self { cluster, engine, statements, dir, settings, servers: Vec::new() };
+        let sessions = PORTS.map(|port| made.create(port, &made.settings.join("\n")));
         let [primary, first, second] = sessions;
         let (primary, standbys) = (primary?, [first?, second?]);
+        create_app(&primary)?;
         for statement in [
             "create user replication@'%' identified by 'benchmark0'",
             "grant replication slave on *.* to replication@'%'",
-            "create user app@'%' identified by 'benchmark0'",
-            "create database app character set utf8mb4",
-            "grant all on app.* to app@'%'",
             // No standby acknowledges yet, so every commit after this statement waits.
             statements.wait_for_standbys,
         ] {
             primary.rows(statement)?;
         }
-        for standby in standbys {
+        for standby in &standbys {
             let follow = format!("{}{}", statements.follow, PORTS[0]);
             ["set global read_only = ON", statements.acknowledge, &follow, statements.start]
                 .into_iter()
@@ -121,14 +124,37 @@ impl<'a> BaselineMysql<'a> {
         wait_until("two plain standbys to acknowledge", STARTS_WITHIN, || {
             Ok(status(&primary, statements.acknowledging)? == "2")
         })?;
-        made.primary = Some(primary);
+        made.servers = [primary].into_iter().chain(standbys).collect();
         made.check_semisync()?;
         Ok(made)
     }
 
+    /// Starts three more servers as a Galera cluster, with its defaults and four appliers. Returns the URI of
+    /// the first server, and a session of each.
+    pub(crate) fn start_galera(&self) -> Result<(String, Vec<NodeSession>)> {
+        let (mut servers, mut known) = (Vec::new(), String::new());
+        for port in GALERA_PORTS {
+            let [group, increments, copies] = [10, 20, 30].map(|more| format!("127.0.0.1:{}", port + more));
+            let settings = format!(
+                "wsrep_on = ON\nwsrep_provider = /usr/lib/galera/libgalera_smm.so\nbinlog_format = ROW\n\
+                 innodb_autoinc_lock_mode = 2\nwsrep_slave_threads = 4\nskip_name_resolve = ON\n\
+                 wsrep_cluster_address = gcomm://{known}\nwsrep_node_address = {group}\n\
+                 wsrep_node_name = g{port}\nwsrep_sst_receive_address = {copies}\n\
+                 wsrep_provider_options = 'gmcast.listen_addr=tcp://{group};ist.recv_addr={increments}'"
+            );
+            let server = self.create(port, &settings)?;
+            wait_until("Galera", STARTS_WITHIN, || Ok(status(&server, "wsrep_ready")? == "ON"))?;
+            servers.push(server);
+            known = group;
+        }
+        ensure!(status(&servers[0], "wsrep_cluster_size")? == "3", "Galera lacks a server");
+        create_app(&servers[0])?;
+        Ok((format!("mysql://app:{PASSWORD}@127.0.0.1:{}/app", GALERA_PORTS[0]), servers))
+    }
+
     /// Checks that a standby acknowledged each commit so far, and that commits still wait for a standby.
     pub(crate) fn check_semisync(&self) -> Result<()> {
-        let primary = self.primary.as_ref().context("it has not been started")?;
+        let primary = self.servers.first().context("it has not been started")?;
         let said = [self.statements.waits, self.statements.acknowledging, self.statements.unacknowledged]
             .map(|s| status(primary, s));
         let [waits, acknowledging, unacknowledged] = said;
@@ -156,8 +182,8 @@ impl<'a> BaselineMysql<'a> {
         c
     }
 
-    fn create(&self, number: usize) -> Result<NodeSession> {
-        let name = format!("p{}", number + 1);
+    fn create(&self, port: u16, settings: &str) -> Result<NodeSession> {
+        let name = format!("p{port}");
         let below = |end: &str| self.dir.join(format!("{name}{end}"));
         let (data, socket, tools, conf) = (below(""), below(".sock"), below(".tmp"), below(".cnf"));
         for folder in [&data, &tools] {
@@ -178,16 +204,14 @@ impl<'a> BaselineMysql<'a> {
         });
         namespace::run(&mut install)?;
         let own = format!(
-            "datadir = {}\nsocket = {}\npid_file = {}\ntmpdir = {}\nserver_id = {}\nport = {}\n\
+            "datadir = {}\nsocket = {}\npid_file = {}\ntmpdir = {}\nserver_id = {port}\nport = {port}\n\
              bind_address = 127.0.0.1\n",
             data.display(),
             socket.display(),
             below(".pid").display(),
             tools.display(),
-            number + 1,
-            PORTS[number]
         );
-        fs::write(&conf, format!("[{}]\n{}\n{own}", self.statements.section, self.settings.join("\n")))?;
+        fs::write(&conf, format!("[{}]\n{settings}\n{own}", self.statements.section))?;
         let log = File::create(below(".log"))?;
         let mut server = self.program(self.statements.section);
         server.arg(format!("--defaults-file={}", conf.display())).arg("--user=mysql");
@@ -211,6 +235,12 @@ fn copied_settings(path: &Path) -> Result<Vec<String>> {
         name.is_some_and(|name| !name.starts_with('#') && !EXCLUDED_SETTINGS.contains(&name))
     });
     Ok(settings.map(str::to_owned).collect())
+}
+
+fn create_app(server: &NodeSession) -> Result<()> {
+    server.rows("create user app@'%' identified by 'benchmark0'")?;
+    server.rows("create database app character set utf8mb4")?;
+    server.rows("grant all on app.* to app@'%'").map(drop)
 }
 
 fn status(session: &NodeSession, name: &str) -> Result<String> {

@@ -18,7 +18,7 @@ pub(crate) struct CommitsArguments {
     /// pgbench's scale factor. For PostgreSQL only.
     #[arg(long, default_value_t = 10)]
     pub(crate) scale: u32,
-    /// Numbers of clients. By default 8 for PostgreSQL, which takes one number only; 1, 4 and 8 for MariaDB
+    /// Numbers of clients. By default 8 for PostgreSQL, which takes one number only; 1 and 32 for MariaDB
     /// and MySQL.
     #[arg(long, value_delimiter = ',')]
     clients: Vec<usize>,
@@ -34,7 +34,7 @@ impl CommitsArguments {
         match self.engine {
             _ if !self.clients.is_empty() => &self.clients,
             Engine::Postgres => &[8],
-            Engine::Mariadb | Engine::Mysql => &[1, 4, 8],
+            Engine::Mariadb | Engine::Mysql => &[1, 32],
         }
     }
 }

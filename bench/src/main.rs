@@ -32,6 +32,7 @@ mod redis_failover;
 mod results;
 mod statistics;
 mod steps;
+mod sysbench;
 mod two_builds;
 mod volume;
 

@@ -6,14 +6,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use trine_tests::machine_lock::lock_machine;
+use trine_tests::mariadb::NodeSession;
 use trine_tests::process::processor_seconds;
 use trine_tests::{Cluster, Options, Writer, WriterOptions, now_ns};
 
 use crate::baseline_mysql::BaselineMysql;
 use crate::commits_arguments::CommitsArguments;
 use crate::comparison::{Comparison, head};
+use crate::engine::Engine;
 use crate::machine::seconds;
 use crate::results::{Results, Section};
+use crate::statistics::Spread;
+use crate::sysbench::Sysbench;
 
 /// How long the connected clients write before each measurement begins.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -62,47 +66,57 @@ pub(crate) fn run(a: &CommitsArguments, results: &mut Results) -> Result<()> {
     a.engine.check_installed()?;
     let _lock = lock_machine()?;
     let cluster = Cluster::up("bench-commits", &Options::local().with(a.engine.database()))?;
-    let primary = cluster.wait_healthy()?.primary.context("a healthy cluster has a primary")?;
+    let status = cluster.wait_healthy()?;
+    let primary = status.primary.clone().context("a healthy cluster has a primary")?;
+    let nodes = [primary.clone()].into_iter().chain(status.standbys());
+    let nodes = nodes.map(|node| NodeSession::of(&cluster, &node)).collect::<Result<Vec<_>>>()?;
     let baseline = BaselineMysql::start(&cluster, a.engine)?;
-    let here = cluster.writer_at(&[&primary])?;
-    let mut benchmark = InsertBenchmark::new(&cluster, a.seconds);
+    let galera = (a.engine == Engine::Mariadb).then(|| baseline.start_galera()).transpose()?;
+    let mut ours = Sysbench::prepare(&cluster, &cluster.writer_at(&[&primary])?, &nodes)?;
+    let mut plain = Sysbench::prepare(&cluster, &BaselineMysql::uri(), &baseline.servers)?;
+    let mut galera = galera.as_ref().map(|(uri, all)| Sysbench::prepare(&cluster, uri, all)).transpose()?;
     let compare = |n: &usize| {
         Comparison::new("trine", if *n == 1 { "1 client".into() } else { format!("{n} clients") }, AIM)
     };
     let mut all: Vec<Comparison> = a.clients().iter().map(compare).collect();
+    let mut of_galera = vec![Vec::new(); all.len()];
     let (mut commits, mut used) = (0.0, 0.0);
     for _ in 0..a.rounds {
-        for (compared, clients) in all.iter_mut().zip(a.clients()) {
-            let (before, start) = (agents_seconds(&cluster)?, now_ns());
-            let through = benchmark.rate(&here, *clients)?;
-            // `used` also covers the time just before and after the measurement. Clients commit at the same
-            // rate then, so these commits count too.
-            commits += through * seconds(now_ns() - start);
+        for ((compared, of_galera), clients) in all.iter_mut().zip(&mut of_galera).zip(a.clients()) {
+            let before = agents_seconds(&cluster)?;
+            let through = ours.rate(*clients, a.seconds)?;
+            commits += through * f64::from(a.seconds);
             used += agents_seconds(&cluster)? - before;
-            compared.add(through, benchmark.rate(&BaselineMysql::uri(), *clients)?);
+            compared.add(through, plain.rate(*clients, a.seconds)?);
+            of_galera.extend(galera.as_mut().map(|galera| galera.rate(*clients, a.seconds)).transpose()?);
         }
     }
     baseline.check_semisync()?;
-    let (rows, data) = Comparison::table(&all)?;
+    let (mut rows, data) = Comparison::table(&all)?;
+    for (row, rates) in rows.iter_mut().zip(&of_galera) {
+        row.push(Spread::of(rates).map_or_else(String::new, |rates| format!("{:.0}", rates.median)));
+    }
     let us_a_commit = used / commits * 1e6;
     results.save(
         &a.engine.section("Commits"),
         Section {
             how: format!(
-                "{} by its own replication. Each client inserts row after row, each a commit that a standby \
-                 acknowledges; {} s through the writer endpoint on the primary's node, then {} s without any \
-                 agent, {} rounds; medians, and medians of each round's ratio. \"Plain\" are three servers \
-                 of this machine with the same settings, one acknowledgement of two standbys too, reached by \
-                 TCP. Clients without TLS; the plain servers' replication has none either, the agents' has. \
-                 Of the processors a commit took {us_a_commit:.0} us of all three agents together.",
+                "{}, sysbench oltp_write_only on 4 tables of 10,000 rows, {} rounds of {} s in turn; \
+                 medians, and medians of each round's ratio. trine is reached by the writer endpoint on the \
+                 primary's node. \"Plain\" are three servers with the same settings and lossless \
+                 semi-synchronous replication, which do not flush the relay log. Only the agents use TLS. \
+                 After a run, the standbys needed up to {:.1} s with trine, and {:.1} s without. A \
+                 transaction took {us_a_commit:.0} us of processor time of all three agents together.",
                 a.engine.version()?,
+                a.rounds,
                 a.seconds,
-                a.seconds,
-                a.rounds
+                ours.backlog,
+                plain.backlog
             ),
-            head: head("trine"),
+            head: [head("trine"), vec!["Galera /s".into()]].concat(),
             rows,
-            data: json!({"ways": data, "settings": baseline.settings, "agents_us_a_commit": us_a_commit}),
+            data: json!({"ways": data, "galera": of_galera, "settings": baseline.settings,
+                "agents_us_a_commit": us_a_commit}),
         },
     )
 }
