@@ -21,6 +21,8 @@ pub enum DiskKind {
     /// A sparse ext4 of 8 GiB that tests can make hang. Then every operation that changes a file waits, as on
     /// a disk whose device or network is gone. Processes that wait can't be killed.
     Freezable,
+    /// The same, and tests can [cut its power](NodeDisk::cut_power).
+    Volatile,
 }
 
 /// The file system of one node. Dropping the value thaws and unmounts the file system.
@@ -46,7 +48,7 @@ impl NodeDisk {
                 let options = format!("size=1024m,nr_inodes={most},mode=755");
                 mount.args(["-t", "tmpfs", "-o", &options, "trinetest"]);
             }
-            DiskKind::Freezable => {
+            DiskKind::Freezable | DiskKind::Volatile => {
                 File::create(&image)?
                     .set_len(8 << 30)
                     .with_context(|| format!("making {}", image.display()))?;
@@ -60,6 +62,8 @@ impl NodeDisk {
             // The loop device keeps the file open. The system removes the device when the file system is
             // unmounted.
             fs::remove_file(image)?;
+        }
+        if matches!(kind, DiskKind::Freezable | DiskKind::Volatile) {
             fs::remove_dir(at.join("lost+found"))?;
         }
         Ok(made)
@@ -77,6 +81,26 @@ impl NodeDisk {
     /// The system refuses.
     pub fn resize(&self, mib: u32) -> Result<()> {
         run(Command::new("mount").args(["-o", &format!("remount,size={mib}m")]).arg(&self.at)).map(drop)
+    }
+
+    /// Shuts the file system down without a write, so that all is lost that was not flushed. Mounts it again
+    /// after `meanwhile`, which must end the processes that use it.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn cut_power(&self, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+        // EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
+        let script = "import fcntl, os, struct, sys\n\
+                      fcntl.ioctl(os.open(sys.argv[1], 0), 0x8004587d, struct.pack('I', 2))";
+        run(Command::new("python3").args(["-c", script]).arg(&self.at))?;
+        meanwhile()?;
+        unmount(&self.at);
+        // Another mount namespace may still have the old file system, and `mount` would use its device again.
+        let (image, old) = (self.at.with_extension("img"), self.at.with_extension("cut"));
+        fs::rename(&image, &old)?;
+        run(Command::new("cp").arg("--sparse=always").args([&old, &image]))?;
+        fs::remove_file(old)?;
+        run(Command::new("mount").args(["-o", "loop"]).args([&image, &self.at])).map(drop)
     }
 
     /// Makes the file system hang.

@@ -58,6 +58,10 @@ impl ClusterSpec<'_> {
             "engine".into(),
             Value::Table(Table::from_iter([("kind".to_owned(), self.engine.into())])),
         );
+        // Not a default of the setting, because an upgrade must not slow an existing cluster.
+        if self.nodes.len() > 1 && matches!(self.engine, "postgres" | "mariadb" | "mysql") {
+            table.insert("sync".into(), Table::from_iter([("max_backlog_ms".into(), 1000.into())]).into());
+        }
         settings::merge(&mut table, self.overrides.clone());
         settings::to_toml(&table)
     }

@@ -78,10 +78,12 @@ fn without_zone(text: &str, now: &Zoned) -> Option<DateTime> {
     let times = ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"];
     let days = ["%F", "%Y/%m/%d", "%b %d %Y", "%b %d, %Y", "%d %b %Y"];
     let combined = days.iter().flat_map(|day| times.map(|time| format!("{day} {time}")));
-    let of_day =
-        || times.iter().find_map(|form| Time::strptime(form, text).ok());
+    let of_day = || times.iter().find_map(|form| Time::strptime(form, text).ok());
     iso.or_else(|| {
-        with_day.map(String::from).into_iter().chain(combined)
+        with_day
+            .map(String::from)
+            .into_iter()
+            .chain(combined)
             .find_map(|form| DateTime::strptime(form, text).ok())
             .filter(|time| time.year() >= 1970)
     })

@@ -96,6 +96,7 @@ pub(super) struct SyncTable {
     pub(super) acks: Option<Spanned<i64>>,
     pub(super) durability: Option<Durability>,
     pub(super) grace_ms: Option<Spanned<i64>>,
+    pub(super) max_backlog_ms: Option<Spanned<i64>>,
 }
 
 #[derive(Default, Deserialize)]

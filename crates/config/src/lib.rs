@@ -204,6 +204,8 @@ pub struct SyncConfig {
     /// With [`Durability::Available`]: how long the primary waits for standbys before it continues alone.
     /// 10 s by default.
     pub grace: Duration,
+    /// Commits are slowed while the best standby would need longer than this to apply its log. Zero: never.
+    pub max_backlog: Duration,
 }
 
 /// The lease and the detection of failures.

@@ -48,6 +48,7 @@ impl Checker<'_> {
             acks,
             durability: t.durability.unwrap_or_default(),
             grace: self.millis(t.grace_ms.as_ref(), "sync.grace_ms", 10_000, 0..=3_600_000)?,
+            max_backlog: self.millis(t.max_backlog_ms.as_ref(), "sync.max_backlog_ms", 0, 0..=3_600_000)?,
         })
     }
 

@@ -326,6 +326,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// inspection has the answers. Does nothing where the standbys report each change by themselves.
     fn request_progress(&self) {}
 
+    /// On a primary: makes each commit take `delay` longer, for flow control. Readers are not delayed. Does
+    /// nothing where the standbys have nothing to apply.
+    ///
+    /// # Errors
+    /// The database could not be told.
+    async fn delay_commits(&self, _delay: std::time::Duration) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// On a primary: describes work of clients that a switchover would cut off. This is work that has run for
     /// seconds, is not expected to end within a few more seconds, and does not exist on any other node. The
     /// text is for the operator, who is asked to end the work. The switchover is cancelled because of it.

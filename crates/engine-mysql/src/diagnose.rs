@@ -266,11 +266,6 @@ fn settings_findings(
             Some("OFF"),
             "the agents can't read a compressed log, so this node would receive nothing as a standby",
         ),
-        (
-            "sync_relay_log",
-            (!leads && role.acknowledges).then_some("1"),
-            "a standby must have on disk what it acknowledges",
-        ),
     ];
     let is_by_role = |name: &str| by_role.iter().any(|(n, ..)| *n == name);
     let fixed =

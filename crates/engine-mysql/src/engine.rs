@@ -226,6 +226,11 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.switchover_blocker().await }).await
     }
 
+    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
+        self.inner.running().commit_delay = delay;
+        Ok(())
+    }
+
     fn request_progress(&self) {
         self.inner.standby_registry.request_progress();
     }

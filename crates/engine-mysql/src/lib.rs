@@ -59,6 +59,7 @@ mod observe;
 mod paths;
 mod probe_tls;
 mod receiver_proxy;
+mod relay_flush;
 mod replication;
 mod semisync;
 mod session;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::relay_flush::RelayFlush;
 use super::standby_registry::StandbyProgress;
 use super::tunnel_messages::TunnelReply;
 
@@ -29,6 +30,7 @@ pub(super) struct ReceiverProxy {
     /// The primary's latest reply.
     pub(super) reply: watch::Receiver<Option<TunnelReply>>,
     pub(super) progress: watch::Sender<StandbyProgress>,
+    pub(super) flush: RelayFlush,
     /// The task that forwards the receiver's connections.
     pub(super) forwarder: Option<JoinHandle<()>>,
     /// The task that reports the progress to the primary.

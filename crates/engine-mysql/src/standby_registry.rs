@@ -16,8 +16,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The progress of a standby, as the standby reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StandbyProgress {
-    /// The last transaction that the standby has received. If the standby acknowledges, it has the
-    /// transaction on disk.
+    /// The last transaction that the standby has on disk.
     pub(super) received: u64,
     /// The last transaction that the standby has applied.
     pub(super) applied: u64,

@@ -112,6 +112,8 @@ pub(super) struct RunningState {
     pub(super) memory: MemoryState,
     /// What people should hear once about this run of the database.
     pub(super) notice: Option<String>,
+    /// For how long flow control holds acknowledgements.
+    pub(super) commit_delay: std::time::Duration,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
 }

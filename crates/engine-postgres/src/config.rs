@@ -229,6 +229,9 @@ pub(super) struct LiveSettings {
     /// Whether transactions are read-only by default.
     #[serde(default)]
     pub(super) read_only: bool,
+    /// The delay of flow control, in microseconds.
+    #[serde(default)]
+    pub(super) commit_delay_us: u64,
 }
 
 /// The connection of a standby to its primary.
@@ -245,7 +248,14 @@ pub(super) struct UpstreamConnection {
 /// The settings with which a database starts: it is sealed.
 impl Default for LiveSettings {
     fn default() -> Self {
-        Self { link: None, sync: SyncSetting::Wait, settled: true, passing: false, read_only: false }
+        Self {
+            link: None,
+            sync: SyncSetting::Wait,
+            settled: true,
+            passing: false,
+            read_only: false,
+            commit_delay_us: 0,
+        }
     }
 }
 
@@ -285,6 +295,10 @@ impl LiveSettings {
         write_setting(&mut text, "synchronous_standby_names", &sync_names(&self.sync, suffix));
         if self.read_only {
             write_setting(&mut text, "default_transaction_read_only", "on");
+        }
+        if self.commit_delay_us > 0 {
+            write_setting(&mut text, "commit_delay", &self.commit_delay_us.to_string());
+            write_setting(&mut text, "commit_siblings", "0");
         }
         match &self.link {
             Some(UpstreamConnection { upstream, name, folder }) => {

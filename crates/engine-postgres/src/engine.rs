@@ -345,6 +345,11 @@ impl Engine for PostgresEngine {
         Some(Arc::new(PostgresProbe::new(&self.inner.config.app_password)))
     }
 
+    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.delay_commits(delay).await }).await
+    }
+
     async fn connect(&self) -> std::io::Result<BoxStream> {
         let stream = UnixStream::connect(self.client_socket()).await?;
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;

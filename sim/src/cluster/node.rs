@@ -126,6 +126,7 @@ impl Folders {
                 acks: plan.acks,
                 durability: if plan.available { Durability::Available } else { Durability::Strict },
                 grace: Duration::from_secs(5),
+                max_backlog: Duration::ZERO,
             },
             timing: Timing { lease, heartbeat: lease / 10, suspect: lease * 6 / 10 },
             endpoint: EndpointConfig {

@@ -76,6 +76,7 @@ duty! {
 duty! {
     /// Lets clients and other nodes use the database. For the endpoints and the calls of peers.
     Connections:
+    async fn delay_commits(delay: std::time::Duration) -> Result<(), EngineError>;
     async fn connect() -> io::Result<BoxStream>;
     async fn serve(from: &NodeName, request: PeerRequest, stream: BoxStream);
     async fn set_members(members: &BTreeSet<NodeName>) -> Result<(), EngineError>;

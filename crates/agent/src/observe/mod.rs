@@ -4,6 +4,7 @@ mod availability;
 mod clone_progress;
 mod disk_space;
 mod events;
+mod flow_control;
 mod kept_data;
 mod log_holders;
 mod metrics;

@@ -48,6 +48,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Inspects the database again and again.
 pub(crate) async fn run_inspector(node: Arc<Node>) {
     let mut known = Vec::new();
+    let mut flow_control = super::flow_control::FlowControl::default();
     loop {
         let period = if is_steady(&node) { IDLE_INSPECT_INTERVAL } else { INSPECT_INTERVAL };
         tokio::select! {
@@ -56,6 +57,7 @@ pub(crate) async fn run_inspector(node: Arc<Node>) {
         }
         let seen = node.inspect().await;
         record_notices(&node, &seen, &mut known);
+        flow_control.adjust(&node, &seen).await;
         let leading = node.reconciler.borrow().leading;
         if let Some(epoch) = leading
             && seen.process == ProcessState::Hung

@@ -16,7 +16,7 @@ use crate::state::Mysql;
 /// How long `follow` waits for replication to run before it returns `Connecting`.
 const FOLLOW_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
-/// Up to this many missing transactions, it is faster to flush each one than to connect once more.
+/// Up to this many missing transactions, it is faster to acknowledge at once than to connect once more.
 const MAX_FLUSHED_TRANSACTIONS: u64 = 100;
 
 impl Mysql {

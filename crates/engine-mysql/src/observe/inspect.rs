@@ -179,6 +179,7 @@ impl Mysql {
             seen.timeline = Some(epoch.0);
             seen.position = Some(log_end::position(last));
             seen.rewind_ready = true;
+            seen.flow_delay = self.running().commit_delay;
             seen.standbys = self.standby_registry.standbys(self.clock.now());
             if self.is_own_log_reset(&mut session).await? {
                 self.kill_after_log_reset();

@@ -25,11 +25,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use trine_engine_core::common::safe_fs;
 
 use crate::paths::BINLOG_PREFIX;
+use crate::relay_flush::MAGIC;
 use crate::standby_registry::Registration;
 use crate::state::Mysql;
 
-/// The first byte of an acknowledgement (`kPacketMagicNum`). An offset of 8 bytes and a file name follow.
-const MAGIC: u8 = 0xef;
 /// The position of the file name in an acknowledgement.
 const NAME_OFFSET: usize = 9;
 /// The command by which a standby requests the log (`COM_BINLOG_DUMP`). Everything that the standby sends
@@ -63,6 +62,16 @@ impl Mysql {
         let mut packet = Vec::new();
         while read_packet(&mut from, &mut packet).await? {
             self.decline_acks(standby, &mut packet);
+            if acked_file(&packet).is_some() {
+                // An acknowledgement covers those before it.
+                if first_packet(from.buffer()).and_then(acked_file).is_some() {
+                    continue;
+                }
+                let delay = self.running().commit_delay;
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
+            }
             if let Some(name) = acked_file(&packet)
                 && !acked.exists(&self.paths.data, name)?
                 && self.is_log_reset_now().await?
@@ -120,6 +129,12 @@ async fn read_packet(from: &mut (impl AsyncRead + Unpin), packet: &mut Vec<u8>) 
     packet.extend(head);
     let read = from.take(length.into()).read_to_end(packet).await?;
     if read as u64 == u64::from(length) { Ok(true) } else { Err(ErrorKind::UnexpectedEof.into()) }
+}
+
+/// Returns the first packet in `bytes`, if it is complete.
+fn first_packet(bytes: &[u8]) -> Option<&[u8]> {
+    let [a, b, c, _] = *bytes.first_chunk()?;
+    bytes.get(..4 + u32::from_le_bytes([a, b, c, 0]) as usize)
 }
 
 /// If a packet asks for one of the [`WAIT_SETTINGS`], replaces the last letter of the setting's name. Returns

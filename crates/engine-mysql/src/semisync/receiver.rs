@@ -7,16 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
+use tokio::io::{BufReader, copy_buf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use trine_engine_core::common::files::sync_all;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use trine_engine_core::{EngineError, PeerConnector, PeerRequest};
 use trine_protocol::{Epoch, NodeName};
 
+use super::stream::READ_SIZE;
 use crate::receiver_proxy::ReceiverProxy;
+use crate::relay_flush::RelayFlush;
 use crate::session::MysqlSession;
 use crate::standby_registry::StandbyProgress;
 use crate::state::Mysql;
@@ -26,8 +27,6 @@ use crate::tunnel_messages::{TunnelHello, TunnelReply, receive_json, send_json};
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a standby reads and reports its progress. It also does so after each reply of the primary.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
-/// How many events a standby that does not acknowledge writes to its relay log before it flushes the log.
-const EVENTS_PER_FLUSH: u32 = 1000;
 
 impl ReceiverProxy {
     /// Opens a port for the receiver, and a stream on which the primary says whether this standby's
@@ -48,7 +47,9 @@ impl ReceiverProxy {
         let acknowledges = Arc::new(AtomicBool::new(false));
         let (replies, reply) = watch::channel(None);
         let progress = watch::channel(StandbyProgress { received: applied, applied, streaming: false }).0;
+        let flush = RelayFlush::new(engine.paths.data.clone());
         let route = ReceiverRoute {
+            flush: flush.clone(),
             engine: Arc::downgrade(engine),
             peers: Arc::clone(&peers),
             upstream: upstream.clone(),
@@ -62,6 +63,7 @@ impl ReceiverProxy {
             acknowledges,
             reply,
             progress,
+            flush,
             forwarder: engine.threads.start_task(forwarder),
             report: engine.threads.start_task(report),
             reconcile: None,
@@ -72,8 +74,9 @@ impl ReceiverProxy {
     /// has received the log up to `caught_up`.
     pub(crate) fn start_reconciling(&mut self, engine: &Arc<Mysql>, caught_up: u64) {
         let (reply, acknowledges) = (self.reply.clone(), Arc::clone(&self.acknowledges));
+        let (progress, flush) = (self.progress.clone(), self.flush.clone());
         let work =
-            reconcile_receiver(Arc::downgrade(engine), reply, acknowledges, self.progress.clone(), caught_up);
+            reconcile_receiver(Arc::downgrade(engine), reply, acknowledges, progress, flush, caught_up);
         self.reconcile = engine.threads.start_task(work);
     }
 }
@@ -92,6 +95,7 @@ impl Mysql {
 /// Where the receiver's connections are forwarded to, and what the primary's agent is told of them.
 #[derive(Clone)]
 struct ReceiverRoute {
+    flush: RelayFlush,
     engine: Weak<Mysql>,
     peers: Arc<dyn PeerConnector>,
     upstream: NodeName,
@@ -102,8 +106,12 @@ struct ReceiverRoute {
 /// Forwards the receiver's connections to the primary's database.
 async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
     let mut open = JoinSet::new();
-    loop {
-        let receiver = match listener.accept().await {
+    let why = loop {
+        let accepted = tokio::select! {
+            why = route.flush.failure() => break why,
+            accepted = listener.accept() => accepted,
+        };
+        let receiver = match accepted {
             Ok((receiver, _)) => receiver,
             Err(error) => {
                 tracing::debug!(%error, "can't accept the receiver's connection");
@@ -119,20 +127,30 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
             }
         });
         while open.try_join_next().is_some() {}
-    }
+    };
+    // The next start applies the relay log, and begins a new one.
+    let Some(engine) = route.engine.upgrade() else { return };
+    tracing::error!(why, "the database is restarted");
+    engine.running().notice = Some(format!("the database of {} is restarted: {why}", engine.config.me));
+    engine.guard.kill();
 }
 
 async fn forward_connection(mut receiver: TcpStream, route: &ReceiverRoute) -> io::Result<()> {
     receiver.set_nodelay(true)?;
     let acknowledges = route.acknowledges.load(Ordering::SeqCst);
     let received = match route.engine.upgrade().filter(|_| acknowledges) {
-        Some(engine) => engine.last_received().await.map_err(io::Error::other)?,
+        Some(engine) => engine.last_received(&route.flush).await.map_err(io::Error::other)?,
         None => 0,
     };
     let hello = TunnelHello { epoch: route.epoch, acknowledges, received };
     let mut stream = route.peers.open(&route.upstream, PeerRequest::Log).await?;
     send_json(&mut stream, &hello).await?;
-    copy_bidirectional(&mut receiver, &mut stream).await.map(drop)
+    let ((log, to_primary), (acks, mut to_receiver)) = (tokio::io::split(stream), receiver.split());
+    let mut log = BufReader::with_capacity(READ_SIZE, log);
+    tokio::select! {
+        ended = copy_buf(&mut log, &mut to_receiver) => ended.map(drop),
+        ended = route.flush.forward_acks(acks, to_primary) => ended,
+    }
 }
 
 /// Reports this standby's progress to the primary, and receives the primary's replies.
@@ -179,11 +197,13 @@ async fn reconcile_receiver(
     mut reply: watch::Receiver<Option<TunnelReply>>,
     acknowledges: Arc<AtomicBool>,
     progress: watch::Sender<StandbyProgress>,
+    flush: RelayFlush,
     caught_up: u64,
 ) {
     let mut ticks = interval(REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut own = None;
+    let mut last_reading = (0, Instant::now());
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -226,7 +246,14 @@ async fn reconcile_receiver(
                 engine.restart_receiver(true, &acknowledges).await?;
             }
             engine.return_session(session);
-            let received = status.received.number.max(applied);
+            // Only what is on disk is reported. As a rule, the flush for an acknowledgement has covered the
+            // reading before this one.
+            let (written, at) =
+                std::mem::replace(&mut last_reading, (status.received.number, Instant::now()));
+            if written > applied.max(progress.borrow().received) {
+                flush.cover(at).await?;
+            }
+            let received = written.max(applied);
             let streaming = status.receiver == "Yes" && status.applies;
             progress.send_replace(StandbyProgress { received, applied, streaming });
             Ok::<(), EngineError>(())
@@ -239,17 +266,19 @@ async fn reconcile_receiver(
 }
 
 impl Mysql {
-    /// Returns the last transaction that this standby has received. The receiver must not be connected.
+    /// Returns the last transaction that this standby has on disk. The receiver must not be connected.
     ///
     /// The database is asked each time. The latest report to the primary can be older than the newest
     /// transactions. Commits may wait for exactly those, and MariaDB does not send them again: the primary's
-    /// agent acknowledges them for this standby only if it knows that this standby has them. If the receiver
-    /// acknowledges, everything that it received before is on disk: see `restart_receiver`.
-    async fn last_received(&self) -> Result<u64, EngineError> {
+    /// agent acknowledges them for this standby only if it knows that this standby has them.
+    async fn last_received(&self, flush: &RelayFlush) -> Result<u64, EngineError> {
         let mut session = self.session().await?;
         let applied = self.log_end(&mut session).await?.number;
         let status = self.replication_status(&mut session).await?.unwrap_or_default();
         self.return_session(session);
+        if status.received.number > applied {
+            flush.cover(Instant::now()).await?;
+        }
         Ok(status.received.number.max(applied))
     }
 
@@ -260,19 +289,12 @@ impl Mysql {
         Ok(session.status(ACTION, self.info().ack_status).await? != "ON")
     }
 
-    /// Sets whether the receiver acknowledges from its next start on. If it does, each event of the log is
-    /// flushed to disk. If not, the log is flushed rarely.
-    ///
-    /// To flush each event costs five flushes for a small transaction. On slow disks, a standby that lagged
-    /// received only 80 transactions a second in this way, and a failover that needed this standby waited for
-    /// all of them.
+    /// Sets whether the receiver acknowledges from its next start on.
     pub(crate) async fn set_receiver_mode(
         &self,
         session: &mut MysqlSession,
         acknowledges: bool,
     ) -> Result<(), EngineError> {
-        let every = if acknowledges { 1 } else { EVENTS_PER_FLUSH };
-        session.run("set sync_relay_log", &format!("set global sync_relay_log = {every}")).await?;
         session
             .run("set whether its receiver acknowledges", &self.info().set_acknowledging(acknowledges))
             .await
@@ -288,10 +310,6 @@ impl Mysql {
             return Err(EngineError::NotConfirmed("the sync rule, because its applier has stopped".into()));
         }
         session.run("stop its receiver", self.info().stop_receiver).await?;
-        if wanted && !acknowledges.load(Ordering::SeqCst) {
-            // An acknowledgement also covers everything that was received before.
-            sync_all(&self.paths.data).await?;
-        }
         self.set_receiver_mode(&mut session, wanted).await?;
         acknowledges.store(wanted, Ordering::SeqCst);
         session.run("start its receiver", self.info().start_receiver).await?;

@@ -25,7 +25,7 @@ const MAX_BODY: usize = 32;
 const MAX_PACKET: usize = 0xff_ffff;
 
 /// How many bytes of the log are passed on at once, at most.
-const READ_SIZE: usize = 64 << 10;
+pub(super) const READ_SIZE: usize = 64 << 10;
 
 impl Mysql {
     /// Forwards to a standby what the database sends. `names`: the transactions that the standby has; `None`

@@ -73,6 +73,7 @@ impl Postgres {
     fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
         seen.add_process_state(self.guard.pids(), answered, self.clock.now());
         seen.notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now());
+        seen.flow_delay = Duration::from_micros(self.live().commit_delay_us);
         seen.following =
             self.live().link.map(|l| l.upstream.node).filter(|_| seen.role == Some(Role::Standby));
         seen

@@ -58,6 +58,18 @@ impl Postgres {
         self.reload()
     }
 
+    pub(crate) async fn delay_commits(&self, delay: Duration) -> Result<(), EngineError> {
+        /// The largest `commit_delay` that PostgreSQL accepts.
+        const MAX_US: u64 = 100_000;
+        let commit_delay_us = u64::try_from(delay.as_micros()).unwrap_or(MAX_US).min(MAX_US);
+        if self.live().commit_delay_us == commit_delay_us {
+            return Ok(());
+        }
+        let _lock = self.operation_lock.lock().await;
+        self.write_live(&LiveSettings { commit_delay_us, ..self.live() })?;
+        self.reload()
+    }
+
     /// Whether a change can only be confirmed by way of the rule that no standby can meet. A sending process
     /// shows whether its standby counts, but not how many standbys must acknowledge.
     fn needs_intermediate_rule(from: &SyncSetting, to: &SyncSetting) -> bool {

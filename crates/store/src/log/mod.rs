@@ -114,9 +114,7 @@ impl Store {
         }
         // `from` may be within the jump of the numbers, whose piece begins at the end of the epoch before.
         match history.earlier.iter().rfind(|end| end.offset < from) {
-            Some(end) if self.descriptor().counts_transactions() => {
-                covers(end.offset).await
-            }
+            Some(end) if self.descriptor().counts_transactions() => covers(end.offset).await,
             _ => Ok(false),
         }
     }

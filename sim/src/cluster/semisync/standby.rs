@@ -13,8 +13,8 @@ use super::log_end;
 /// How many of the last commits may be only in the log. It is enough that the log or the data is flushed.
 const IN_DOUBT: usize = 2;
 
-/// How many transactions a standby flushes at once while it does not acknowledge. (The real setting,
-/// `sync_relay_log`, counts events.)
+/// How many transactions a standby flushes at once while it does not acknowledge. The real agent flushes
+/// sooner.
 const FLUSH_BATCH: usize = 200;
 
 /// How long a transaction takes if the standby applies slowly.

@@ -23,7 +23,7 @@ use trine_volume::{DirectoryStorage, Volume, VolumeSettings};
 const FIRST: &str = "7c52d83";
 
 /// The release from which a cluster is upgraded node by node.
-const PREVIOUS: &str = "33c4ff34";
+pub(super) const PREVIOUS: &str = "33c4ff34";
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -37,7 +37,7 @@ fn release(name: &str) -> Result<PathBuf> {
 }
 
 /// A local cluster that this release creates.
-fn created_by(name: &str) -> Result<Options> {
+pub(super) fn created_by(name: &str) -> Result<Options> {
     Ok(Options { version: Some(release(name)?), ..Options::local() })
 }
 

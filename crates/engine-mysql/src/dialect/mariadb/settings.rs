@@ -20,7 +20,6 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("sync_binlog", "1", "a commit that was acknowledged must survive a power loss"),
         ("innodb_flush_log_at_trx_commit", "1", "a commit that was acknowledged must survive a power loss"),
         ("innodb_doublewrite", "ON", "a page half written in a power loss must be repairable"),
-        ("sync_relay_log", "1", "a standby must have on disk what it acknowledges"),
         ("rpl_semi_sync_master_wait_point", "AFTER_SYNC", "nobody may read data that no standby has"),
         ("rpl_semi_sync_master_timeout", "18446744073709551615", "a commit must wait for the standbys"),
         ("rpl_semi_sync_master_wait_no_slave", "ON", "a commit must wait for the standbys"),
@@ -102,6 +101,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("binlog_expire_logs_seconds", "259200"),
         ("max_binlog_size", "268435456"),
         ("character_set_server", "utf8mb4"),
+        // The agent flushes the relay log.
+        ("sync_relay_log", "0"),
         ("max_connections", "500"),
         // Any user may create triggers and functions. Their changes are logged row by row, so the copies stay
         // equal.
