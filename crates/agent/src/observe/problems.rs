@@ -97,10 +97,10 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         (ProblemKind::Store, claim.as_ref()),
         (ProblemKind::Store, waiting.as_ref()),
         (ProblemKind::Store, clone.as_ref()),
+        (ProblemKind::NotReady, applying.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
-        (ProblemKind::NotReady, applying.as_ref()),
         (ProblemKind::NotReady, seen.not_ready.as_ref()),
         (ProblemKind::NotReady, admission.as_ref()),
         // A rebuild ends the old database on purpose.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use trine_engine_core::EngineError;
 
+use crate::dialect::Dialect;
 use crate::session::{MysqlSession, NO_SUCH_THREAD, column};
 use crate::state::Mysql;
 
@@ -77,10 +78,18 @@ impl Mysql {
         if !unconditionally && !self.applier_waits_for_lock(session).await? {
             return Ok(());
         }
+        // In a stored function, MySQL shows its applier under the name of the function's definer.
+        let no_applier = match self.config.dialect {
+            Dialect::MariaDb => "command not like 'Slave%'",
+            Dialect::MySql => {
+                "id not in (select processlist_id from performance_schema.threads \
+                 where name like 'thread/sql/replica%' and processlist_id is not null)"
+            }
+        };
         // MariaDB does not say which session holds the lock, so all of them are ended.
         let clients = format!(
             "select id, user, time from {processes} where user not in ('system user', 'event_scheduler') \
-             and command not in ('Daemon', 'Killed') order by time desc"
+             and command not in ('Daemon', 'Killed') and {no_applier} order by time desc"
         );
         let rows = session.rows(ACTION, &clients).await?;
         let clients: Vec<(u32, String, i64)> = rows

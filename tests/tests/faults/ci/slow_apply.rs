@@ -30,14 +30,17 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         let (status, lost) = (cluster.wait_healthy()?, cluster.primary()?);
         let standbys = status.standbys();
         let session = NodeSession::of(cluster, &lost)?;
+        let own = session.value("select @@server_id")?;
         let odd = NodeSession::of(cluster, &standbys[0])?.value("select @@server_id")?;
         for statement in [
             "create table app.odd (i int primary key)",
             "create table app.slow (i int)",
             "insert into app.slow values (1), (2)",
             // On a standby, the second row takes until the test changes a setting.
-            "create function app.held(i int) returns int begin while i = 2 and @@global.read_only and \
-             @@global.max_connect_errors <> 77 do do sleep(0.1); end while; return i + 2; end",
+            &format!(
+                "create function app.held(i int) returns int begin while i = 2 and @@global.server_id <> \
+                 {own} and @@global.max_connect_errors <> 77 do do sleep(0.1); end while; return i + 2; end"
+            ),
             "set session binlog_format = statement",
             &format!("insert into app.odd values (@@global.server_id = {odd})"),
         ] {
