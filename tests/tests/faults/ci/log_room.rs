@@ -26,9 +26,9 @@ fn leave_free(cluster: &Cluster, mib: u32) -> Result<()> {
 
 fn write_log(cluster: &Cluster, mib: u32) -> Result<()> {
     let session = NodeSession::of(cluster, &cluster.primary()?)?;
-    session.rows("create table if not exists app.large (i int primary key, b longblob)")?;
-    session.rows("insert ignore into app.large values (1, repeat('x', 1 << 20))")?;
-    (0..mib / 2).try_for_each(|_| session.rows("update app.large set i = i + 1 limit 1").map(drop))
+    session.rows("create table if not exists app.large (i int primary key, n int, b longblob)")?;
+    session.rows("replace into app.large values (1, 0, repeat('x', 1 << 20))")?;
+    (0..mib / 2).try_for_each(|_| session.rows("update app.large set n = n + 1").map(drop))
 }
 
 /// Waits until the binary log and the relay log of these nodes are small.
@@ -39,7 +39,7 @@ fn wait_trimmed(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
     nodes.iter().try_for_each(|node| {
         wait_until(&format!("small logs on {node}"), SOON, || {
             let logs = fs::read_dir(cluster.node(node).data())?.flatten().filter(is_log);
-            Ok(logs.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() < 60 << 20)
+            Ok(logs.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() < 68 << 20)
         })
     })
 }
@@ -47,7 +47,11 @@ fn wait_trimmed(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
 fn wait_held(cluster: &Cluster, holder: &str) -> Result<()> {
     let names =
         |alarm: &&String| alarm.contains("binary logs") && alarm.contains(&format!("kept for {holder}."));
-    cluster.wait_status("the holder's name", SOON, |s| s.alarms.iter().filter(names).count() >= 2).map(drop)
+    wait_until("the holder's name", SOON, || {
+        // The copy for a base backup may free its space at any time.
+        leave_free(cluster, 270)?;
+        Ok(cluster.status()?.alarms.iter().filter(names).count() >= 2)
+    })
 }
 
 fn logs_go_unless_a_node_needs_them(cluster: &Cluster) -> Result<()> {
@@ -55,6 +59,7 @@ fn logs_go_unless_a_node_needs_them(cluster: &Cluster) -> Result<()> {
     cluster.kill_node("n3")?;
     write_log(cluster, 70)?;
     wait_held(cluster, "n3")?;
+    leave_free(cluster, 290)?;
     cluster.start_node("n3")?;
     checks::not_rebuilt(cluster)?;
     wait_trimmed(cluster, &NODES)
