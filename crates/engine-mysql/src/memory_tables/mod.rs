@@ -173,8 +173,8 @@ impl Mysql {
         let memory = self.running().memory.clone();
         seen.notices.extend(memory.loss);
         let missing = memory.missing.unwrap_or_default();
-        seen.lacks_rows = !missing.is_empty();
-        if seen.lacks_rows && seen.role == Some(Role::Standby) {
+        seen.lacks_rows = self.may_lack_rows();
+        if !missing.is_empty() && seen.role == Some(Role::Standby) {
             let text = format!("waits for the rows of MEMORY tables: {}", listed(&missing));
             if memory.has_old_primary {
                 // An alarm would hold up the upgrade that ends this state.

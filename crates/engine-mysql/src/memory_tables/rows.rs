@@ -60,8 +60,8 @@ pub(super) async fn statements(
 /// Returns the expression that writes a column of this type as a literal.
 fn as_literal(name: &str, kind: &str) -> String {
     match kind {
-        // The text of a `float` has only six digits.
-        "float" | "double" => format!("concat('''', cast({name} as double), '''')"),
+        // The text of a `float` has only six digits. MySQL also shortens that of a `double`, except in JSON.
+        "float" | "double" => format!("concat(json_extract(json_array(cast({name} as double)), '$[0]'))"),
         "bit" | "enum" | "set" | "year" => format!("concat(cast({name} as unsigned))"),
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => format!("concat({name})"),
         "date" | "time" | "datetime" | "timestamp" | "uuid" | "inet4" | "inet6" => {

@@ -41,8 +41,14 @@ impl Mysql {
             "change master 'saved' to master_host = 'none', master_use_gtid = no, relay_log_file = '{LOG}', \
              relay_log_pos = 4"
         );
-        // The applier skips what its own server has written.
-        for statement in ["set global server_id = 4294967294", &change, "start slave 'saved' sql_thread"] {
+        for statement in [
+            // The applier skips what its own server has written.
+            "set global server_id = 4294967294",
+            &change,
+            // The parallel applier crashes on a log that names no file of a primary.
+            "set global saved.slave_parallel_mode = 'none'",
+            "start slave 'saved' sql_thread",
+        ] {
             session.run(ACTION, statement).await?;
         }
         let mut result = Ok(());
