@@ -220,7 +220,8 @@ impl Cluster {
     /// # Errors
     /// `trine init` fails. The error contains its output.
     pub fn init(&self, options: &Options) -> Result<()> {
-        let mut c = self.command();
+        let mut c =
+            self.client_namespace().command(options.version.as_ref().unwrap_or(&self.trine).as_os_str());
         c.args(["init", "--cluster", "test", "--out"]).arg(&self.dir).args(options.engine());
         let priorities = options.priorities.unwrap_or([100; 3]);
         for ((n, zone), priority) in self.nodes.iter().zip(["a", "b", "c"]).zip(priorities) {

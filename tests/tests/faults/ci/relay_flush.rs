@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
-use trine_tests::cluster::TestDatabase;
+use trine_tests::cluster::{TestDatabase, trine_binary};
 use trine_tests::disks::DiskKind;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::namespace::run;
@@ -27,8 +28,16 @@ on_both!(
     soak: a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows
 );
 
-fn with_disks(options: Options) -> Options {
-    Options { disks: STANDBYS.map(|node| (node, DiskKind::Volatile)).into(), ..options }
+fn with_disks() -> Options {
+    Options { disks: STANDBYS.map(|node| (node, DiskKind::Volatile)).into(), ..Options::network() }
+}
+
+fn restart_with(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
+    cluster.kill_node(node)?;
+    cluster.install(node, Some(program));
+    cluster.start_node(node)?;
+    wait_until("its database", SOON, || NodeSession::of(cluster, node).map(|_| true))?;
+    cluster.wait_healthy().map(drop)
 }
 
 fn relay_files(cluster: &Cluster, node: &str) -> Result<BTreeSet<PathBuf>> {
@@ -77,7 +86,7 @@ fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
 }
 
 fn a_power_cut_loses_nothing(database: TestDatabase) {
-    scenario_on(database, "flush", with_disks(Options::local()), |s| {
+    scenario_on(database, "flush", with_disks(), |s| {
         ensure!(NodeSession::of(&s.cluster, "n2")?.value("select @@sync_relay_log")? == "0");
         ensure!(rows_lost_in_a_power_cut(&s.cluster)? == 0);
         Ok(())
@@ -85,18 +94,16 @@ fn a_power_cut_loses_nothing(database: TestDatabase) {
 }
 
 fn a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows(database: TestDatabase) {
-    scenario_on(database, "no-flush", with_disks(Options::local()), |s| {
+    scenario_on(database, "no-flush", with_disks(), |s| {
         let cluster = &s.cluster;
         let (fault, library) = (cluster.dir().join("fault"), cluster.dir().join("fault.so"));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/ci/relay_flush.c");
         let define = format!("-DFAULT=\"{}\"", fault.display());
         run(Command::new("cc").args(["-shared", "-fPIC", &define, source, "-o"]).arg(&library))?;
-        for node in STANDBYS {
-            cluster.kill_node(node)?;
-            let start = ["local", "start-node", node, "--dir"];
-            run(cluster.command().env("LD_PRELOAD", &library).args(start).arg(cluster.dir()))?;
-            cluster.wait_healthy()?;
-        }
+        let (mutant, trine) = (cluster.dir().join("mutant"), trine_binary()?);
+        fs::write(&mutant, format!("#!/bin/sh\nLD_PRELOAD={library:?} exec {trine:?} \"$@\"\n"))?;
+        fs::set_permissions(&mutant, fs::Permissions::from_mode(0o755))?;
+        STANDBYS.iter().try_for_each(|node| restart_with(cluster, node, &mutant))?;
         let databases = [cluster.database("n2")?, cluster.database("n3")?];
         fs::write(&fault, "5")?;
         let written = checks::select(cluster, &cluster.writers()?, "create table t (i int)", SOON / 20);
@@ -115,12 +122,10 @@ fn a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows(database: Te
 /// The primary and one standby are the release's, and the other standby is new.
 #[test]
 fn a_mixed_cluster_loses_nothing() -> Result<()> {
-    scenario_on(TestDatabase::Mariadb, "flush-mixed", with_disks(created_by(PREVIOUS)?), |s| {
+    let options = Options { version: created_by(PREVIOUS)?.version, ..with_disks() };
+    scenario_on(TestDatabase::Mariadb, "flush-mixed", options, |s| {
         let cluster = &s.cluster;
-        cluster.kill_node("n2")?;
-        let mut new = cluster.client_namespace().command(trine_tests::cluster::trine_binary()?.as_os_str());
-        run(new.args(["local", "start-node", "n2", "--dir"]).arg(cluster.dir()))?;
-        cluster.wait_healthy()?;
+        restart_with(cluster, "n2", &trine_binary()?)?;
         // Only the release's standbys can pass the barrier of this epoch.
         cluster.trine_ok(&["switchover", "--to", "n2"])?;
         cluster.wait_healthy()?;
