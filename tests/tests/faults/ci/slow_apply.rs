@@ -24,6 +24,11 @@ fn is_called_waiting(cluster: &Cluster, node: &str, words: &str) -> Result<()> {
     Ok(())
 }
 
+fn release_applier(cluster: &Cluster, node: &str) -> Result<()> {
+    let release = || NodeSession::of(cluster, node)?.rows("set global max_connect_errors = 77");
+    wait_until("the applier to be released", SOON, || Ok(release().is_ok()))
+}
+
 fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDatabase) {
     scenario_on(database, "slow-apply", Options::local(), |s| {
         let cluster = &s.cluster;
@@ -56,15 +61,13 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         }
         cluster.kill_node(&lost)?;
         is_called_waiting(cluster, &standbys[1], "(table app.slow, rows changed so far: ")?;
-        for standby in &standbys {
-            let release = || NodeSession::of(cluster, standby)?.rows("set global max_connect_errors = 77");
-            wait_until("the applier to be released", SOON, || Ok(release().is_ok()))?;
-        }
+        standbys.iter().try_for_each(|standby| release_applier(cluster, standby))?;
         let primary = cluster.wait_new_primary(status.epoch)?.primary;
         ensure!(primary.as_ref() == standbys.get(1), "{primary:?} is elected");
 
         NodeSession::of(cluster, &standbys[1])?.rows("drop table app.odd")?;
         cluster.start_node(&lost)?;
+        release_applier(cluster, &lost)?;
         cluster.wait_status("the end of the alarm", SOON, |s| s.is_healthy() && s.alarms.is_empty()).map(drop)
     });
 }
