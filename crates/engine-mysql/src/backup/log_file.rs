@@ -88,7 +88,7 @@ impl LogFile {
         let before = match (header[4], list[4], format) {
             (kind::FORMAT, kind::MARIADB_GTID_LIST, LogFormat::MariaDb) => last_in_gtid_list(body),
             (kind::FORMAT, kind::MYSQL_PREVIOUS_GTIDS, LogFormat::MySql { purged }) => {
-                GtidSet::decode_with_tags(body).map(|set| set.union(purged).log_end().number)
+                GtidSet::decode(body).map(|set| set.union(purged).log_end().number)
             }
             _ => None,
         };

@@ -60,6 +60,9 @@ mod tests {
         assert_eq!(has, set(&format!("{A}:1-7")));
         assert_eq!(told, question(&set(&format!("{A}:1-7")).encode().unwrap()));
         assert_eq!(restrict_request(&asked, &set(&format!("{A}:1-20"))).unwrap().0, asked);
+        let tagged = |last: u8| set(&format!("{A}:1-9:tag:1-{last}"));
+        let (told, _) = restrict_request(&question(&tagged(3).encode().unwrap()), &tagged(2)).unwrap();
+        assert_eq!(told, question(&tagged(2).encode().unwrap()));
         for cut in 0..asked.len() {
             assert_eq!(restrict_request(&asked[..cut], &GtidSet::default()), None, "cut at {cut}");
         }

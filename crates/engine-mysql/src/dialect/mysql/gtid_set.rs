@@ -107,13 +107,19 @@ impl GtidSet {
 
     /// Returns the set in the form of the database's protocol: the number of sources; for each source its
     /// UUID and the number of its ranges; for each range its first number, and the number after its last.
-    /// `None`: the set has GTIDs with tags, which have another form.
+    /// If a GTID has a tag, the number of sources stands between two bytes 1, and each UUID is followed by
+    /// the doubled length of its tag, and the tag. `None`: a number or a tag is too large.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        let mut bytes = (self.0.len() as u64).to_le_bytes().to_vec();
+        let has_tags = self.0.keys().any(|name| name.contains(':'));
+        let count @ [a, b, c, d, e, f, ..] = (self.0.len() as u64).to_le_bytes();
+        let mut bytes = Vec::from(if has_tags { [1, a, b, c, d, e, f, 1] } else { count });
         for (name, ranges) in &self.0 {
-            let digits: Vec<u8> = name.bytes().filter(|b| *b != b'-').collect();
-            let hex = std::str::from_utf8(&digits).ok().filter(|d| d.len() == 32)?;
-            bytes.extend(u128::from_str_radix(hex, 16).ok()?.to_be_bytes());
+            let (uuid, tag) = name.split_once(':').unwrap_or((name, ""));
+            bytes.extend(u128::from_str_radix(&uuid.replace('-', ""), 16).ok()?.to_be_bytes());
+            if has_tags {
+                bytes.push(u8::try_from(tag.len() * 2).ok()?);
+                bytes.extend(tag.bytes());
+            }
             bytes.extend((ranges.len() as u64).to_le_bytes());
             for (first, last) in ranges {
                 bytes.extend(first.to_le_bytes());
@@ -126,24 +132,14 @@ impl GtidSet {
     /// Reads what [`encode`](Self::encode) writes. `None`: the bytes are cut off, too long, or of another
     /// form.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let (count, has_tags) = match *bytes.split_off(..8)?.first_chunk()? {
+            [1, a, b, c, d, e, f, 1] => ([a, b, c, d, e, f, 0, 0], true),
+            count => (count, false),
+        };
         let mut set = Self::default();
-        for _ in 0..u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?) {
-            let name = format_uuid(*bytes.split_off(..16)?.first_chunk()?);
-            set.decode_ranges(&name, &mut bytes)?;
-        }
-        bytes.is_empty().then_some(set)
-    }
-
-    /// Reads the set at the beginning of a log file. If a GTID has a tag, the first and the last byte of the
-    /// number of sources are 1, and each source has a tag after its UUID. `None`: the bytes are of another
-    /// form.
-    pub(crate) fn decode_with_tags(mut bytes: &[u8]) -> Option<Self> {
-        let [1, a, b, c, d, e, f, 1] = *bytes.first_chunk()? else { return Self::decode(bytes) };
-        bytes = bytes.get(8..)?;
-        let mut set = Self::default();
-        for _ in 0..u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) {
+        for _ in 0..u64::from_le_bytes(count) {
             let uuid = format_uuid(*bytes.split_off(..16)?.first_chunk()?);
-            let length = usize::from(*bytes.split_off_first()? >> 1);
+            let length = if has_tags { usize::from(*bytes.split_off_first()? >> 1) } else { 0 };
             let tag = std::str::from_utf8(bytes.split_off(..length)?).ok()?;
             let name = if tag.is_empty() { uuid } else { format!("{uuid}:{tag}") };
             set.decode_ranges(&name, &mut bytes)?;
@@ -224,8 +220,9 @@ mod tests {
         };
         let bytes = [&[1, 2, 0, 0, 0, 0, 0, 1][..], &source(b"\0", 12), &source(b"\x06tag", 2)].concat();
         let set = GtidSet::parse("aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-11:tag:1").unwrap();
-        assert_eq!(GtidSet::decode_with_tags(&bytes), Some(set));
-        assert_eq!(GtidSet::decode_with_tags(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(set.encode().as_ref(), Some(&bytes));
+        assert_eq!(GtidSet::decode(&bytes), Some(set));
+        assert_eq!(GtidSet::decode(&bytes[..bytes.len() - 1]), None);
     }
 
     const A: &str = "aaaaaaaa-0000-0000-0000-000000000001";
@@ -282,7 +279,6 @@ mod tests {
         for cut in 0..bytes.len() {
             assert_eq!(GtidSet::decode(&bytes[..cut]), None, "cut at {cut}");
         }
-        assert_eq!(set(&format!("{A}:tag:1")).encode(), None);
     }
 
     /// Along a log, the position grows with each transaction and with each epoch.
