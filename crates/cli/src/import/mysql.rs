@@ -26,17 +26,18 @@ const RIGHTS: &str = "select, insert, update, delete, create, drop, reload, proc
     routine, alter routine, create user, event, trigger, create tablespace";
 
 /// The databases of a dump that are left out, each with the reason. Every cluster has its own.
-const OWN_DATABASES: [(&str, &str); 2] = [
+const OWN_DATABASES: [(&str, &str); 3] = [
     (
         "MYSQL",
         "the database mysql was left out: this cluster has its own accounts. Create the missing accounts by \
          hand",
     ),
+    ("SYS", "the database sys was left out: it is a part of the server"),
     ("TRINE", "the database trine was left out: it describes the cluster that wrote the dump"),
 ];
 
-/// The server's error code for a missing right.
-const ACCESS_DENIED: u16 = 1227;
+/// The server's error codes for a missing right and for an unknown variable.
+const SETTING_REFUSED: [u16; 2] = [1227, 1193];
 /// The maximum length of a statement in messages, in characters.
 const MAX_EXCERPT: usize = 60;
 /// How many bytes of a statement are searched for the words that show its purpose.
@@ -126,6 +127,8 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSum
                 let why = OWN_DATABASES.iter().find(|(own, _)| *own == name).map(|(_, why)| *why);
                 if words.first().is_some_and(|first| first == "USE") {
                     in_own = why.is_some();
+                    // A dump with views visits each database twice.
+                    let why = why.filter(|why| !done.left_out.iter().any(|said| said.ends_with(why)));
                     done.left_out.extend(why.map(|why| format!("line {line}: {why}")));
                 }
                 why.is_some()
@@ -135,14 +138,17 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSum
         if is_left_out {
             continue;
         }
+        let note =
+            || format!("line {line}: left out, because the cluster manages its servers: {}", excerpt(text));
+        // These are not even tried: each version has other words for them, and the account may reset the log.
+        if is_replication_command(&words) {
+            done.left_out.push(note());
+            continue;
+        }
         match session.query_drop(text.as_slice()).await {
             Ok(()) => done.statements += 1,
-            Err(Error::Server(e)) if e.code == ACCESS_DENIED && is_replication_statement(&words) => {
-                done.left_out.push(format!(
-                    "line {line}: left out, because it is for the binary log of the server that wrote the \
-                     dump: {}",
-                    excerpt(text)
-                ));
+            Err(Error::Server(e)) if SETTING_REFUSED.contains(&e.code) && is_server_setting(&words) => {
+                done.left_out.push(note());
             }
             Err(e) => {
                 let before = if done.statements == 0 {
@@ -164,7 +170,8 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSum
 /// The words at the beginning of a statement, in capitals. Punctuation and comment marks are removed.
 fn words(text: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(text.get(..text.len().min(MAX_SCANNED_BYTES)).unwrap_or_default())
-        .to_ascii_uppercase();
+        .to_ascii_uppercase()
+        .replace("/*M!", " ");
     let code = text.lines().filter(|line| !line.trim_start().starts_with("--")).collect::<Vec<_>>().join(" ");
     // The names of databases may have all of these.
     let is_word = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '$');
@@ -187,18 +194,17 @@ fn named_database(words: &[String]) -> Option<&str> {
     rest.iter().map(String::as_str).find(|word| !["IF", "NOT", "EXISTS"].contains(word))
 }
 
-/// Whether the statement changes replication: the binary log, the GTID state, or the server to follow. These
-/// belong to the cluster.
-fn is_replication_statement(words: &[String]) -> bool {
-    const SETTINGS: [&str; 5] = ["SQL_LOG_BIN", "GTID_PURGED", "GTID_SLAVE_POS", "GTID_NEXT", "GTID_SEQ_NO"];
-    let word = |at: usize| words.get(at).map_or("", String::as_str);
-    match word(0) {
-        "SET" => words.iter().any(|w| SETTINGS.contains(&w.as_str())),
-        "CHANGE" | "START" | "STOP" | "RESET" => {
-            ["MASTER", "REPLICATION", "SLAVE", "REPLICA", "ALL"].contains(&word(1))
-        }
-        _ => false,
-    }
+/// Whether the statement resets the binary log, or says whether and whom the server follows.
+fn is_replication_command(words: &[String]) -> bool {
+    let [verb, object, ..] = words else { return false };
+    ["CHANGE", "START", "STOP", "RESET"].contains(&verb.as_str())
+        && ["MASTER", "BINARY", "REPLICATION", "SLAVE", "REPLICA", "ALL"].contains(&object.as_str())
+}
+
+/// Whether the statement sets a variable of the whole server, or of its logs.
+fn is_server_setting(words: &[String]) -> bool {
+    const SETTINGS: [&str; 5] = ["GLOBAL", "SQL_LOG_BIN", "SQL_LOG_OFF", "GTID_NEXT", "GTID_SEQ_NO"];
+    words.first().is_some_and(|first| first == "SET") && words.iter().any(|w| SETTINGS.contains(&w.as_str()))
 }
 
 fn excerpt(text: &[u8]) -> String {
@@ -233,12 +239,17 @@ mod tests {
 
     #[test]
     fn what_is_for_the_log_of_another_server() {
-        let is = |text: &str| is_replication_statement(&words(text.as_bytes()));
+        let is = |text: &str| {
+            let words = words(text.as_bytes());
+            is_replication_command(&words) || is_server_setting(&words)
+        };
         assert!(is("SET @@SESSION.SQL_LOG_BIN= 0"));
         assert!(is("-- GTID state\n\nSET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'uuid:1-5'"));
         assert!(is("/*!50000 set session sql_log_bin = 0 */"));
         assert!(is("CHANGE MASTER TO MASTER_LOG_FILE='a'") && is("stop all slaves"));
-        assert!(!is("SET GLOBAL max_connections = 5") && !is("insert into t values ('SQL_LOG_BIN')"));
+        assert!(
+            is("/*M!100101 SET GLOBAL log_output = @a */") && !is("insert into t values ('SQL_LOG_BIN')")
+        );
         assert!(!is("start transaction"));
         assert_eq!(words(b"USE `mysql`"), ["USE", "MYSQL"]);
     }

@@ -50,6 +50,10 @@ impl<R: BufRead> StatementReader<R> {
                 if self.from.read_until(b'\n', &mut self.rest)? == 0 {
                     return Ok(begun.map(|line| Statement { line, text }));
                 }
+                // This first line of MariaDB's dumps is a command for its client, and has no delimiter.
+                if begun.is_none() && at == ParserState::Code && is_sandbox_line(&self.rest) {
+                    self.rest.clear();
+                }
                 if at == ParserState::Code
                     && begun.is_none()
                     && let Some(delimiter) = delimiter(&self.rest)
@@ -118,6 +122,11 @@ impl<R: BufRead> StatementReader<R> {
 /// Whether a comment with `--` begins here. Without white space after it, `--` is two minus signs.
 fn is_line_comment(rest: &[u8]) -> bool {
     rest.strip_prefix(b"--").is_some_and(|after| after.first().is_none_or(u8::is_ascii_whitespace))
+}
+
+fn is_sandbox_line(line: &[u8]) -> bool {
+    let command = line.strip_prefix(b"/*M!").or_else(|| line.strip_prefix(b"/*!"));
+    command.is_some_and(|command| command.trim_ascii_end() == br"999999\- enable the sandbox mode */")
 }
 
 /// Reads the client command `delimiter`, which sets the text that ends the following statements.

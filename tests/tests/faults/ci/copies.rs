@@ -100,7 +100,7 @@ fn opens_a_shell(s: &Scenario) -> Result<()> {
     Ok(())
 }
 
-/// Dumps the database `shop` with the default settings of the dump program, routines and events included.
+/// Dumps the whole server, as for a new replica.
 fn dump(s: &Scenario, database: TestDatabase, primary: &str) -> Result<Vec<u8>> {
     let dir = &s.cluster.node(primary).dir;
     let mut c = match database {
@@ -116,8 +116,10 @@ fn dump(s: &Scenario, database: TestDatabase, primary: &str) -> Result<Vec<u8>> 
         &password,
         "--routines",
         "--events",
-        "--databases",
-        "shop",
+        "--all-databases",
+        "--add-drop-database",
+        "--flush-privileges",
+        "--master-data",
     ]);
     let said = said.output()?;
     ensure!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
