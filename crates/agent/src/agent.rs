@@ -218,6 +218,7 @@ pub async fn start(
         writer: OnceLock::new(),
         reader: OnceLock::new(),
         instance: OnceLock::new(),
+        long_write_end: 0.into(),
         lease: watch::channel(None).0,
         pulse: watch::channel(clock.now()).0,
         inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,

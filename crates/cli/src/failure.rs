@@ -150,7 +150,7 @@ impl From<ClientError> for Failure {
                  trine failover --accept-data-loss",
             ),
             ClientError::Refused(r) if r.code == ErrorCode::NotYet => {
-                Some("the node goes on with this: run the command again; --timeout waits longer")
+                Some("this takes more time: run the command again; --timeout waits longer")
             }
             ClientError::Unknown { .. } => MAYBE_ACCEPTED_HINT,
             ClientError::Refused(r) if r.code == ErrorCode::Unknown => MAYBE_ACCEPTED_HINT,

@@ -177,7 +177,7 @@ async fn change_primary(
     request: &Request,
     to: Option<&NodeName>,
 ) -> CliResult {
-    let accepted = client.request(request).await?;
+    let accepted = wait::until_accepted(client, request, None, Duration::from_secs(options.timeout)).await?;
     let is_done: DonePredicate<'_> = &|s: &Status| {
         s.epoch > before.epoch
             && s.writable

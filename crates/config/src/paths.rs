@@ -23,6 +23,14 @@ impl Config {
         self.dir.join("tls/node.key")
     }
 
+    /// The RSA key that the user has given to MySQL, for logins without TLS. The endpoints use it, too.
+    #[must_use]
+    pub fn rsa_key_file(&self) -> Option<PathBuf> {
+        let is_key = |name: &str| name.replace('-', "_") == "caching_sha2_password_private_key_path";
+        let (_, file) = self.engine.parameters.iter().find(|(name, _)| is_key(name))?;
+        Some(PathBuf::from(file)).filter(|file| file.is_absolute())
+    }
+
     /// The certificate that the database uses for replication, in PEM. See [`Self::database_identity`].
     #[must_use]
     pub fn database_cert(&self) -> PathBuf {

@@ -3,10 +3,11 @@
 
 use std::fmt;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, KillOutcome, KillRequest};
 
 use crate::{Conn, Target};
 
@@ -29,6 +30,27 @@ pub trait Dialer: Send + Sync + 'static {
     fn weight(&self, target: &Target) -> f64 {
         let _ = target;
         1.0
+    }
+
+    /// The index of this node among the members. With an index, a reader endpoint of MariaDB or MySQL gives
+    /// its sessions numbers that no other node gives out, and passes each `KILL` to [`kill`](Self::kill).
+    fn node_index(&self) -> Option<usize> {
+        None
+    }
+
+    /// Ends a session that the reader endpoint of the member with the index `node` has numbered. See
+    /// [`Endpoint::find_session`](crate::Endpoint::find_session).
+    ///
+    /// # Errors
+    /// This member, or the session's database, does not answer in time.
+    async fn kill(&self, node: usize, request: KillRequest) -> io::Result<KillOutcome> {
+        let _ = (node, request);
+        Ok(KillOutcome::Unknown)
+    }
+
+    /// The file of the RSA key for MySQL's logins without TLS. `None`: the process makes a key.
+    fn rsa_key_file(&self) -> Option<PathBuf> {
+        None
     }
 }
 

@@ -19,8 +19,9 @@ use crate::keyed_counter::KeyedCounter;
 use crate::login_queue::LoginQueues;
 use crate::session;
 use crate::session_monitor::StopSignal;
+use crate::session_numbers::SessionNumbers;
 use crate::shared::{EndpointContext, StartingConnection};
-use crate::{Dialer, EndpointKind, EndpointLimits, Route, WireProtocol};
+use crate::{Dialer, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
 
 /// An endpoint of one node. Clones refer to the same endpoint.
 #[derive(Clone)]
@@ -69,6 +70,7 @@ impl Endpoint {
             clients: KeyedCounter::default(),
             proxy_error_log: RateLimitedLog::new(Duration::from_secs(10)),
             next_target: AtomicUsize::new(0),
+            numbers: SessionNumbers::new(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -85,6 +87,12 @@ impl Endpoint {
     #[must_use]
     pub fn clients(&self) -> BTreeMap<IpAddr, usize> {
         self.shared.clients.counts().iter().map(|(address, count)| (*address, *count)).collect()
+    }
+
+    /// The database of the session that this endpoint has given `number`, and the database's number for it.
+    #[must_use]
+    pub fn find_session(&self, number: u32) -> Option<(Target, u32)> {
+        self.shared.numbers.find(number)
     }
 
     /// The counters of this endpoint.

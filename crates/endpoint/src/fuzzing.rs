@@ -38,8 +38,7 @@ pub fn mysql_startup(bytes: &[u8]) {
             .flat_map(|(_, piece)| piece.to_vec())
             .collect()
     };
-    let Ok(mut greeting) = run_ready(mysql::read_greeting(&mut Conn::from(stream_of(&sent_by(false)))))
-    else {
+    let Ok(mut greeting) = run_ready(mysql::read_packet(&mut Conn::from(stream_of(&sent_by(false))))) else {
         return;
     };
     let _ = mysql::is_not_ready(&greeting);
@@ -48,7 +47,7 @@ pub fn mysql_startup(bytes: &[u8]) {
     }
     let client = sent_by(true);
     if let Ok(GreetingReply::Response(mut received)) =
-        run_ready(mysql::send_greeting(&mut Conn::from(stream_of(&client)), &greeting))
+        run_ready(mysql::send_greeting(&mut Conn::from(stream_of(&client)), &greeting, None))
     {
         assert!(client.starts_with(&received), "a client's bytes are passed on as they came");
         Tracker::greeted(&greeting, false).on_client_bytes(&mut received);

@@ -38,6 +38,7 @@ mod session;
 mod session_end;
 mod session_log;
 mod session_monitor;
+mod session_numbers;
 mod session_refusal;
 mod shared;
 mod termination;

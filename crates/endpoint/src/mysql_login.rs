@@ -1,7 +1,6 @@
 //! The start of a MySQL session for which the endpoint provides TLS. The server sends the first bytes, so the
 //! client already has a database, and can lose it before the login is complete.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use tracing::debug;
 use crate::Conn;
 use crate::mysql::{self, GreetingReply, MySqlStartupError};
 use crate::session_end::SessionEnd;
-use crate::session_monitor::{Decision, SessionMonitor};
+use crate::session_monitor::{Decision, SessionMonitor, unless_ended};
 use crate::shared::EndpointContext;
 use crate::tracker::{SessionState, Tracker};
 
@@ -43,6 +42,8 @@ pub(crate) struct MySqlLogin<'a, W> {
     pub(crate) from: SocketAddr,
     pub(crate) session_monitor: &'a mut W,
     pub(crate) tls: &'a Arc<rustls::ServerConfig>,
+    /// The endpoint's own number for the session.
+    pub(crate) number: Option<u32>,
 }
 
 impl<W: SessionMonitor> MySqlLogin<'_, W> {
@@ -50,11 +51,12 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
     pub(crate) async fn begin(mut self, mut client: Conn, server: &mut Conn) -> LoginOutcome {
         // The greeting may take long, because a database may first look up the client's host name.
         let limit = self.shared.limits.startup_timeout;
-        let greeting = match self.unless_ended(timeout(limit, mysql::read_greeting(server))).await {
-            Ok(Ok(Ok(greeting))) => greeting,
-            Ok(Ok(Err(_)) | Err(_)) => return LoginOutcome::NotStarted(client, SessionEnd::Server),
-            Err(ended) => return LoginOutcome::NotStarted(client, ended),
-        };
+        let greeting =
+            match unless_ended(self.session_monitor, timeout(limit, mysql::read_packet(server))).await {
+                Ok(Ok(Ok(greeting))) => greeting,
+                Ok(Ok(Err(_)) | Err(_)) => return LoginOutcome::NotStarted(client, SessionEnd::Server),
+                Err(ended) => return LoginOutcome::NotStarted(client, ended),
+            };
         if mysql::is_not_ready(&greeting) {
             return LoginOutcome::NotStarted(client, SessionEnd::NotReady);
         }
@@ -68,7 +70,7 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
                 client.write_all(&offer).await?;
                 client.flush().await
             };
-            return match self.unless_ended(sent).await {
+            return match unless_ended(self.session_monitor, sent).await {
                 Ok(Ok(())) => LoginOutcome::Ended(client, SessionEnd::Server, None),
                 _ => LoginOutcome::Closed,
             };
@@ -80,7 +82,11 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             tracker: Some(tracker(encrypted)),
             is_greeted: true,
         };
-        let first = self.unless_ended(timeout(limit, mysql::send_greeting(&mut client, &offer))).await;
+        let first = unless_ended(
+            self.session_monitor,
+            timeout(limit, mysql::send_greeting(&mut client, &offer, self.number)),
+        )
+        .await;
         let first = match first {
             Ok(first) => first.unwrap_or_else(|_| Err(timed_out())),
             Err(ended) => return LoginOutcome::Ended(client, ended, Some(tracker(false).state())),
@@ -92,7 +98,7 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             Ok(GreetingReply::Response(received)) => session(client, received, false),
             Ok(GreetingReply::Tls) => {
                 let mut encrypted = pin!(timeout(limit, mysql::start_tls(client, self.tls)));
-                let begun = self.unless_ended(encrypted.as_mut()).await;
+                let begun = unless_ended(self.session_monitor, encrypted.as_mut()).await;
                 let ended = match begun {
                     Ok(Ok(Ok((client, received)))) => return session(client, received, true),
                     Ok(Ok(Err(e))) => return self.refuse(&e),
@@ -142,22 +148,6 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             return Some(ended);
         }
         (!self.session_monitor.permitted()).then_some(SessionEnd::PermitLost)
-    }
-
-    /// Runs `work`, unless the session has to end in the meantime.
-    async fn unless_ended<T>(&mut self, work: impl Future<Output = T>) -> Result<T, SessionEnd> {
-        let mut work = pin!(work);
-        loop {
-            tokio::select! {
-                biased;
-                () = self.session_monitor.changed() => {
-                    if let Decision::End(ended) = self.session_monitor.check() {
-                        return Err(ended);
-                    }
-                }
-                done = &mut work => return Ok(done),
-            }
-        }
     }
 }
 

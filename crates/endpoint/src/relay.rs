@@ -14,16 +14,17 @@ use trine_platform::PendingConnection;
 
 use self::pending_login::PendingLogin;
 use self::upstream::Untracked;
-use crate::Conn;
 use crate::counters::{BusySession, Counters};
 use crate::flow::{Flow, SendError};
 use crate::idle_detector::IdleDetector;
 use crate::login_queue::LoginTurn;
 use crate::session_end::SessionEnd;
 use crate::session_log::SessionLog;
-use crate::session_monitor::{Decision, SessionMonitor};
+use crate::session_monitor::{Decision, SessionMonitor, unless_ended};
+use crate::session_numbers::SessionNumber;
 use crate::session_refusal::SessionRefusal;
 use crate::tracker::{SessionState, Tracker};
+use crate::{Conn, Dialer};
 
 /// The maximum size of one read, in bytes. All sessions of a thread read into one shared buffer, and the
 /// bytes are written from there at once. So a session needs memory only for bytes that the other side has not
@@ -46,6 +47,8 @@ thread_local! {
 
 enum Event {
     Check,
+    /// The tracker replaces the first of the held packets.
+    Intercept,
     End(SessionEnd),
 }
 
@@ -79,7 +82,7 @@ pub(crate) struct Relay<'a> {
     idle_detector: IdleDetector,
     /// Why no further bytes of the client may be forwarded.
     refusal: Option<SessionRefusal>,
-    /// Bytes of the client that the tracker has not accepted yet. They fit into the buffer of one read.
+    /// Bytes of the client that the tracker has not accepted yet.
     held: Vec<u8>,
     /// What happens to the client's bytes if there is no tracker.
     untracked: Untracked,
@@ -89,6 +92,9 @@ pub(crate) struct Relay<'a> {
     client_hello: Vec<u8>,
     /// Set until the client has logged in.
     login: Option<PendingLogin>,
+    /// Set on the endpoint that has the client.
+    dialer: Option<&'a dyn Dialer>,
+    number: Option<SessionNumber<'a>>,
 }
 
 impl<'a> Relay<'a> {
@@ -130,6 +136,8 @@ impl<'a> Relay<'a> {
             offers_tls: false,
             client_hello: Vec::new(),
             login: None,
+            dialer: None,
+            number: None,
         }
     }
 
@@ -156,6 +164,14 @@ impl<'a> Relay<'a> {
         self.login = Some(PendingLogin::new(pending, turn, limit, log));
     }
 
+    /// Lets the tracker replace packets of the client. Forwarded sessions have been through this already.
+    pub(crate) fn face_client(&mut self, dialer: &'a dyn Dialer, number: Option<SessionNumber<'a>>) {
+        if let Some(Tracker::MySql(tracker)) = &mut self.tracker {
+            tracker.face_client(number.as_ref().map(|own| own.number));
+        }
+        (self.dialer, self.number) = (Some(dialer), number);
+    }
+
     fn has_logged_in(&self) -> bool {
         self.tracker.as_ref().map_or(!self.only_opening, |t| t.state().is_authenticated)
     }
@@ -168,6 +184,13 @@ impl<'a> Relay<'a> {
         loop {
             match event {
                 Event::End(ended) => return ended,
+                Event::Intercept => {
+                    // Boxed, because few sessions need the memory.
+                    event = unless_ended(session_monitor, Box::pin(self.intercept()))
+                        .await
+                        .unwrap_or_else(Event::End);
+                    continue;
+                }
                 Event::Check => match session_monitor.check() {
                     Decision::End(ended) => return ended,
                     Decision::Continue { drain } => {
@@ -239,7 +262,11 @@ impl<'a> Relay<'a> {
             && self.has_logged_in()
             && let Some(login) = self.login.take()
         {
-            login.log.started(self.tracker.as_ref().and_then(Tracker::backend_id));
+            let backend = self.tracker.as_ref().and_then(Tracker::backend_id);
+            login.log.started(backend);
+            if let Some(number) = &self.number {
+                number.set_backend(backend);
+            }
         }
         if let Some(login) = &mut self.login
             && login.poll(cx).is_ready()

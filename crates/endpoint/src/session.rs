@@ -213,6 +213,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         let DatabaseConnection { backend, route, target, busy, load, mut turn } = connection;
         let mut server = backend.conn;
         let log = SessionLog { endpoint: shared.kind, client: from, database: target.clone() };
+        let number = shared.number_session(&target);
         let mut session_monitor = RouteMonitor {
             kind: shared.kind,
             routes: routes.clone(),
@@ -227,7 +228,9 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         }
         let outcome = match &shared.tls {
             Some(tls) if shared.wire == WireProtocol::MySql => {
-                let mysql_login = MySqlLogin { shared, from, session_monitor: &mut session_monitor, tls };
+                let number = number.as_ref().map(|own| own.number);
+                let mysql_login =
+                    MySqlLogin { shared, from, session_monitor: &mut session_monitor, tls, number };
                 let turn_lost = poll_fn(|cx| turn.as_mut().map_or(Poll::Pending, |t| t.poll_evicted(cx)));
                 tokio::select! {
                     outcome = mysql_login.begin(client, &mut server) => outcome,
@@ -252,6 +255,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 if may_begin_tls {
                     relay.offer_tls();
                 }
+                relay.face_client(&*shared.dialer, number);
                 relay.require_login(login, turn, limit, log.clone());
                 let ended = relay.run(&mut session_monitor).await;
                 if ended == SessionEnd::BeginsTls {

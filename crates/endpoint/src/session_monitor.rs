@@ -1,6 +1,7 @@
 //! Decides whether a session can continue.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -27,6 +28,25 @@ pub(crate) trait SessionMonitor {
 
     /// Reads the latest change, and decides whether the session continues.
     fn check(&mut self) -> Decision;
+}
+
+/// Runs `work`, unless the session has to end in the meantime.
+pub(crate) async fn unless_ended<T>(
+    monitor: &mut impl SessionMonitor,
+    work: impl Future<Output = T>,
+) -> Result<T, SessionEnd> {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            () = monitor.changed() => {
+                if let Decision::End(ended) = monitor.check() {
+                    return Err(ended);
+                }
+            }
+            done = &mut work => return Ok(done),
+        }
+    }
 }
 
 /// What a change means for a session.

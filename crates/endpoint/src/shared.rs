@@ -11,6 +11,7 @@ use crate::counters::{BusySessions, CountGuard, Counters};
 use crate::keyed_counter::KeyedCounter;
 use crate::login_queue::LoginQueues;
 use crate::session_monitor::StopSignal;
+use crate::session_numbers::{SessionNumber, SessionNumbers};
 use crate::weighted_choice::{Candidate, choose};
 use crate::{Dialer, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
 
@@ -39,6 +40,7 @@ pub(crate) struct EndpointContext {
     /// Limits the log lines about connections without a valid PROXY header.
     pub(crate) proxy_error_log: RateLimitedLog,
     pub(crate) next_target: AtomicUsize,
+    pub(crate) numbers: SessionNumbers,
 }
 
 /// A connection in its startup phase.
@@ -58,6 +60,14 @@ impl EndpointContext {
     /// number: only then is one of them closed to make room.
     pub(crate) fn add_login(&self, from: IpAddr) -> PendingConnection {
         self.logins.add(from, usize::MAX)
+    }
+
+    /// Numbers a session with `target`. `None`: the client gets the database's own number.
+    pub(crate) fn number_session(&self, target: &Target) -> Option<SessionNumber<'_>> {
+        if (self.kind, self.wire) != (EndpointKind::Reader, WireProtocol::MySql) {
+            return None;
+        }
+        self.numbers.add(self.dialer.node_index()?, target)
     }
 
     /// The order in which to try a route's targets. Targets with the fewest sessions come first, equal

@@ -23,6 +23,8 @@ pub(crate) enum UnreadableSession {
     LongData,
     /// The database has not switched semi-synchronous replication off before a request for the log.
     SemiSync,
+    /// The exchange of an RSA key has failed.
+    Password,
 }
 
 impl UnreadableSession {
@@ -37,6 +39,7 @@ impl UnreadableSession {
             Self::UnknownAnswer => "the endpoint does not understand an answer of the database",
             Self::ShortCommand => "the client has sent a command that is too short",
             Self::LongData => "the database has refused the long data of a statement",
+            Self::Password => "the endpoint could not exchange an RSA key for the password",
             Self::SemiSync => {
                 "the endpoint could not switch semi-synchronous replication off for this session"
             }

@@ -42,7 +42,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
 pub use trine_protocol::{CopyState, SyncSetting};
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
@@ -335,6 +335,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(())
     }
 
+    /// On a primary: waits a few seconds for the end of the writes that are under way, and holds nobody up.
+    /// Describes a write that still goes on then.
+    ///
+    /// # Errors
+    /// As for [`switchover_blocker`](Self::switchover_blocker).
+    async fn await_writes(&self) -> Result<Option<String>, EngineError> {
+        Ok(None)
+    }
+
     /// On a primary: describes work of clients that a switchover would cut off. This is work that has run for
     /// seconds, is not expected to end within a few more seconds, and does not exist on any other node. The
     /// text is for the operator, who is asked to end the work. The switchover is cancelled because of it.
@@ -458,6 +467,14 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// The database accepts no connection now.
     async fn connect(&self) -> std::io::Result<BoxStream>;
+
+    /// Ends a session or its statement for a client of the reader endpoint, if this client may do so.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn kill_session(&self, _request: KillRequest) -> Result<KillOutcome, EngineError> {
+        Ok(KillOutcome::Unknown)
+    }
 
     /// Checks that a connection to the database of another node can be opened. Does not log in. Takes as long
     /// as the network takes: the caller sets the deadline.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_platform::BoxStream;
+use trine_protocol::{KillOutcome, KillRequest};
 use trine_store::{LogHistory, LogReader};
 
 use crate::EngineError;
@@ -80,6 +81,14 @@ pub trait ReplicaDatabase: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// The database accepts no clients now.
     async fn connect(&self) -> io::Result<BoxStream>;
+
+    /// Ends a session or its statement for a client of the reader endpoint, if this client may do so.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn kill_session(&self, _request: KillRequest) -> Result<KillOutcome, EngineError> {
+        Ok(KillOutcome::Unknown)
+    }
 
     /// The first process of the database that gets new sessions. `None`: no database runs.
     fn pid(&self) -> Option<u32>;

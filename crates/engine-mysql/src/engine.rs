@@ -19,7 +19,7 @@ use trine_engine_core::{
     SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 use super::backup::{MysqlBackups, MysqlReplica};
 use super::binaries::MysqlBinaries;
@@ -222,6 +222,10 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { Mysql::barrier(&this, epoch).await }).await
     }
 
+    async fn await_writes(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.await_writes().await }).await
+    }
+
     async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
         self.run(|this| async move { this.switchover_blocker().await }).await
     }
@@ -311,6 +315,10 @@ impl Engine for MysqlEngine {
         let stream = UnixStream::connect(self.inner.paths.socket()).await?;
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;
         Ok(self.inner.gate.guard(database, Box::new(stream)))
+    }
+
+    async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
+        self.run(|this| async move { this.kill_session(request).await }).await
     }
 
     async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {

@@ -39,6 +39,7 @@ mod agent_sessions;
 mod backup;
 mod binaries;
 mod binlog_format;
+mod client_kill;
 mod config;
 mod contents;
 mod copy;

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use trine_endpoint::WireProtocol;
 use trine_engine_core::ReplicaDatabase;
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{Moment, Position};
+use trine_protocol::{KillOutcome, KillRequest, Moment, Position};
 use trine_store::{LogHistory, LogTail};
 
 use crate::freshness::Freshness;
@@ -94,6 +94,10 @@ impl ReplicaHandle {
     pub async fn open_session(&self) -> io::Result<ReplicaSession> {
         let cancel = self.facts().sessions.child_token();
         Ok(ReplicaSession::new(self.connect().await?, self.0.wire, cancel, self.0.forwarded.clone()))
+    }
+
+    pub(crate) async fn kill_session(&self, request: KillRequest) -> io::Result<KillOutcome> {
+        self.0.database.kill_session(request).await.map_err(io::Error::other)
     }
 
     pub(crate) async fn connect(&self) -> io::Result<BoxStream> {

@@ -1,6 +1,7 @@
 //! The replica's own endpoint.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl ClientPort {
             EndpointKind::Instance,
             config.engine.kind.wire(),
             config.endpoint.limits(),
-            Arc::new(LocalDialer(handle.clone())),
+            Arc::new(LocalDialer { handle: handle.clone(), rsa_key_file: config.rsa_key_file() }),
             routes.subscribe(),
             clock,
             (config.endpoint.tls != ClientTls::Off).then(|| identity.https()),
@@ -87,11 +88,18 @@ fn route(handle: &ReplicaHandle, sessions: usize) -> Route {
     refusal.map_or_else(|| Route::local(epoch), |why| Route::hold(epoch, why))
 }
 
-struct LocalDialer(ReplicaHandle);
+struct LocalDialer {
+    handle: ReplicaHandle,
+    rsa_key_file: Option<PathBuf>,
+}
 
 #[async_trait]
 impl Dialer for LocalDialer {
     async fn dial(&self, _: &Target, _: Epoch) -> io::Result<Backend> {
-        self.0.connect().await.map(Backend::without_permit)
+        self.handle.connect().await.map(Backend::without_permit)
+    }
+
+    fn rsa_key_file(&self) -> Option<PathBuf> {
+        self.rsa_key_file.clone()
     }
 }

@@ -1,7 +1,8 @@
 //! A read replica's side of the connections from the nodes.
 //!
-//! After the handshake, the node sends one byte: [`SESSION`] or [`PROBE`]. The replica answers [`ACCEPTED`]
-//! or [`REFUSED`]. The bytes of an accepted session follow.
+//! After the handshake, the node sends one byte: [`SESSION`], [`KILL`] or [`PROBE`]. The replica answers
+//! [`ACCEPTED`] or [`REFUSED`]. The bytes of an accepted session follow. For a kill, each side sends one JSON
+//! value and closes its direction.
 
 use std::fmt;
 use std::io;
@@ -21,6 +22,7 @@ use crate::{ALPN_REPLICA, CertificateError};
 /// The name in a replica's certificate. Nodes do not check it.
 pub(crate) const SERVER_NAME: &str = "replica";
 pub(crate) const SESSION: u8 = b'S';
+pub(crate) const KILL: u8 = b'K';
 pub(crate) const PROBE: u8 = b'P';
 pub(crate) const ACCEPTED: u8 = b'+';
 const REFUSED: u8 = b'-';
@@ -37,7 +39,7 @@ pub struct ReplicaAcceptor {
 }
 
 /// A node asks for a session, and waits for the answer.
-pub struct RequestedSession(BoxStream);
+pub struct RequestedSession(BoxStream, u8);
 
 /// Why a replica can't accept connections of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -107,8 +109,8 @@ impl ReplicaAcceptor {
         peer_name(tls.get_ref().1.peer_certificates(), &self.cluster_id).map_err(io::Error::other)?;
         expect_keepalive(&mut **tls.get_mut().0);
         let purpose = tls.read_u8().await?;
-        let request = RequestedSession(Box::new(tls));
-        if purpose == SESSION {
+        let request = RequestedSession(Box::new(tls), purpose);
+        if matches!(purpose, SESSION | KILL) {
             return Ok(Some(request));
         }
         request.refuse().await;
@@ -117,6 +119,12 @@ impl ReplicaAcceptor {
 }
 
 impl RequestedSession {
+    /// Whether the node brings a client's `KILL`, in place of a session.
+    #[must_use]
+    pub fn is_kill(&self) -> bool {
+        self.1 == KILL
+    }
+
     /// Accepts the session, and returns the stream of its bytes.
     ///
     /// # Errors

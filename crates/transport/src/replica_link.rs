@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 use trine_platform::{BoxStream, Network, expect_keepalive};
 
-use crate::replica_acceptor::{ACCEPTED, PROBE, SERVER_NAME, SESSION};
+use crate::replica_acceptor::{ACCEPTED, KILL, PROBE, SERVER_NAME, SESSION};
 use crate::{ALPN_REPLICA, CertificateError, Identity};
 
 /// Opens connections to one read replica.
@@ -55,6 +55,14 @@ impl ReplicaLink {
     /// The replica can't be reached, has another certificate, or refuses that of this node.
     pub async fn open_session(&self, network: &dyn Network) -> io::Result<Option<BoxStream>> {
         self.open(network, SESSION).await
+    }
+
+    /// Opens a connection for a client's `KILL`. `None`: the replica's version does not know this.
+    ///
+    /// # Errors
+    /// The same as for [`open_session`](Self::open_session).
+    pub async fn open_kill(&self, network: &dyn Network) -> io::Result<Option<BoxStream>> {
+        self.open(network, KILL).await
     }
 
     /// Checks that the replica and this node accept each other. The caller sets the deadline.

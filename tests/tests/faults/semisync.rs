@@ -1,6 +1,8 @@
 //! MariaDB and MySQL with their own replication. These are the faults that lose data if the replication is
 //! managed wrongly.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -295,8 +297,23 @@ fn switchover_with_a_transaction_left_open(database: TestDatabase) {
             refused(&["run a statement for", "alter table app.other"])?;
             open.rows("commit")?;
             change.join().expect("the client").context("the table's change was cut off")?;
+
+            // A write that runs is waited for. It ends only after other clients have written meanwhile.
+            open.rows("select get_lock('write', 0)")?;
+            let statement = "update app.other set id = 1 + get_lock('write', 120)";
+            let write = scope.spawn(|| checks::select(cluster, &dsn, statement, Duration::from_secs(120)));
+            let runs = "select count(*) from information_schema.processlist where state = 'User lock'";
+            wait_until("the write to run", SOON, || Ok(superuser.value(runs)? != "0"))?;
+            let mut command = cluster.command();
+            command.args(["switchover", "--to", &to, "--dir"]).arg(cluster.dir());
+            let mut switchover = command.stderr(Stdio::piped()).spawn()?;
+            let mut notes = BufReader::new(switchover.stderr.take().context("no pipe")?).lines();
+            let note = notes.next().context("no note")??;
+            ensure!(note.contains("has to wait") && note.contains("update app.other"), "{note}");
+            writer.wait_acked(20)?;
             drop(open);
-            cluster.trine_ok(&["switchover", "--to", &to])?;
+            write.join().expect("the client").context("the write was cut off")?;
+            ensure!(switchover.wait()?.success(), "{:?}", notes.collect::<Vec<_>>());
             writer.wait_acked(50)?;
             let now = cluster.wait_healthy()?;
             ensure!(now.primary.as_deref() == Some(&to), "with nothing in the way, {:?} leads", now.primary);

@@ -2,6 +2,7 @@
 //! agent, and to read replicas.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use trine_endpoint::{Backend, Dialer, EndpointKind, ForwardedSession, Permit, Target, WireProtocol};
 use trine_platform::BoxStream;
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, KillOutcome, KillRequest};
 
 use crate::node::{Node, weight_of_lag};
 
@@ -68,6 +69,18 @@ impl Dialer for NodeDialer {
             ACCEPTED => Ok(Backend::without_permit(stream)),
             _ => Err(io::Error::other(format!("{node} does not serve this endpoint in epoch {epoch}"))),
         }
+    }
+
+    fn node_index(&self) -> Option<usize> {
+        self.node.state().members.keys().position(|name| name == self.node.me())
+    }
+
+    async fn kill(&self, node: usize, request: KillRequest) -> io::Result<KillOutcome> {
+        super::kill::forward_kill(&self.node, node, &request).await
+    }
+
+    fn rsa_key_file(&self) -> Option<PathBuf> {
+        self.node.config.rsa_key_file()
     }
 
     fn weight(&self, target: &Target) -> f64 {

@@ -14,7 +14,7 @@ use trine_engine_core::{
     ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 /// Declares a handle that has only the listed methods of the engine: first the plain ones, then the `async`.
 macro_rules! duty {
@@ -56,6 +56,7 @@ duty! {
     async fn inspect() -> Inspection;
     async fn history() -> Result<EpochHistory, EngineError>;
     async fn check_reachable(other: &Upstream) -> io::Result<()>;
+    async fn await_writes() -> Result<Option<String>, EngineError>;
     async fn switchover_blocker() -> Result<Option<String>, EngineError>;
     async fn diagnose() -> Result<Vec<Finding>, EngineError>;
     async fn versions() -> Versions;
@@ -78,6 +79,7 @@ duty! {
     Connections:
     async fn delay_commits(delay: std::time::Duration) -> Result<(), EngineError>;
     async fn connect() -> io::Result<BoxStream>;
+    async fn kill_session(request: KillRequest) -> Result<KillOutcome, EngineError>;
     async fn serve(from: &NodeName, request: PeerRequest, stream: BoxStream);
     async fn set_members(members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
 }

@@ -26,6 +26,7 @@ mod voter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -135,6 +136,8 @@ pub(crate) struct Node {
     pub(crate) notifier: Notifier,
     /// The progress of the copy that is being made.
     pub(crate) progress: watch::Sender<Progress>,
+    /// An offset after the last long write that a switchover has waited for. `u64::MAX`: not known yet.
+    pub(crate) long_write_end: AtomicU64,
     /// The latest comparison of the copies' content that this node has run as the primary.
     pub(crate) verification: watch::Sender<Option<trine_api::VerificationStatus>>,
     /// Starts a comparison of the copies' content.

@@ -133,6 +133,12 @@ impl ReplicaRegistry {
         opened.ok_or_else(|| io::Error::other(format!("the replica {name} serves no sessions now")))
     }
 
+    /// Opens a connection for a client's `KILL`.
+    pub(crate) async fn open_kill(&self, name: &NodeName) -> io::Result<BoxStream> {
+        let link = self.registered().get(name).map(|r| r.link.clone()).ok_or(io::ErrorKind::NotConnected)?;
+        link.open_kill(&*self.network).await?.ok_or_else(|| io::ErrorKind::Unsupported.into())
+    }
+
     /// Finds out whether this node can connect to a replica.
     pub(crate) async fn probe(&self, name: &NodeName, link: &ReplicaLink) {
         let _ = self.connect(name, link.probe(&*self.network)).await;

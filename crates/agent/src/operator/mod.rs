@@ -29,6 +29,6 @@ pub(crate) use drill_runner::{drill_database, run_drills};
 pub(crate) use status::status;
 pub(crate) use survivors::{own_position, read_own_position};
 pub(crate) use switchover::{
-    check_successor, check_switchover, switchover_blocker, wait_drained, wait_for_successor,
+    await_writes, check_successor, check_switchover, switchover_blocker, wait_drained, wait_for_successor,
 };
 pub(crate) use verify::{run_verifier, start_verification, take_over_differences};

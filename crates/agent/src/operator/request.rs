@@ -65,6 +65,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// any case.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a primary may take to tell a long write from short ones.
+const WRITES_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// Checks a request against the present state and proposes it. Returns when the request is accepted, not when
 /// it is done.
 ///
@@ -119,6 +122,13 @@ async fn prepare_switchover(
     to: Option<&NodeName>,
 ) -> Result<(), ApiError> {
     let Some(primary) = state.primary() else { return Ok(()) };
+    // A primary that does not answer may be the reason for the switchover.
+    let awaited = node.peers.call::<_, Option<String>>(primary, "engine/await-writes", &to, WRITES_TIMEOUT);
+    if let Ok(Some(write)) = awaited.await {
+        return Err(ApiError::not_yet(format!(
+            "the switchover has to wait, and nothing was changed: {write}"
+        )));
+    }
     match node.peers.call(primary, "engine/prepare-switchover", &to, PREPARE_TIMEOUT).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(why)) => {

@@ -1,9 +1,10 @@
 //! Checks the conditions of a switchover: the successor has the whole log, and no transaction is open.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{Epoch, NodeName};
 
@@ -23,6 +24,9 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(8);
 /// The maximum amount of log, in bytes, that the successor may still have to apply. A standby applies this
 /// much in about one second, while clients wait for it.
 const MAX_REPLAY_LAG: u64 = 64 << 20;
+
+/// Clients would notice if they had to wait while a write of this length is applied.
+const LONG_WRITE: Duration = Duration::from_secs(2);
 
 /// What a primary knows against a switchover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,25 @@ pub(crate) async fn check_switchover(node: &Node, to: Option<&NodeName>) -> Swit
 pub(crate) async fn check_successor(node: &Node, to: &NodeName) -> Result<(), String> {
     wait_for_standby(node, to, SUCCESSOR_TIMEOUT).await?;
     check_replay_lag(node, to).await
+}
+
+/// Waits on the primary, while clients are served, for the writes under way. Says what to wait for further: a
+/// long write, or the successor, which begins to apply this write only after its commit.
+pub(crate) async fn await_writes(node: &Node, to: Option<&NodeName>) -> Option<String> {
+    let began = Instant::now();
+    let write = node.engine.await_writes().await.ok()?;
+    if began.elapsed() >= LONG_WRITE {
+        node.long_write_end.store(u64::MAX, Relaxed);
+    }
+    if write.is_some() || node.long_write_end.load(Relaxed) == 0 {
+        return write;
+    }
+    let seen = node.inspect().await;
+    let now = seen.position?.offset;
+    let end = node.long_write_end.fetch_min(now, Relaxed).min(now);
+    let successors = seen.standbys.iter().filter(|(name, _)| to.is_none_or(|to| to == *name));
+    let (name, best) = successors.max_by_key(|(_, standby)| standby.replayed)?;
+    (best.replayed? < end).then(|| format!("{name} still applies a long write"))
 }
 
 /// Describes the clients' work that a switchover would interrupt, if there is any.

@@ -20,8 +20,8 @@ use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
-    check_successor, check_switchover, end_own_database, own_findings, own_position, read_own_position,
-    start_verification, switchover_blocker,
+    await_writes, check_successor, check_switchover, end_own_database, own_findings, own_position,
+    read_own_position, start_verification, switchover_blocker,
 };
 use crate::store::{accept_order, next_sample};
 
@@ -147,6 +147,18 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
                 Some(to) => check_successor(node, &to).await,
                 None => Ok(()),
             })
+        }
+        "engine/await-writes" => {
+            let to: Option<NodeName> = parse(&body)?;
+            response_body(&await_writes(node, to.as_ref()).await)
+        }
+        "endpoint/kill" => {
+            let outcome = crate::endpoints::kill_reader(node, parse(&body)?).await;
+            response_body(&outcome.map_err(|e| CallRefused::Failed(e.to_string()))?)
+        }
+        "engine/kill" => {
+            let outcome = node.connections.kill_session(parse(&body)?).await;
+            response_body(&outcome.map_err(|e| CallRefused::Failed(e.chain()))?)
         }
         "engine/check-switchover" => {
             let to: Option<NodeName> = parse(&body)?;

@@ -90,6 +90,7 @@ impl TestNode {
             writer: OnceLock::new(),
             reader: OnceLock::new(),
             instance: OnceLock::new(),
+            long_write_end: 0.into(),
             lease: watch::Sender::default(),
             inspection: watch::Sender::new(Inspection::of(CopyState::Missing, ProcessState::Stopped)),
             last_streaming: watch::Sender::default(),

@@ -11,6 +11,12 @@ pub(super) fn connection(greeting: &[u8]) -> Option<u32> {
     Some(u32::from_le_bytes(*number.first_chunk()?))
 }
 
+/// The random bytes of the server's greeting. They come in two parts.
+pub(super) fn nonce(greeting: &[u8]) -> Option<Vec<u8>> {
+    let rest = greeting.get(memchr::memchr(0, greeting)? + 1..)?;
+    Some([rest.get(4..12)?, rest.get(31..43)?].concat())
+}
+
 /// Capability flags. The lower 32 bits are those of MySQL, the upper 32 bits are MariaDB's own.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Capabilities(u64);
@@ -110,6 +116,12 @@ impl Capabilities {
     /// Returns whether a query begins with attributes.
     pub(super) fn query_attributes(self) -> bool {
         self.0 & Self::CLIENT_QUERY_ATTRIBUTES != 0
+    }
+
+    /// The content of a `COM_QUERY`, with no attributes in one set.
+    pub(super) fn query(self, statement: &str) -> Vec<u8> {
+        let head: &[u8] = if self.query_attributes() { &[0x03, 0, 1] } else { &[0x03] };
+        [head, statement.as_bytes()].concat()
     }
 
     /// Returns whether the server may send progress reports. Otherwise, their number is that of an error.

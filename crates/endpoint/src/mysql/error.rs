@@ -61,8 +61,7 @@ pub(crate) fn error(termination: &TerminationMessage, place: ErrorPlacement) -> 
     }
     let end = (0..=MAX_TEXT.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
     body.extend(text.bytes().take(end));
-    let [a, b, c, _] = u32::try_from(body.len()).unwrap_or_default().to_le_bytes();
-    [&[a, b, c, place.sequence], &body[..]].concat()
+    super::packets::encode(place.sequence, &body)
 }
 
 /// Returns whether a server's first packet is the error that the server is shutting down. `first` is the

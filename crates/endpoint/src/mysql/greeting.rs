@@ -11,9 +11,15 @@ pub(super) struct GreetingFilter {
     version_end: Option<usize>,
     /// The flags have passed, or the packet is not a greeting.
     is_done: bool,
+    /// If set, the filter replaces the session's number, and nothing else.
+    number: Option<[u8; 4]>,
 }
 
 impl GreetingFilter {
+    pub(super) fn numbering(number: u32) -> Self {
+        Self { number: Some(number.to_le_bytes()), ..Self::default() }
+    }
+
     /// Reads the next bytes of the server, and changes those that contain flags.
     pub(super) fn apply(&mut self, bytes: &mut [u8]) {
         let [first, second, third, fourth] = Capabilities::UNREADABLE.to_le_bytes();
@@ -26,6 +32,8 @@ impl GreetingFilter {
                 None if self.seen < 4 => {}
                 None if self.seen == 4 => self.is_done = *byte != PROTOCOL_VERSION,
                 None => self.version_end = (*byte == 0).then_some(self.seen),
+                Some(at @ 1..=4) => *byte = self.number.and_then(|n| n.get(at - 1).copied()).unwrap_or(*byte),
+                Some(5) => self.is_done = self.number.is_some(),
                 Some(14) => *byte &= !first,
                 Some(15) => *byte &= !second,
                 Some(19) => *byte &= !third,

@@ -10,20 +10,26 @@ mod command;
 mod command_response;
 mod error;
 mod greeting;
+mod intercept;
+mod kill;
 mod own_command;
 mod packets;
+mod password;
 mod protocol;
 mod renumber;
 mod reply;
 mod semi_sync;
 mod startup;
+mod statement;
 #[cfg(test)]
 mod tests;
+
+use std::num::Wrapping;
 
 use crate::unreadable_session::UnreadableSession;
 pub(crate) use error::{ErrorPlacement, error, is_not_ready};
 pub(crate) use startup::{
-    GreetingReply, MySqlStartupError, offer_tls, read_greeting, send_greeting, start_tls,
+    GreetingReply, MySqlStartupError, offer_tls, read_packet, send_greeting, start_tls,
 };
 
 use greeting::GreetingFilter;
@@ -41,15 +47,27 @@ pub(crate) struct MySqlTracker {
     server: PacketScanner,
     protocol: ProtocolState,
     greeting: GreetingFilter,
-    /// Set until the end of the authentication, if the client has sent one packet more than the server has
-    /// received: the request for TLS.
+    /// Set until the end of the authentication, if the endpoint has exchanged packets with one side only: the
+    /// request for TLS, or a public key.
     shift: Option<Box<SequenceShift>>,
+    /// The session comes from a client, not from another node's endpoint.
+    faces_client: bool,
+    is_encrypted: bool,
+    /// The endpoint's own number for the session, and the filter that puts it into the greeting.
+    number: Option<u32>,
+    numbering: Option<GreetingFilter>,
+    /// The client has seen this database's own numbers, so its `KILL` may mean one of them.
+    has_listed: bool,
+    /// The client's next packet is a replacement already.
+    is_replaced: bool,
 }
 
 /// Changes the sequence numbers in both directions. The tracker itself reads packets with the client's
 /// numbers.
 #[derive(Debug, Default)]
 struct SequenceShift {
+    /// How far the client's numbers are ahead.
+    by: Wrapping<u8>,
     client: Renumber,
     server: Renumber,
 }
@@ -61,7 +79,8 @@ impl MySqlTracker {
         let mut greeted = Self::default();
         greeted.server.scan(greeting, |packet| greeted.protocol.process(|d| d.server(packet)));
         if encrypted {
-            greeted.shift = Some(Box::default());
+            greeted.is_encrypted = true;
+            greeted.shift.get_or_insert_default().by += 1;
             greeted.protocol.awaited = Some(2);
         }
         greeted
@@ -82,7 +101,7 @@ impl MySqlTracker {
             semi_sync::hide(bytes);
         }
         if let Some(shift) = &mut self.shift {
-            shift.client.add(u8::MAX, bytes);
+            shift.client.add((-shift.by).0, bytes);
         }
         taken
     }
@@ -90,6 +109,7 @@ impl MySqlTracker {
     /// Reads one header or the content of one piece, as far as it is in `bytes`. Returns the number of bytes.
     /// `None`: no byte may be forwarded now.
     fn take_part(&mut self, bytes: &[u8]) -> Option<usize> {
+        let is_held = self.holds_back(bytes);
         let Self { client, protocol, .. } = self;
         if bytes.is_empty() || protocol.refusal.is_some() {
             return None;
@@ -115,6 +135,10 @@ impl MySqlTracker {
                 return None;
             }
         }
+        if is_held {
+            return None;
+        }
+        self.is_replaced = false;
         let (length, sequence) = client.next_part(bytes);
         // The databases can skip a header with a wrong number, and then read the content as commands.
         if sequence.is_some_and(|number| number != client.continuation().or(protocol.awaited).unwrap_or(0)) {
@@ -148,13 +172,17 @@ impl MySqlTracker {
     /// that the client expects. Changes the capabilities in the greeting, too.
     pub(crate) fn on_server_bytes(&mut self, bytes: &mut [u8]) {
         let Self { server, protocol, greeting, shift, .. } = self;
-        if protocol.phase == Phase::Greeting {
+        let is_greeting = protocol.phase == Phase::Greeting;
+        if is_greeting {
             greeting.apply(bytes);
         }
         if let Some(shift) = shift {
-            shift.server.add(1, bytes);
+            shift.server.add(shift.by.0, bytes);
         }
         server.scan(bytes, |packet| protocol.process(|d| d.server(packet)));
+        if is_greeting && let Some(numbering) = &mut self.numbering {
+            numbering.apply(bytes);
+        }
         if shift.is_some() && !matches!(protocol.phase, Phase::Response | Phase::Authentication) {
             *shift = None;
         }

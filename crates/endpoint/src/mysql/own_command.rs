@@ -20,15 +20,12 @@ pub(super) enum OwnCommand {
 impl OwnCommand {
     /// Encodes the packet.
     pub(super) fn encode(self, capabilities: Capabilities) -> Vec<u8> {
-        const STATEMENT: &[u8] = b"SET @rpl_semi_sync_slave=0, @rpl_semi_sync_replica=0";
+        const STATEMENT: &str = "SET @rpl_semi_sync_slave=0, @rpl_semi_sync_replica=0";
         let body = match self {
-            // `COM_QUERY`, with no attributes in one set.
-            Self::EndSemiSync if capabilities.query_attributes() => [&[0x03, 0, 1], STATEMENT].concat(),
-            Self::EndSemiSync => [&[0x03], STATEMENT].concat(),
+            Self::EndSemiSync => capabilities.query(STATEMENT),
             Self::Ping => vec![0x0e],
         };
-        let [a, b, c, ..] = body.len().to_le_bytes();
-        [&[a, b, c, 0], body.as_slice()].concat()
+        super::packets::encode(0, &body)
     }
 
     /// Why the session ends if the answer is not OK.

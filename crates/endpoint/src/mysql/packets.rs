@@ -143,7 +143,13 @@ impl PacketScanner {
     }
 }
 
-fn length([a, b, c]: [u8; 3]) -> usize {
+/// Puts a header before `content`, which fits into one piece.
+pub(super) fn encode(sequence: u8, content: &[u8]) -> Vec<u8> {
+    let [a, b, c, ..] = content.len().to_le_bytes();
+    [&[a, b, c, sequence], content].concat()
+}
+
+pub(super) fn length([a, b, c]: [u8; 3]) -> usize {
     usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16
 }
 

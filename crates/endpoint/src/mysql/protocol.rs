@@ -9,6 +9,7 @@ use super::command::{MySqlCommand, REGISTER_REPLICA, Request};
 use super::command_response::CommandResponse;
 use super::own_command::OwnCommand;
 use super::packets::Packet;
+use super::password::PasswordForm;
 use super::reply;
 use crate::session_refusal::SessionRefusal;
 
@@ -18,6 +19,8 @@ pub(super) const MAX_UNANSWERED: usize = 1 << 14;
 /// The packet in which an authentication plugin says that it needs nothing more from the client. The next
 /// packet comes from the server, too.
 const FAST_AUTH_DONE: &[u8] = &[1, 3];
+/// The packet in which `caching_sha2_password` asks for the password itself.
+const FULL_AUTH: &[u8] = &[1, 4];
 
 /// The phases of a session.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +53,7 @@ pub(super) struct UnansweredCommand {
 #[derive(Debug, Default)]
 pub(super) struct ProtocolState {
     pub(super) phase: Phase,
-    capabilities: Capabilities,
+    pub(super) capabilities: Capabilities,
     /// The unanswered commands. The server answers the oldest one now. The client has sent the others ahead.
     pub(super) unanswered: VecDeque<UnansweredCommand>,
     response: CommandResponse,
@@ -79,6 +82,13 @@ pub(super) struct ProtocolState {
     pub(super) has_long_data: bool,
     /// The last command was [`OwnCommand::EndSemiSync`], and it has succeeded.
     is_asynchronous: bool,
+    /// The name with which the client has logged in, and the one that it has asked for last.
+    pub(super) user: Vec<u8>,
+    asked_user: Vec<u8>,
+    /// The server's random bytes for the current authentication.
+    pub(super) nonce: Vec<u8>,
+    /// Set while the server waits for a password.
+    pub(super) password_form: Option<PasswordForm>,
 }
 
 impl ProtocolState {
@@ -152,7 +162,7 @@ impl ProtocolState {
     /// Processes a packet of the client. The caller has checked the turn and the sequence numbers.
     pub(super) fn client(&mut self, packet: &Packet<'_>) -> Option<()> {
         let next = packet.last.wrapping_add(1);
-        self.awaited = None;
+        (self.awaited, self.password_form) = (None, None);
         match self.phase {
             Phase::Response => {
                 // A response of a protocol before 4.1 has the account in another place, and is refused.
@@ -188,6 +198,7 @@ impl ProtocolState {
     /// Checks the account that a client asks for. `text` contains the account up to a zero byte.
     fn check_account(&mut self, text: Option<&[u8]>) {
         let name = text.and_then(|text| text.split(|b| *b == 0).next());
+        self.asked_user = name.unwrap_or_default().to_vec();
         if name.is_some_and(may_be_reserved) {
             self.refuse(SessionRefusal::ReservedAccount);
         }
@@ -242,6 +253,7 @@ impl ProtocolState {
                 } else {
                     self.capabilities = Capabilities::offered(packet.head)?;
                     self.backend = capabilities::connection(packet.head);
+                    self.nonce = capabilities::nonce(packet.head).unwrap_or_default();
                     self.phase = Phase::Response;
                     self.awaited = Some(packet.last.wrapping_add(1));
                 }
@@ -267,10 +279,11 @@ impl ProtocolState {
     }
 
     fn authentication(&mut self, packet: &Packet<'_>) -> Option<()> {
-        self.awaited = None;
+        (self.awaited, self.password_form) = (None, None);
         match *packet.head.first()? {
             reply::OK => {
                 self.is_authenticated = true;
+                self.user = std::mem::take(&mut self.asked_user);
                 self.status = reply::ok(packet)?;
                 self.phase = Phase::Commands;
                 self.start_response();
@@ -285,8 +298,18 @@ impl ProtocolState {
                 self.phase = Phase::Over;
             }
             _ if packet.head == FAST_AUTH_DONE => self.next_sequence = packet.last.wrapping_add(1),
-            // The server asks for another plugin, or the plugin asks for more data.
-            _ => self.await_client(packet),
+            // The server asks for another plugin, or for a further factor.
+            reply::EOF | 2 => {
+                let mut parts = packet.head.get(1..)?.splitn(2, |byte| *byte == 0);
+                self.password_form = (parts.next()? == b"sha256_password").then_some(PasswordForm::Encrypted);
+                self.nonce = parts.flatten().take(20).copied().collect();
+                self.await_client(packet);
+            }
+            // The plugin asks for more data.
+            _ => {
+                self.password_form = (packet.head == FULL_AUTH).then_some(PasswordForm::Clear);
+                self.await_client(packet);
+            }
         }
         Some(())
     }

@@ -11,8 +11,8 @@ use super::greeting::GreetingFilter;
 use crate::Conn;
 use crate::conn::{PrefixedStream, accept_tls};
 
-/// The maximum length of a server's first packet, in bytes. Greetings have about 100 bytes, errors up to 521.
-const MAX_GREETING: usize = 1024;
+/// The maximum length of a packet of a login, in bytes. The longest ones are RSA keys.
+const MAX_PACKET: usize = 2048;
 /// The length of the part that all responses have, in bytes: flags, maximum packet size, character set, and
 /// 23 unused bytes. A request for TLS consists of this part only.
 const RESPONSE_HEAD: usize = 32;
@@ -40,19 +40,19 @@ pub(crate) enum GreetingReply {
     Tls,
 }
 
-/// Reads a server's first packet: its greeting, or an error.
+/// Reads one packet of a login, with its header.
 ///
 /// # Errors
-/// The connection broke, or the other side is not a MySQL server.
-pub(crate) async fn read_greeting(server: &mut Conn) -> io::Result<Vec<u8>> {
+/// The connection broke, or the other side does not use MySQL's protocol.
+pub(crate) async fn read_packet(from: &mut Conn) -> io::Result<Vec<u8>> {
     let mut packet = vec![0; 4];
-    server.read_exact(&mut packet).await?;
+    from.read_exact(&mut packet).await?;
     let length = length(&packet);
-    if length > MAX_GREETING {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the database is not a MySQL server"));
+    if length > MAX_PACKET {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "this is not a packet of a MySQL login"));
     }
     packet.resize(4 + length, 0);
-    server.read_exact(packet.get_mut(4..).unwrap_or_default()).await?;
+    from.read_exact(packet.get_mut(4..).unwrap_or_default()).await?;
     Ok(packet)
 }
 
@@ -75,8 +75,13 @@ pub(crate) fn offer_tls(greeting: &mut [u8]) -> bool {
 pub(crate) async fn send_greeting(
     client: &mut Conn,
     greeting: &[u8],
+    number: Option<u32>,
 ) -> Result<GreetingReply, MySqlStartupError> {
-    client.write_all(greeting).await.map_err(MySqlStartupError::Disconnected)?;
+    let mut greeting = greeting.to_vec();
+    if let Some(number) = number {
+        GreetingFilter::numbering(number).apply(&mut greeting);
+    }
+    client.write_all(&greeting).await.map_err(MySqlStartupError::Disconnected)?;
     client.flush().await.map_err(MySqlStartupError::Disconnected)?;
     let head = response(client).await?;
     let asks = head.get(5).is_some_and(|byte| byte & Capabilities::SSL_BIT != 0);

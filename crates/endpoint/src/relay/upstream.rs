@@ -1,5 +1,6 @@
 //! The direction from the client to the database.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -10,6 +11,7 @@ use crate::conn::begins_tls;
 use crate::flow::{Flow, SendError};
 use crate::session_end::SessionEnd;
 use crate::session_refusal::SessionRefusal;
+use crate::tracker::Tracker;
 use crate::unreadable_session::UnreadableSession;
 
 /// What happens to a client's bytes in a session without a tracker.
@@ -58,16 +60,19 @@ impl Relay<'_> {
             }
             if !self.held.is_empty() {
                 let held = std::mem::take(&mut self.held);
-                let Some(bytes) = buf.get_mut(..held.len()) else {
-                    return Err(Event::End(SessionEnd::Client));
-                };
-                bytes.copy_from_slice(&held);
+                // A replacement may have made them more than the buffer takes.
+                let (now, later) = held.split_at(held.len().min(buf.len()));
+                let (bytes, _) = buf.split_at_mut(now.len());
+                bytes.copy_from_slice(now);
                 len = self.accept(bytes)?;
+                self.held.extend_from_slice(later);
                 if self.held.len() < held.len() {
                     continue;
                 }
                 if let Some(command) = self.tracker.as_mut().and_then(|t| t.own_command(&self.held)) {
                     self.up.withhold(&command);
+                } else if matches!(&self.tracker, Some(Tracker::MySql(t)) if t.intercepts(&self.held)) {
+                    return Err(Event::Intercept);
                 } else if !self.read_ahead(cx, buf)? {
                     return Ok(());
                 }
@@ -95,6 +100,21 @@ impl Relay<'_> {
         }
         cx.waker().wake_by_ref();
         Ok(())
+    }
+
+    /// Lets the tracker replace the first of the held packets. The limits of the login hold meanwhile.
+    pub(super) async fn intercept(&mut self) -> Event {
+        let Self { tracker: Some(Tracker::MySql(tracker)), dialer: Some(dialer), login, .. } = self else {
+            return Event::End(SessionEnd::Server);
+        };
+        let late = poll_fn(|cx| login.as_mut().map_or(Poll::Pending, |login| login.poll(cx)));
+        let replaced = tokio::select! {
+            replaced = tracker.replace(&mut self.held, self.client, &mut self.backend, *dialer) => replaced,
+            () = late => return Event::End(SessionEnd::LoginTimeout),
+        };
+        let Err(error) = replaced else { return Event::Check };
+        tracing::debug!(%error, "the exchange of an RSA key has failed");
+        Event::End(SessionEnd::Refused(SessionRefusal::Unreadable(UnreadableSession::Password)))
     }
 
     /// Adds the client's next bytes to the held ones, as far as all of them fit into `buf`. So the relay

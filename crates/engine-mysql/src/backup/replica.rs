@@ -17,6 +17,7 @@ use trine_engine_core::common::files::{give_tree, remove_file, remove_tree, sync
 use trine_engine_core::common::log_excerpt::without_values;
 use trine_engine_core::{EngineError, ReplicaDatabase, ReplicaProgress};
 use trine_platform::BoxStream;
+use trine_protocol::{KillOutcome, KillRequest};
 use trine_store::LogReader;
 
 use super::recover::SERVER_ID;
@@ -110,7 +111,7 @@ impl ReplicaDatabase for MysqlReplica {
         if let Err(error) = mysql.cache_password("app", &mysql.config.app_password).await {
             tracing::warn!(
                 error = error.chain(),
-                "without the password of app (--password-file), MySQL takes its first login only with TLS"
+                "without the password of app (--password-file), its first login needs TLS or the public key"
             );
         }
         let base = mysql.base_end(&mut session, &mysql.paths.data).await?;
@@ -168,6 +169,10 @@ impl ReplicaDatabase for MysqlReplica {
 
     async fn connect(&self) -> io::Result<BoxStream> {
         Ok(Box::new(UnixStream::connect(self.mysql.paths.socket()).await?))
+    }
+
+    async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
+        self.mysql.kill_session(request).await
     }
 
     fn pid(&self) -> Option<u32> {

@@ -82,8 +82,7 @@ impl Mysql {
     }
 
     /// Makes MySQL know a user's password, by logging in once. Until MySQL knows a password, it demands the
-    /// password in clear text. This login sends it so, over the unix socket. A client that comes through an
-    /// agent does not. Does nothing on MariaDB.
+    /// password itself, which many clients refuse to send without TLS. Does nothing on MariaDB.
     pub(crate) async fn cache_password(&self, user: &str, password: &str) -> Result<(), EngineError> {
         match self.config.dialect {
             Dialect::MariaDb => Ok(()),

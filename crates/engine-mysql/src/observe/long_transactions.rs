@@ -1,5 +1,7 @@
 //! Clients' work that a switchover would cut off.
 
+use std::time::Duration;
+
 use trine_engine_core::EngineError;
 
 use crate::session::{ADMIN, column};
@@ -22,6 +24,34 @@ impl Mysql {
     ///
     /// A switchover does not wait for administrators, because a forgotten shell must not prevent it.
     pub(crate) async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        self.oldest_write(MIN_DURATION_S, "true", "false").await
+    }
+
+    /// Waits for the writes that are under way now. Later ones don't count, or a busy database would never be
+    /// ready. Nor do those that have stood still for long: nothing says that they will end.
+    pub(crate) async fn await_writes(&self) -> Result<Option<String>, EngineError> {
+        const LARGE: &str = "t.trx_rows_modified > 1000";
+        let moves = format!(
+            "(time < {MIN_DURATION_S} or (command <> 'Sleep' and coalesce(state, '') not like \
+             'Waiting for%lock'))"
+        );
+        for waited_s in 0..MIN_DURATION_S {
+            if self.oldest_write(waited_s, &moves, LARGE).await?.is_none() {
+                return Ok(None);
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.oldest_write(MIN_DURATION_S, &moves, LARGE).await
+    }
+
+    /// `condition` is about the session's row in the list of processes. A transaction that commits counts
+    /// only if it meets `in_commit`.
+    async fn oldest_write(
+        &self,
+        min_age_s: u64,
+        condition: &str,
+        in_commit: &str,
+    ) -> Result<Option<String>, EngineError> {
         const ACTION: &str = "look for long transactions";
         self.must_be_primary(ACTION)?;
         let processes = self.info().process_list;
@@ -34,19 +64,19 @@ impl Mysql {
         let transactions = format!(
             "select p.id, p.user, timestampdiff(second, t.trx_started, {SYSTEM_NOW}), t.trx_rows_modified \
              from information_schema.innodb_trx t join {processes} p on p.id = t.trx_mysql_thread_id where \
-             t.trx_rows_modified > 0 and t.trx_started <= {SYSTEM_NOW} - interval {MIN_DURATION_S} second \
-             and p.id <> connection_id() and p.user <> '{ADMIN}' and coalesce(state, '') not in \
-             ({COMMIT_STATES}) and not (t.trx_state = 'LOCK WAIT' and exists ({administrators})) order by \
-             t.trx_started limit 1"
+             t.trx_rows_modified > 0 and t.trx_started <= {SYSTEM_NOW} - interval {min_age_s} second \
+             and p.id <> connection_id() and p.user <> '{ADMIN}' and (coalesce(state, '') not in \
+             ({COMMIT_STATES}) or {in_commit}) and not (t.trx_state = 'LOCK WAIT' and exists \
+             ({administrators})) and {condition} order by t.trx_started limit 1"
         );
         let row = session.row(ACTION, &transactions).await?;
         let open = row.and_then(|r| Some((column(&r, 0)?, column(&r, 1)?, column(&r, 2)?, column(&r, 3)?)));
         // A DDL statement is in no transaction. A statement that changes rows may not have found any yet.
         let statements = format!(
-            "select id, user, time, info from {processes} where command = 'Query' and \
-             time >= {MIN_DURATION_S} and id <> connection_id() and user <> '{ADMIN}' and info rlike \
+            "select id, user, time, info from {processes} where command in ('Query', 'Execute') and \
+             time >= {min_age_s} and id <> connection_id() and user <> '{ADMIN}' and info rlike \
              '{DATA_CHANGE_PATTERN}' and coalesce(state, '') not in ({COMMIT_STATES}) and id not in \
-             ({BLOCKED_SESSIONS}) order by time desc limit 1"
+             ({BLOCKED_SESSIONS}) and {condition} order by time desc limit 1"
         );
         let row = session.row(ACTION, &statements).await?;
         let runs = row.and_then(|r| Some((column(&r, 0)?, column(&r, 1)?, column(&r, 2)?, column(&r, 3)?)));

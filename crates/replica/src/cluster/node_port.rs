@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use trine_platform::{
     BoxStream, Listener, MoveToRuntime, Network, PendingConnection, PendingConnections, RateLimitedLog,
@@ -94,6 +95,13 @@ impl Shared {
         };
         drop(pending);
         let Some(request) = request else { return Ok(()) };
+        if request.is_kill() {
+            let (mut stream, mut asked) = (request.accept().await?, Vec::new());
+            timeout(HANDSHAKE_TIMEOUT, (&mut stream).take(1024).read_to_end(&mut asked)).await??;
+            let outcome = handle.kill_session(serde_json::from_slice(&asked)?).await?;
+            stream.write_all(&serde_json::to_vec(&outcome)?).await?;
+            return stream.shutdown().await;
+        }
         match handle.open_session().await {
             Ok(session) => session.relay(request.accept().await?).await,
             Err(error) => {

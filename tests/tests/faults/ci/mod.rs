@@ -21,6 +21,7 @@ mod logins;
 mod memory_tables;
 mod monitoring;
 mod notifications;
+mod one_server;
 mod other_engines;
 mod rebuild_room;
 mod relay_flush;

@@ -166,6 +166,9 @@ fn a_replica_serves_the_reader_endpoint_and_leaves_without_errors(database: Test
         wait_restorable(cluster)?;
         cluster.trine_ok(&["local", "scale", "1"])?;
         see_step("a")?;
+        let (reader, other) = (reader_at(cluster, "n1")?, reader_at(cluster, "n2")?);
+        let cancel = async move || super::one_server::cancel_everywhere(&reader, &other, 3).await;
+        cluster.client_namespace().block_on(cancel)?;
         let (before, lost) = (cluster.status()?, cluster.primary()?);
         cluster.kill_node(&lost)?;
         cluster.wait_new_primary(before.epoch)?;

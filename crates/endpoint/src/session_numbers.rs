@@ -1,0 +1,71 @@
+//! The numbers that the reader endpoint gives to sessions of MariaDB and MySQL.
+//!
+//! Each database counts its sessions from 1, so its numbers don't say which session a `KILL` means. A number
+//! of the endpoint has 31 bits: a 1, the node's index in 4 bits, and a count.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::Target;
+
+const COUNT_BITS: u32 = 26;
+const MAX_NODES: u32 = 16;
+
+/// The index of the node that has given out `number`. `None`: this is a database's own number.
+pub(crate) fn node_of(number: u32) -> Option<usize> {
+    (number >> COUNT_BITS).checked_sub(MAX_NODES).filter(|node| *node < MAX_NODES).map(|node| node as usize)
+}
+
+/// The database of a session and, after the login, this database's number for it.
+type Place = (Target, Option<u32>);
+
+/// The open sessions of one endpoint.
+pub(crate) struct SessionNumbers {
+    count: AtomicU32,
+    open: Mutex<HashMap<u32, Place>>,
+}
+
+/// The number of a session. Dropping it makes the number unknown.
+pub(crate) struct SessionNumber<'a> {
+    all: &'a SessionNumbers,
+    pub(crate) number: u32,
+}
+
+impl SessionNumbers {
+    /// Begins at a random count, because clients may still have numbers from before a restart.
+    pub(crate) fn new() -> Self {
+        Self { count: AtomicU32::new(rand::random()), open: Mutex::default() }
+    }
+
+    fn open(&self) -> MutexGuard<'_, HashMap<u32, Place>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Numbers a new session. `None`: the index of the node does not fit into a number.
+    pub(crate) fn add(&self, node: usize, target: &Target) -> Option<SessionNumber<'_>> {
+        let first = (MAX_NODES + u32::try_from(node).ok().filter(|node| *node < MAX_NODES)?) << COUNT_BITS;
+        let mut open = self.open();
+        let next = || first + self.count.fetch_add(1, Relaxed) % (1 << COUNT_BITS);
+        let number = std::iter::repeat_with(next).find(|number| !open.contains_key(number))?;
+        open.insert(number, (target.clone(), None));
+        Some(SessionNumber { all: self, number })
+    }
+
+    pub(crate) fn find(&self, number: u32) -> Option<(Target, u32)> {
+        let (target, backend) = self.open().get(&number)?.clone();
+        Some((target, backend?))
+    }
+}
+
+impl SessionNumber<'_> {
+    pub(crate) fn set_backend(&self, backend: Option<u32>) {
+        self.all.open().entry(self.number).and_modify(|place| place.1 = backend);
+    }
+}
+
+impl Drop for SessionNumber<'_> {
+    fn drop(&mut self) {
+        self.all.open().remove(&self.number);
+    }
+}
