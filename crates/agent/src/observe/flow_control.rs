@@ -62,16 +62,16 @@ impl FlowControl {
     /// Estimates how long a standby would need to apply its log.
     fn backlog(&self, now: &Sample, name: &NodeName, applied: u64) -> Duration {
         let known = || self.0.iter().filter_map(|old| Some((old, *old.applied.get(name)?)));
-        let Some((first, before)) = known().next() else { return Duration::ZERO };
-        // After an idle time, the speed says nothing. So a backlog is never more than its age.
-        let Some((oldest, _)) = known().find(|(old, _)| old.end > applied) else { return Duration::ZERO };
+        // Only a busy standby shows its speed. A short time shows little, so it also bounds the estimate.
+        let busy = known().rev().take_while(|(old, applied)| old.end > *applied);
+        let Some((first, before)) = busy.last() else { return Duration::ZERO };
         // A reader may block the only standby, and slower commits would not help.
         if now.applied.len() == 1 && known().next_back().is_some_and(|(_, last)| last == applied) {
             return Duration::ZERO;
         }
         let left = u128::from(now.end.saturating_sub(applied)) * now.at.since(first.at).as_millis();
         let ms = left.checked_div(applied.saturating_sub(before).into()).and_then(|ms| ms.try_into().ok());
-        ms.map_or(Duration::MAX, Duration::from_millis).min(now.at.since(oldest.at))
+        ms.map_or(Duration::MAX, Duration::from_millis).min(now.at.since(first.at))
     }
 }
 
