@@ -177,8 +177,10 @@ impl<'a> BaselineMysql<'a> {
             Engine::Mysql => mysql_folder().join("bin").join(name),
             _ => name.into(),
         };
-        let mut c = self.cluster.client_namespace().command(program.as_os_str());
-        c.current_dir("/");
+        // Linux shares the processors among sessions. In one session with the load, these standbys would get
+        // less than the cluster's, and leave their work for after the measurement.
+        let mut c = self.cluster.client_namespace().command("setsid".as_ref());
+        c.arg("--wait").arg(program).current_dir("/");
         c
     }
 
