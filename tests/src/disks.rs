@@ -2,6 +2,7 @@
 //! hang.
 
 use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -21,14 +22,14 @@ pub enum DiskKind {
     /// A sparse ext4 of 8 GiB that tests can make hang. Then every operation that changes a file waits, as on
     /// a disk whose device or network is gone. Processes that wait can't be killed.
     Freezable,
-    /// The same, and tests can [cut its power](NodeDisk::cut_power).
-    Volatile,
 }
 
 /// The file system of one node. Dropping the value thaws and unmounts the file system.
 #[derive(Debug)]
 pub struct NodeDisk {
     at: PathBuf,
+    /// The file below a [`DiskKind::Freezable`].
+    image: Option<File>,
 }
 
 impl NodeDisk {
@@ -48,7 +49,7 @@ impl NodeDisk {
                 let options = format!("size=1024m,nr_inodes={most},mode=755");
                 mount.args(["-t", "tmpfs", "-o", &options, "trinetest"]);
             }
-            DiskKind::Freezable | DiskKind::Volatile => {
+            DiskKind::Freezable => {
                 File::create(&image)?
                     .set_len(8 << 30)
                     .with_context(|| format!("making {}", image.display()))?;
@@ -57,13 +58,11 @@ impl NodeDisk {
             }
         }
         run(mount.arg(at))?;
-        let made = Self { at: at.to_owned() };
+        let made = Self { at: at.to_owned(), image: File::open(&image).ok() };
         if kind == DiskKind::Freezable {
             // The loop device keeps the file open. The system removes the device when the file system is
             // unmounted.
             fs::remove_file(image)?;
-        }
-        if matches!(kind, DiskKind::Freezable | DiskKind::Volatile) {
             fs::remove_dir(at.join("lost+found"))?;
         }
         Ok(made)
@@ -84,7 +83,7 @@ impl NodeDisk {
     }
 
     /// Shuts the file system down without a write, so that all is lost that was not flushed. Mounts it again
-    /// after `meanwhile`, which must end the processes that use it.
+    /// after `meanwhile`, which must end the processes that use it. This is possible once.
     ///
     /// # Errors
     /// The system refuses.
@@ -96,10 +95,9 @@ impl NodeDisk {
         meanwhile()?;
         unmount(&self.at);
         // Another mount namespace may still have the old file system, and `mount` would use its device again.
-        let (image, old) = (self.at.with_extension("img"), self.at.with_extension("cut"));
-        fs::rename(&image, &old)?;
-        run(Command::new("cp").arg("--sparse=always").args([&old, &image]))?;
-        fs::remove_file(old)?;
+        let (old, image) = (self.image.as_ref().context("it is no ext4")?, self.at.with_extension("img"));
+        let old = format!("/proc/{}/fd/{}", std::process::id(), old.as_raw_fd());
+        run(Command::new("cp").args(["--sparse=always", &old]).arg(&image))?;
         run(Command::new("mount").args(["-o", "loop"]).args([&image, &self.at])).map(drop)
     }
 

@@ -29,7 +29,7 @@ on_both!(
 );
 
 fn with_disks() -> Options {
-    Options { disks: STANDBYS.map(|node| (node, DiskKind::Volatile)).into(), ..Options::network() }
+    Options { disks: STANDBYS.map(|node| (node, DiskKind::Freezable)).into(), ..Options::network() }
 }
 
 fn restart_with(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
