@@ -23,7 +23,7 @@ fn tokens(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
             let (length, counts) = match rest {
                 [] => return None,
                 [b'/', b'*', inner @ ..] => (memchr::memmem::find(inner, b"*/")? + 4, false),
-                [b'#', ..] | [b'-', b'-', ..=b' ', ..] => (memchr::memchr(b'\n', rest)?, false),
+                [b'#', ..] | [b'-', b'-', 0..=b' ', ..] => (memchr::memchr(b'\n', rest)?, false),
                 [quote @ (b'\'' | b'"' | b'`'), inner @ ..] => {
                     let mut is_escaped = false;
                     let is_end = |b: &u8| {
