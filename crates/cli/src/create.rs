@@ -60,7 +60,8 @@ impl ClusterSpec<'_> {
         );
         // Not a default of the setting, because an upgrade must not slow an existing cluster.
         if self.nodes.len() > 1 && matches!(self.engine, "postgres" | "mariadb" | "mysql") {
-            table.insert("sync".into(), Table::from_iter([("max_backlog_ms".into(), 1000.into())]).into());
+            let limit = Table::from_iter([("max_backlog_ms".into(), 1000.into())]);
+            table.insert("flow_control".into(), limit.into());
         }
         settings::merge(&mut table, self.overrides.clone());
         settings::to_toml(&table)

@@ -108,7 +108,7 @@ pub(crate) fn merge(base: &mut Table, over: Table) {
 /// Formats a `trine.toml`. The keys that describe the cluster and the node come first.
 pub(crate) fn to_toml(table: &Table) -> CliResult<String> {
     // In TOML, keys outside of tables must come before the first table.
-    const ORDER: [&str; 14] = [
+    const ORDER: [&str; 15] = [
         "cluster",
         "cluster_id",
         "node",
@@ -116,6 +116,7 @@ pub(crate) fn to_toml(table: &Table) -> CliResult<String> {
         "listen",
         "preset",
         "ports",
+        "flow_control",
         "members",
         "engine",
         "database",

@@ -119,7 +119,7 @@ impl Checker<'_> {
                 .as_ref()
                 .map(|t| self.autoscaling(t, f.store.is_some()))
                 .transpose()?,
-            sync: self.sync(&f.sync, &members, &f.engine.kind)?,
+            sync: self.sync(&f.sync, &f.flow_control, &members, &f.engine.kind)?,
             timing: self.timing(&f.timing)?,
             volume: self.volume(&f.engine.kind, f.preset.as_ref(), f.database.as_ref(), f.volume.as_ref())?,
             endpoint: self.endpoint(&f.endpoint, f.engine.kind.get_ref() == "volume")?,

@@ -29,6 +29,8 @@ pub(super) struct ConfigFile {
     #[serde(default)]
     pub(super) sync: SyncTable,
     #[serde(default)]
+    pub(super) flow_control: FlowControlTable,
+    #[serde(default)]
     pub(super) timing: TimingTable,
     #[serde(default)]
     pub(super) endpoint: EndpointTable,
@@ -96,6 +98,11 @@ pub(super) struct SyncTable {
     pub(super) acks: Option<Spanned<i64>>,
     pub(super) durability: Option<Durability>,
     pub(super) grace_ms: Option<Spanned<i64>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FlowControlTable {
     pub(super) max_backlog_ms: Option<Spanned<i64>>,
 }
 

@@ -7,7 +7,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use toml::Spanned;
 
 use super::check::Checker;
-use super::file::{ApiTable, EndpointTable, SyncTable, TimingTable};
+use super::file::{ApiTable, EndpointTable, FlowControlTable, SyncTable, TimingTable};
 use super::{ClientTls, ConfigError, EndpointConfig, MemberConfig, SyncConfig, Timing};
 
 const LEASE_RANGE_MS: RangeInclusive<i64> = 300..=60_000;
@@ -16,6 +16,7 @@ impl Checker<'_> {
     pub(super) fn sync(
         &self,
         t: &SyncTable,
+        flow: &FlowControlTable,
         members: &[MemberConfig],
         kind: &Spanned<String>,
     ) -> Result<SyncConfig, ConfigError> {
@@ -48,7 +49,12 @@ impl Checker<'_> {
             acks,
             durability: t.durability.unwrap_or_default(),
             grace: self.millis(t.grace_ms.as_ref(), "sync.grace_ms", 10_000, 0..=3_600_000)?,
-            max_backlog: self.millis(t.max_backlog_ms.as_ref(), "sync.max_backlog_ms", 0, 0..=3_600_000)?,
+            max_backlog: self.millis(
+                flow.max_backlog_ms.as_ref(),
+                "flow_control.max_backlog_ms",
+                0,
+                0..=3_600_000,
+            )?,
         })
     }
 
