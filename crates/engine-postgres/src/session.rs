@@ -35,7 +35,7 @@ pub(super) const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 \
     -c idle_in_transaction_session_timeout=0 \
     -c synchronous_commit=on -c default_transaction_read_only=off -c client_min_messages=warning \
     -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c role=none \
-    -c row_security=off -c local_preload_libraries= -c session_preload_libraries=";
+    -c row_security=off -c local_preload_libraries=";
 
 /// The first version with `transaction_timeout`. An older one refuses a connection with this option.
 pub(super) const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
@@ -122,6 +122,10 @@ impl PgSession {
 fn config((role, password): (&str, &str), database: &str) -> Config {
     let mut config = Config::new();
     config.user(role).password(password).dbname(database).application_name("trine_agent").options(OPTIONS);
+    // A missing library of the whole server must be noticed. That of one database is no fault of this node.
+    if database != "postgres" {
+        config.options(format!("{OPTIONS} -c session_preload_libraries="));
+    }
     config
 }
 
