@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -72,11 +71,14 @@ fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
         cluster.disk_of(node).context("no disk")?.cut_power(|| cluster.kill_nodes(&[node]))?;
     }
     let acked = writer.stop()?;
-    // Now and then, the file ends within an event.
-    let last = relay_files(cluster, "n2")?.pop_last().context("no relay log")?;
-    if fs::metadata(&last)?.len() % 4096 != 0 {
-        let torn = [1, 0, 0, 0, 30, 1, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7];
-        fs::File::options().append(true).open(last)?.write_all(&torn)?;
+    // Now and then, a file ends within an event, or with zeros.
+    let torn = [1, 0, 0, 0, 30, 1, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7];
+    for (node, tail) in [("n2", &torn[..]), ("n3", &[0; 300])] {
+        let last = relay_files(cluster, node)?.pop_last().context("no relay log")?;
+        let bytes = fs::read(&last)?;
+        if bytes.len() % 4096 != 0 && !bytes.ends_with(&[0]) {
+            fs::write(last, [&bytes, tail].concat())?;
+        }
     }
     STANDBYS.iter().try_for_each(|node| cluster.start_node(node))?;
     let primary = cluster.wait_new_primary(epoch)?.primary.context("no primary")?;

@@ -167,7 +167,8 @@ fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> i
             return Ok(());
         }
         let Some(event) = Event::parse(&header) else {
-            return only_zeros(&header, &mut input, &format!("there is no event at byte {at}"));
+            // The zeros may begin anywhere before the length.
+            return only_zeros(&header[9..], &mut input, &format!("there is no event at byte {at}"));
         };
         body.resize(event.length.min(MAX_BODY), 0);
         if fill(&mut input, &mut body)? < body.len() {
@@ -176,7 +177,7 @@ fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> i
         let mut sum = Hasher::new();
         sum.update(&header);
         sum.update(&body);
-        let mut rest = event.length - body.len();
+        let (mut rest, mut last_byte) = (event.length - body.len(), body.last().copied());
         while rest > 0 {
             let piece = input.fill_buf()?;
             let piece = piece.get(..rest.min(piece.len())).unwrap_or_default();
@@ -184,6 +185,7 @@ fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> i
                 return Ok(());
             }
             sum.update(piece);
+            last_byte = piece.last().copied();
             let length = piece.len();
             input.consume(length);
             rest -= length;
@@ -195,7 +197,8 @@ fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> i
             kind::FORMAT => summed = body.len().checked_sub(5).and_then(|n| body.get(n)) == Some(&1),
             kind if kind::OF_NO_TRANSACTION.contains(&kind) => {}
             _ if summed && sum.finalize() != CRC_RESIDUE => {
-                return Err(invalid(&format!("the event at byte {at} is damaged: its checksum is wrong")));
+                let damaged = format!("the event at byte {at} is damaged: its checksum is wrong");
+                return only_zeros(last_byte.as_slice(), &mut input, &damaged);
             }
             _ => {}
         }
@@ -511,6 +514,11 @@ mod tests {
                 .concat();
         let mut log = [&begun[..], &summed(30, &long), &summed(kind::XID, &[0; 8])].concat();
         assert_eq!(last(&log), Some(5));
+        // A power loss can leave zeros from any byte on that was not flushed.
+        let next = summed(30, &[1; 9]);
+        for written in 0..next.len() {
+            assert_eq!(last(&[&log, &next[..written], &[0; 99]].concat()), Some(5));
+        }
         log[begun.len() + 2 * MAX_BODY] ^= 1;
         assert!(why_unreadable(&log).contains(&format!("the event at byte {} is damaged", begun.len())));
     }
