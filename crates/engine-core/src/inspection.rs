@@ -54,6 +54,7 @@ pub struct Inspection {
     /// Recent events that people should hear of, once each.
     pub notices: Vec<String>,
     /// Whether tables in memory still lack their rows. Readers are led elsewhere meanwhile.
+    #[serde(default)]
     pub lacks_rows: bool,
     /// Why a database that has been starting for a long time does not count as up yet.
     pub not_ready: Option<String>,
