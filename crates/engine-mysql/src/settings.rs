@@ -123,7 +123,8 @@ pub(super) fn render_private(config: &MysqlConfig, purpose: Purpose) -> String {
             let _ = writeln!(text, "loose_{name} = {value}");
         }
     }
-    text + "event_scheduler = OFF\n"
+    // The password of a new copy's root has no date, and would count as expired.
+    text + "event_scheduler = OFF\ndefault_password_lifetime = 0\n"
 }
 
 /// Returns the content of this node's settings file. It has no secrets.
