@@ -1,7 +1,9 @@
 //! Removes old files of the binary log before they fill the disk. The database itself knows only their age.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use trine_engine_core::common::kept_log::free_space;
@@ -20,24 +22,31 @@ const ACTION: &str = "remove old files of its binary log";
 const RESERVE: u64 = 256 << 20;
 /// A log of this size is not what fills a disk.
 const MIN_LIMIT: u64 = 32 << 20;
+/// MariaDB removes relay files only at a rotation. Those that it was still applying then need another one.
+const ROTATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// The logs in a data directory. The sizes are in bytes.
 struct LogUsage {
     files: Vec<PathBuf>,
     sizes: Vec<u64>,
-    /// The size of the relay log's file that is being written.
+    /// What a rotation of the relay log may free.
     relay: u64,
     free: u64,
 }
 
 impl LogUsage {
-    fn read(data: &Path, free: u64) -> io::Result<Self> {
+    fn read(data: &Path, free: u64, now: SystemTime) -> io::Result<Self> {
         let size = |path: &PathBuf| fs::symlink_metadata(path).map_or(0, |file| file.len());
         let number =
             |entry: &fs::DirEntry| entry.file_name().to_str()?.strip_prefix("received.")?.parse::<u64>().ok();
-        let relay =
-            fs::read_dir(data)?.flatten().filter_map(|entry| Some((number(&entry)?, entry.path()))).max();
-        let (files, relay) = (binlogs_in(data)?, relay.map_or(0, |(_, path)| size(&path)));
+        let relay: BTreeMap<_, _> = fs::read_dir(data)?
+            .flatten()
+            .filter_map(|entry| Some((number(&entry)?, entry.metadata().ok()?)))
+            .collect();
+        let rotated = relay.values().nth_back(1).and_then(|closed| closed.modified().ok());
+        let counted = if rotated < now.checked_sub(ROTATE_AGAIN_AFTER) { relay.len() } else { 1 };
+        let relay = relay.values().rev().take(counted).map(fs::Metadata::len).sum();
+        let files = binlogs_in(data)?;
         Ok(Self { sizes: files.iter().map(size).collect(), files, relay, free })
     }
 
@@ -70,8 +79,8 @@ impl LogUsage {
 
 impl Mysql {
     pub(crate) async fn trim_log(self: Arc<Self>, holders: Vec<LogHolder>) -> LogRoom {
-        let data = self.paths.data.clone();
-        let read = blocking(move || LogUsage::read(&data, free_space(&data).ok()?).ok());
+        let (data, now) = (self.paths.data.clone(), SystemTime::UNIX_EPOCH + self.clock.wall());
+        let read = blocking(move || LogUsage::read(&data, free_space(&data).ok()?, now).ok());
         let Some(usage) = read.await else { return LogRoom::default() };
         let (free, total, limit) = (usage.free, usage.total(), usage.limit());
         // Until a copy leads or follows, its log may have what no other node has.
@@ -130,6 +139,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn relay_files_that_outlast_a_rotation_cause_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let closed = folder.path().join("received.000001");
+        fs::write(&closed, [0; 100]).unwrap();
+        fs::write(folder.path().join("received.000002"), [0]).unwrap();
+        let rotated = fs::metadata(closed).unwrap().modified().unwrap();
+        let relay = |later| LogUsage::read(folder.path(), 0, rotated + later).unwrap().relay;
+        assert_eq!([Duration::ZERO, ROTATE_AGAIN_AFTER * 2].map(relay), [1, 101]);
+    }
+
+    #[test]
     fn files_go_when_the_disk_needs_the_room_and_nobody_needs_them() {
         let folder = tempfile::tempdir().unwrap();
         for number in 1..=4 {
@@ -137,7 +157,7 @@ mod tests {
                 .unwrap();
         }
         let removable = |free_mib: u64, has, can_be_rebuilt| {
-            let usage = LogUsage::read(folder.path(), free_mib << 20).unwrap();
+            let usage = LogUsage::read(folder.path(), free_mib << 20, SystemTime::UNIX_EPOCH).unwrap();
             let holder = LogHolder { name: "n3".to_owned(), has, can_be_rebuilt };
             LogUsage { sizes: vec![100 << 20; 4], ..usage }
                 .removable(&LogFormat::MariaDb, vec![holder])
