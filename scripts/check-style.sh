@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Refuses two public types with the same name in the workspace (docs/glossary.md: each term has one meaning),
-# and lines of more than 110 columns.
+# lines of more than 110 columns, and broken links.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # mawk always counts bytes. So each awk counts bytes here, and leaves out the continuation bytes of UTF-8.
@@ -22,7 +22,7 @@ fi
 code=$(git ls-files '*.rs' '*.sh' Makefile .ci contrib ':!*.json' |
     xargs awk "$width"' width($0) > 110 && !/r#"/ { print FILENAME ":" FNR }')
 # In Markdown, only prose counts: no code, tables, headings, single words, generated pages or results.
-prose=$(git ls-files '*.md' ':!bench/results' ':!docs/'{commands,messages,metrics}.md |
+prose=$(git ls-files '*.md' ':!bench/results' ':!*/'{commands,messages,metrics}.md |
     xargs awk "$width"'
     FNR == 1 { fenced = paragraph = 0 }
     /^ *(```|~~~)/ { fenced = !fenced }
@@ -35,6 +35,8 @@ if [ -n "$long" ]; then
     echo "$long" >&2
     exit 1
 fi
+
+python3 scripts/check-links.py
 
 # The program that the unit starts need not be installed here.
 if command -v systemd-analyze >/dev/null; then

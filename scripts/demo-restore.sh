@@ -96,4 +96,4 @@ if [ "$count" != "$last" ]; then echo "error: rows before the last one are missi
 lost=$((acknowledged > last ? acknowledged - last : 0))
 printf '\n%s of %s commits under load are lost with all three nodes: about the last %s ms\n' \
     "$lost" "$acknowledged" $((lost * load_ms / acknowledged))
-say "The rows are the same. docs/backup.md says how to do this with your own cluster"
+say "The rows are the same. docs/restore.md says how to do this with your own cluster"

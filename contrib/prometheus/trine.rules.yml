@@ -23,7 +23,7 @@ groups:
           summary: "{{ $labels.cluster }}: no majority of the nodes is connected"
           description: >-
             No node can lead. Bring the missing nodes back, or repair the network between the nodes. If the
-            nodes are gone for good, read "No primary can be elected safely" in docs/operations.md.
+            nodes are gone for good, read "Two nodes are lost" in docs/emergencies.md.
 
       - alert: TrineNotScraped
         expr: max by (job) (up{job=~"trine.*"}) == 0
@@ -99,8 +99,8 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} renews its lease almost too late"
           description: >-
             In 1 % of the renewals, less than a quarter of the lease was left. If nothing is left, another
-            node takes over. Look for a busy machine or a slow network, or set higher values for `timing`
-            (docs/operations.md).
+            node takes over. Look for a busy machine or a slow network. `timing` is fixed at creation
+            (docs/settings.md).
 
       - alert: TrinePaused
         expr: max by (cluster) (trine_paused) == 1

@@ -1,4 +1,4 @@
-//! Tests that remove one safeguard at a time. The search must find what goes wrong. docs/proof.md describes
+//! Tests that remove one safeguard at a time. The search must find what goes wrong. docs/model.md describes
 //! the results.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 

@@ -45,7 +45,7 @@ pub(crate) fn agent(path: &Path) -> CliResult {
         GrantedPriority::RealTime | GrantedPriority::Normal => {}
         granted => tracing::info!(
             ?granted,
-            "no real-time priority: on a busy machine, leases may be renewed late (see docs/operations.md)"
+            "no real-time priority: on a busy machine, leases may be renewed late (see docs/install.md)"
         ),
     }
     let AgentRuntimes { heartbeat, control } = AgentRuntimes::start(&config)?;

@@ -1,4 +1,4 @@
-//! Compares `docs/messages.md` with the texts in the sources, `docs/commands.md` with the help of the
+//! Compares `tests/messages.md` with the texts in the sources, `docs/commands.md` with the help of the
 //! commands, and `docs/metrics.md` with the table of metrics, so that a review shows each changed text.
 
 mod messages;
@@ -59,7 +59,8 @@ fn check(file: &str, new: &str) {
 
 #[test]
 fn the_page_of_messages_has_the_texts_of_the_sources() {
-    check("docs/messages.md", &messages::page(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    check("crates/cli/tests/messages.md", &messages::page(&root));
 }
 
 #[test]

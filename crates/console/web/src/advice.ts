@@ -1,4 +1,4 @@
-// What a person does about a trouble, by the kind of its id. docs/operations.md has the list of the ids.
+// What a person does about a trouble, by the kind of its id. docs/alarms.md has the list of the ids.
 
 import type { Trouble } from "./api/types";
 

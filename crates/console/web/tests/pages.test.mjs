@@ -120,14 +120,13 @@ test("read replicas and autoscaling are shown only if the cluster has them", asy
     await page.getByText("2 of 5 read replicas serve. r3 is stale.").waitFor();
 });
 
-test("each alarm in docs/operations.md has its own advice", () => {
+test("each alarm in docs/alarms.md has its own advice", () => {
     const read = (path) => readFileSync(new URL(path, import.meta.url), "utf8");
-    const table = /^\| id \| what is wrong.*?\n\n/ms.exec(read("../../../../docs/operations.md"))[0];
-    const ids = table.match(/^\|[^|]*/gm).flatMap((cell) => cell.match(/(?<=`)[a-z-]+/g) ?? []);
+    const ids = read("../../../../docs/alarms.md").match(/(?<=^### )[a-z-]+$/gm);
     const advice = read("../src/advice.ts");
     const missing = ids.filter((id) => !new RegExp(`^ +"?${id}"?: \\{`, "m").test(advice));
-    // Only notifications have this alarm.
-    assert.deepEqual(missing, ["no-majority"]);
+    // Only notifications have the first alarm, and the second gets the general advice.
+    assert.deepEqual(missing, ["no-majority", "other"]);
 });
 
 test("texts from outside are never markup", async (t) => {

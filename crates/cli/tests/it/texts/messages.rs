@@ -1,4 +1,4 @@
-//! Makes the page `docs/messages.md`.
+//! Makes the page `tests/messages.md`.
 //!
 //! Every string with several words counts as a text, unless a rule here leaves it out. So a mistake in the
 //! rules shows as a needless line on the page, and a new text needs no new rule.
@@ -13,11 +13,11 @@ use syn::{Attribute, Expr, Ident, LitStr, Macro, Pat};
 
 use super::WRITE;
 
-/// The beginning of `docs/messages.md`. The command follows.
+/// The beginning of `tests/messages.md`. The command follows.
 const MESSAGES: &str = "\
 # Messages
 
-The texts that trine shows to people, without the help of the [commands](commands.md). Read this page to check
+The texts that trine shows to people, without the help of the commands. Read this page to check
 their wording. `{…}` stands for a value. Some texts are only a part of a message.
 
 A test makes this page from the sources, and fails if a text has changed since. Do not edit the page: write it
