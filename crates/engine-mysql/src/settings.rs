@@ -137,6 +137,10 @@ pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
         let _ = writeln!(text, "{key} = {value}");
     };
     for (key, value) in chosen(config) {
+        if key.trim_start_matches("loose_") == "max_heap_table_size" {
+            // Standbys and restores have the global limit, and could not apply the rows beyond it.
+            put("maximum_max_heap_table_size", value);
+        }
         put(&key, value);
     }
     for (key, value, _) in rules.fixed {

@@ -209,7 +209,8 @@ fn is_server_setting(words: &[String]) -> bool {
 
 fn excerpt(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text.get(..text.len().min(MAX_SCANNED_BYTES)).unwrap_or_default());
-    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let lines = text.lines().skip_while(|line| line.is_empty() || line.starts_with("--"));
+    let line = lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ");
     let short: String = line.chars().take(MAX_EXCERPT).collect();
     if short.len() < line.len() { short + " …" } else { short }
 }

@@ -45,6 +45,7 @@ use trine_store::{LogHistory, LogReader};
 
 use super::dialect::{Dialect, GtidSet};
 use super::log_end;
+use super::memory_tables::VolatileTables;
 use super::paths::own;
 use super::session::MysqlSession;
 use super::state::Mysql;
@@ -65,9 +66,10 @@ pub(super) struct MysqlBackups {
     reader: Arc<Mutex<BinlogReader>>,
     /// Held while the folder of a snapshot is in use.
     scratch_lock: Arc<AsyncMutex<()>>,
-    /// When this node last read events that belong to no transaction of the cluster, in milliseconds since
-    /// the Unix epoch. 0: never.
-    foreign_events_ms: AtomicU64,
+    /// Those of the last base backup, or of the first look if another agent has made it.
+    volatile: AsyncMutex<Option<VolatileTables>>,
+    /// See [`BackupSource::last_replay_barrier`]. 0: never.
+    replay_barrier_ms: AtomicU64,
 }
 
 impl MysqlBackups {
@@ -77,7 +79,8 @@ impl MysqlBackups {
             idle: Mutex::default(),
             reader: Arc::default(),
             scratch_lock: Arc::default(),
-            foreign_events_ms: AtomicU64::new(0),
+            volatile: AsyncMutex::default(),
+            replay_barrier_ms: AtomicU64::new(0),
         }
     }
 
@@ -128,6 +131,23 @@ impl MysqlBackups {
             None => mysql.errant_transactions(session).await?,
         };
         why.map_or(Ok(()), |why| Err(EngineError::BackupFailed(format!("this copy can't be used: {why}"))))
+    }
+
+    /// Asks for a new base backup if a MEMORY table has become durable. `renew`: a backup begins or ends.
+    async fn watch_volatile_tables(&self, renew: bool) -> Result<(), EngineError> {
+        let (process, mut session) = self.session().await?;
+        let mut known = self.volatile.lock().await;
+        if let Some(tables) = &*known
+            && tables.any_became_durable(&mut session).await?
+        {
+            self.replay_barrier_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
+            *known = None;
+        }
+        if renew || known.is_none() {
+            *known = Some(VolatileTables::find(&mut session).await?);
+        }
+        self.return_session(process, session);
+        Ok(())
     }
 
     /// Removes the folder of a snapshot that has ended, also that of an earlier agent.
@@ -188,7 +208,7 @@ impl BackupSource for MysqlBackups {
                 "the binary log has events that belong to no transaction of the cluster, such as those of \
                  another gtid_domain_id: later times need a new base backup"
             );
-            self.foreign_events_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
+            self.replay_barrier_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
         }
         Ok(found.log)
     }
@@ -204,11 +224,16 @@ impl BackupSource for MysqlBackups {
     }
 
     async fn last_replay_barrier(&self) -> Option<u64> {
-        Some(self.foreign_events_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
+        // A database that does not answer is asked again at the next call.
+        let _ = timeout(COMMIT_TIMEOUT, self.watch_volatile_tables(false)).await;
+        Some(self.replay_barrier_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
     }
 
     async fn snapshot(&self, after: Position, rate: u64) -> Result<Box<dyn Snapshot>, EngineError> {
-        Ok(Box::new(self.make_snapshot(after, rate).await?))
+        self.watch_volatile_tables(true).await?;
+        let snapshot = self.make_snapshot(after, rate).await?;
+        self.watch_volatile_tables(true).await?;
+        Ok(Box::new(snapshot))
     }
 
     async fn recover(

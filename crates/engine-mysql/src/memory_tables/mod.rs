@@ -25,6 +25,7 @@ use trine_engine_core::{EngineError, Inspection, Role};
 use trine_protocol::NodeName;
 
 use self::placeholder::Table;
+pub(crate) use self::placeholder::VolatileTables;
 use self::transfer::Fetched;
 use crate::paths::own;
 use crate::session::MysqlSession;
@@ -128,7 +129,11 @@ impl Mysql {
         for table in self.find_missing_rows(&mut session).await? {
             if !self.fetch_from_any(&mut standbys, &table).await? {
                 placeholder::give_up(&mut session, &table).await?;
-                lost.push(table.to_string());
+                lost.push(if table.is_durable(&mut session).await? {
+                    format!("{table} (it has another engine now, and only the rows written since then)")
+                } else {
+                    table.to_string()
+                });
             }
         }
         if let Some(epoch) = self.leading().filter(|_| !lost.is_empty()) {

@@ -70,6 +70,11 @@ impl Table {
         format!("table_schema = {} and table_name = {}", literal(&self.schema), literal(&self.name))
     }
 
+    pub(super) async fn is_durable(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
+        let durable = format!("{} and engine not in ('MEMORY', 'BLACKHOLE')", self.condition());
+        Ok(!tables(session, &durable).await?.is_empty())
+    }
+
     /// `None`: there is no such table. Does not open a MEMORY table.
     pub(super) async fn definition(
         &self,
@@ -100,6 +105,25 @@ async fn tables(session: &mut MysqlSession, condition: &str) -> Result<Vec<Table
     );
     let rows = session.rows(ACTION, &asked).await?;
     Ok(rows.iter().filter_map(|row| Some(Table { schema: column(row, 0)?, name: column(row, 1)? })).collect())
+}
+
+/// Tables whose rows a base backup lacks. If one gets a durable engine, the log does not have them either.
+#[derive(Debug)]
+pub(crate) struct VolatileTables(Vec<Table>);
+
+impl VolatileTables {
+    pub(crate) async fn find(session: &mut MysqlSession) -> Result<Self, EngineError> {
+        tables(session, "engine in ('MEMORY', 'BLACKHOLE')").await.map(Self)
+    }
+
+    pub(crate) async fn any_became_durable(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
+        for table in &self.0 {
+            if table.is_durable(session).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 /// Returns the tables that lack their rows.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
+use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Options, Scenario, on_both, scenario_on, wait_until};
 
 use super::semisync_repairs::rebuilt;
@@ -30,7 +31,7 @@ const UPDATES: [&str; 2] = ["update app.m set v = v + 1", "update app.k set v = 
 
 on_both!(
     ci: rows_last_until_all_nodes_are_down;
-    soak: rows_come_back_on_the_rare_paths,
+    soak: rows_come_back_on_the_rare_paths, a_large_table_is_restored_once_it_is_durable,
 );
 
 fn on_primary(s: &Scenario, statements: &[&str]) -> Result<()> {
@@ -161,5 +162,30 @@ fn rows_come_back_on_the_rare_paths(database: TestDatabase) {
         wait_rows(s, &NODES, 3)?;
         ensure!(!has_loss_event(s)?);
         on_primary(s, &["drop table app.m, app.k"])
+    });
+}
+
+fn a_large_table_is_restored_once_it_is_durable(database: TestDatabase) {
+    let store = TestStore::create(&format!("memory-{database:?}")).unwrap();
+    scenario_on(database, "memory-store", store.options(Options::local()), |s| {
+        let (cluster, had) = (&s.cluster, copies(s)?);
+        let session = NodeSession::of(cluster, &cluster.primary()?)?;
+        session.rows("set max_heap_table_size = 1 << 40")?;
+        ensure!(session.value("select @@max_heap_table_size = @@global.max_heap_table_size")? == "1");
+        session.rows("create table app.m (i serial, v varchar(10000)) engine = memory")?;
+        session.rows(&format!("insert app.m (v) values {}", ["('x')"; 500].join(",")))?;
+        wait_restorable(cluster)?;
+        cluster.trine_ok(&["backup"])?;
+        let backups =
+            || anyhow::Ok(store.json(cluster, &["backup", "list"])?["backups"].as_array().unwrap().len());
+        let before = backups()?;
+        session.rows("alter table app.m engine = InnoDB")?;
+        wait_until("another base backup", SOON, || backups().map(|now| now > before))?;
+        wait_restorable(cluster)?;
+        let options = Options { database, ..Options::network() };
+        let (_new, session) = super::store_mysql::restore(&store, cluster, "latest", &options)?;
+        ensure!(session.value("select count(*) from app.m")? == "500");
+        ensure!(copies(s)? == had, "a node was rebuilt");
+        Ok(())
     });
 }

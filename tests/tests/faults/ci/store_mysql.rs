@@ -38,7 +38,7 @@ fn windows(store: &TestStore, cluster: &Cluster) -> Result<Vec<Value>> {
 }
 
 /// Restores `target` into the first node of a new cluster, and starts this node.
-fn restore(
+pub(super) fn restore(
     store: &TestStore,
     old: &Cluster,
     target: &str,

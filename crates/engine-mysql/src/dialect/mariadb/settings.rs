@@ -99,6 +99,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         // Three days: a node that was away for this long can still follow. By default the database keeps its
         // logs forever.
         ("binlog_expire_logs_seconds", "259200"),
+        // No session can raise this limit of a MEMORY table.
+        ("max_heap_table_size", "1G"),
         ("max_binlog_size", "268435456"),
         ("character_set_server", "utf8mb4"),
         // The agent flushes the relay log.
