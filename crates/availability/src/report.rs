@@ -1,10 +1,11 @@
 //! The report on a month, as JSON: in the API, and in `trine availability --json`. Fields may be added, but
 //! never renamed or removed.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The availability of the cluster in one month.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AvailabilitySummary {
     /// The month in UTC, for example `2026-12`.
     pub month: String,
@@ -23,7 +24,7 @@ pub struct AvailabilitySummary {
 }
 
 /// What is known about one day.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AvailabilityDay {
     /// The day in UTC, for example `2026-12-31`.
     pub date: String,
@@ -36,7 +37,7 @@ pub struct AvailabilityDay {
 }
 
 /// A time in which no write was acknowledged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AvailabilityOutage {
     /// The beginning, in milliseconds since the Unix epoch. Exact to a second.
     pub from_ms: u64,
@@ -50,7 +51,7 @@ pub struct AvailabilityOutage {
 }
 
 /// The availability of the cluster in one month, in detail.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AvailabilityReport {
     /// The totals.
     pub summary: AvailabilitySummary,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, FeatureLevel, NodeName, Position, SyncRule, TroubleCheck, TroubleEvent, TroubleSeverity};
@@ -43,7 +44,7 @@ impl Command {
 }
 
 /// The person on whose behalf a command is proposed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Actor {
     /// The name that the person's client gives. The name is not verified; only the role is.
     pub name: String,
@@ -54,7 +55,7 @@ pub struct Actor {
 }
 
 /// What a person may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActorRole {
     /// Everything. The person has presented the cluster's API token.

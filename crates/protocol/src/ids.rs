@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A node's name, unique in its cluster: 1 to 40 of `a-z`, `0-9` and `-`, beginning with a letter and not
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Such a name is a valid DNS label. The name can also appear in a certificate, in a PostgreSQL
 /// `application_name` and in the name of a replication slot (where `-` becomes `_`).
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeName(String);
 
@@ -70,7 +71,7 @@ impl fmt::Debug for NodeName {
 }
 
 /// The number of an epoch. Each epoch has at most one primary. 0: the cluster has not had a primary yet.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
@@ -102,7 +103,7 @@ impl fmt::Debug for Epoch {
 ///
 /// Positions compare by epoch first. A longer log of an older epoch is *behind* a shorter log of a newer
 /// epoch, because the end of the older log was never acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Position {
     /// The epoch of the last entry. The epoch is read from the data itself, never only from a file beside the
     /// data.
