@@ -18,6 +18,7 @@ mod ports;
 mod secrets;
 mod settings;
 mod store;
+pub mod typed;
 mod volume;
 
 use std::collections::BTreeMap;
