@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
-# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, and `scenarios` runs only
-# bench/scenarios.sh.
+# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, `patroni` runs only
+# bench/patroni.sh, and `scenarios` only bench/scenarios.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
@@ -9,6 +9,10 @@ export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
 cargo build --release -p trine -p trine-bench -p trine-tests
+if [ "${1:-patroni}" = patroni ]; then
+    bash scripts/as-root.sh bash bench/patroni.sh "$CARGO_TARGET_DIR/release/trine"
+    [ $# -eq 0 ] || exit 0
+fi
 if [ "${1:-store}" = store ]; then
     bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/release/trine"
     bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/release/trine"

@@ -51,6 +51,7 @@ package() {
         curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
         pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
+        etcd)      apt=etcd-server dnf=etcd        apk=etcd       pacman=etcd ;;
         sysbench)  apt=sysbench   dnf=sysbench     apk=sysbench   pacman=sysbench ;;
         haproxy)   apt=haproxy    dnf=haproxy      apk=haproxy    pacman=haproxy ;;
         prometheus)
@@ -146,6 +147,7 @@ for what in "$@"; do
             [ "$what" = tests ] || have haproxy || need haproxy
             [ "$what" != bench ] || have pgbackrest || need pgbackrest
             [ "$what" != bench ] || have sysbench || need sysbench
+            [ "$what" != bench ] || have etcd || need etcd
             [ "$what" != bench ] || have curl || need curl
             ;;
         *) die "install.sh does not know $what: see its first lines" ;;
@@ -217,7 +219,7 @@ exit 101
             for service in redis-server:redis-server docker.io:docker.service docker.io:docker.socket \
                 firebird3.0-server:firebird3.0.service haproxy:haproxy.service bind9:named.service \
                 unbound:unbound.service prometheus:prometheus.service mariadb-server:mariadb.service \
-                docker.io:containerd.service; do
+                docker.io:containerd.service etcd-server:etcd.service; do
                 if chosen "${service%%:*}"; then quiet+=("${service#*:}"); fi
             done
         fi

@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Runs patroni.py, and keeps its table in bench/results. Needs root.
+# Usage: bench/patroni.sh TRINE [ROUNDS]
+set -euo pipefail
+here=$(dirname "$0")
+# Debian's Patroni is too old for quorum commits. The user postgres must be able to run this Python.
+venv=/var/cache/trine-patroni/venv
+[ -x "$venv/bin/python" ] || /usr/bin/python3 -m venv --without-pip "$venv"
+python3 -m pip --python "$venv/bin/python" install --quiet --disable-pip-version-check \
+    'patroni[etcd3,psycopg2-binary]==4.*'
+work=$(mktemp -d /var/tmp/trine-patroni.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+chown postgres "$work"
+chmod 755 "$work"
+PATH=$venv/bin:$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1):$PATH
+# All servers end with the namespace. Its first process is a shell, because it must reap the killed ones.
+unshare --net --pid --kill-child --mount-proc bash -c 'ip link set lo up && python "$@"; exit' - \
+    "$here/patroni.py" "$(realpath "$1")" "$work" "${2:-3}" | tee "$work/table"
+cp "$work/table" "$here/results/patroni.md"
