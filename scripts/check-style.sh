@@ -40,7 +40,7 @@ python3 scripts/check-links.py
 
 # The program that the unit starts need not be installed here.
 if command -v systemd-analyze >/dev/null; then
-    found=$(systemd-analyze verify contrib/trine.service 2>&1 | grep -F trine.service |
+    found=$(systemd-analyze verify --man=no contrib/trine.service 2>&1 | grep -F trine.service |
         grep -v ' is not executable: ' || true)
     if [ -n "$found" ]; then
         echo "error: systemd-analyze verify finds mistakes in contrib/trine.service:" >&2

@@ -3,6 +3,9 @@
 use std::process::Command;
 use std::{env, fs};
 
+/// `FeatureLevel::NEWEST`, with which a test compares it. To use that crate here would compile it twice.
+const FEATURE_LEVEL: u32 = 2;
+
 fn main() {
     // The script runs again when the sources or the checked-out commit change. Otherwise a build from changed
     // sources could have the name of a commit.
@@ -15,7 +18,8 @@ fn main() {
     let version = env!("CARGO_PKG_VERSION");
     let commit = commit().unwrap_or_else(|| "unknown".to_owned());
     let build = if env::var("PROFILE").is_ok_and(|p| p == "release") { "release" } else { "development" };
-    println!("cargo::rustc-env=TRINE_VERSION={version} (commit {commit}, {build} build)");
+    let details = format!("commit {commit}, feature level {FEATURE_LEVEL}, {build} build");
+    println!("cargo::rustc-env=TRINE_VERSION={version} ({details})");
 }
 
 /// Returns the checked-out commit, with the mark `-dirty` if files differ from it. `None`: there is no git,

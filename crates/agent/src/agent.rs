@@ -304,6 +304,8 @@ pub async fn start(
     task("metrics", Box::pin(run_metrics(node.clone(), Measuring::of(engine.clone()), api, host, status)));
     start_lease_tasks(&node, &disk, &heartbeat, &mut tasks);
     tracing::info!(node = %node.me(), version = env!("CARGO_PKG_VERSION"), "the agent runs");
+    // systemd must not wait for a majority: one of the nodes is always the first to start.
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
 
     let mut membership = node.consensus.membership();
     let mut restarts = node.restart.subscribe();

@@ -7,12 +7,13 @@
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread::{self, JoinHandle};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio_util::sync::CancellationToken;
 use trine_clone::{CloneFolder, CloneServer, CloneStage};
+use trine_engine::guard::own_program;
 
 use crate::args::CloneFilesArgs;
 use crate::failure::{CliResult, Failure, error_chain};
@@ -61,7 +62,7 @@ impl CloneFiles {
         ended: CancellationToken,
     ) -> CliResult<Option<Self>> {
         let failed = |e: io::Error| Failure::with_cause("can't start the server of the clone's files", &e);
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        let mut command = own_program::command(own_program::PATH);
         command.arg("clone-files").args([node_dir, at]);
         // fuser warns about each request that the kernel does by itself after a refusal.
         command.env(log::FILTER_VARIABLE, "info,fuser=off");

@@ -12,6 +12,7 @@ use trine_agent::AgentError;
 use trine_clone::{CloneFolder, CloneStage};
 use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::EngineError;
+use trine_engine::guard::own_program;
 use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_priority, wait_until_hung};
 
 use crate::clone_files::{self, CloneFiles};
@@ -74,15 +75,14 @@ pub(crate) fn agent(path: &Path) -> CliResult {
 /// `trine clone-files`.
 pub(crate) fn clone_files(args: &args::CloneFilesArgs) -> CliResult {
     start_log()?;
+    own_program::restore_name();
     raise_file_limit();
     clone_files::serve(args)
 }
 
 /// Replaces this process by a new one with the same id and arguments. Returns only if this fails.
-fn start_anew() {
-    if let Ok(program) = std::env::current_exe() {
-        let _ = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
-    }
+pub(crate) fn start_anew() -> std::io::Error {
+    own_program::command(own_program::PATH).args(std::env::args_os().skip(1)).exec()
 }
 
 /// Starts the log, to which panics go from now on.
@@ -112,6 +112,7 @@ impl AgentRuntimes {
 
 /// Prepares a process that serves clients and runs a database.
 pub(crate) fn prepare_process(config: &Config) -> CliResult {
+    own_program::restore_name();
     raise_file_limit();
     if config.store.is_some() {
         trine_platform::release_large_buffers(

@@ -1,8 +1,6 @@
 //! `trine agent --replica`: makes the configuration of a read replica, and runs it.
 
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
@@ -39,6 +37,7 @@ pub(crate) fn run(args: &AgentArgs) -> CliResult {
         let replica = Replica::new(settings).map_err(failure)?;
         let stopped = CancellationToken::new();
         let link = link.map(|link| tokio::spawn(link.run(replica.handle(), stopped.clone())));
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         let ended = replica.run(&shutdown).await;
         stopped.cancel();
         if let Some(link) = link {
@@ -56,16 +55,10 @@ pub(crate) fn run(args: &AgentArgs) -> CliResult {
     log::finish();
     // A thread may wait for a store that hangs.
     runtime.shutdown_background();
-    if must_restart? { Err(restart()) } else { Ok(()) }
-}
-
-/// Replaces this process by a new start with the same arguments. The process keeps its id, so no service
-/// manager is needed. Returns only after a failure.
-fn restart() -> Failure {
-    let mut arguments = std::env::args_os();
-    // After an upgrade, the path of the running program names a deleted file. The first argument does not.
-    let error = Command::new(arguments.next().unwrap_or_default()).args(arguments).exec();
-    Failure::with_cause(ReplicaError::AccessChanged.to_string(), &error)
+    if must_restart? {
+        return Err(Failure::with_cause(ReplicaError::AccessChanged.to_string(), &daemon::start_anew()));
+    }
+    Ok(())
 }
 
 /// Checks the arguments against the store. Only then is the replica's folder changed.

@@ -1,9 +1,7 @@
 //! `trine agent --solo`: makes the configuration of a group of one, and runs an instance.
 
 use std::net::UdpSocket;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -62,17 +60,11 @@ pub(crate) fn run(args: &SoloArgs, file: Option<&Path>) -> CliResult {
     // A thread may wait for a store that hangs.
     [main, claim, control, heartbeat].into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
     match ended.map_err(failure)? {
-        SoloEnding::Restart if !shutdown.is_cancelled() => Err(begin_again()),
+        SoloEnding::Restart if !shutdown.is_cancelled() => {
+            Err(Failure::with_cause("can't start the instance again", &daemon::start_anew()))
+        }
         SoloEnding::Restart | SoloEnding::Stopped => Ok(()),
     }
-}
-
-/// Replaces this process by a new one with the same arguments. Returns only if this fails.
-fn begin_again() -> Failure {
-    let mut words = std::env::args_os();
-    // This path leads to the running program, even if an upgrade has replaced its file.
-    let error = Command::new("/proc/self/exe").arg0(words.next().unwrap_or_default()).args(words).exec();
-    Failure::with_cause("can't start the instance again", &error)
 }
 
 fn failure(error: SoloError) -> Failure {

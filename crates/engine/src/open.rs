@@ -8,7 +8,7 @@ use trine_config::{Config, EngineKind, Secrets};
 use trine_platform::Clock;
 use trine_volume::VolumeSettings;
 
-use crate::guard::GuardCommand;
+use crate::guard::{GuardCommand, own_program};
 use crate::mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
 use crate::postgres::{PostgresConfig, PostgresEngine};
 use crate::volume::{DatabaseSpec, Placeholders, VolumeConfig, VolumeEngine};
@@ -36,8 +36,7 @@ pub fn engine_in(
     secrets: &Secrets,
     clock: Arc<dyn Clock>,
 ) -> Result<Arc<dyn Engine>, EngineError> {
-    let program = std::env::current_exe()
-        .map_err(|source| EngineError::Guard { action: "find the program of", source })?;
+    let program = own_program::PATH.into();
     match config.engine.kind {
         EngineKind::Postgres => {
             if config.shares_certificate() {

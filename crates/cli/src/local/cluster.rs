@@ -280,10 +280,15 @@ fn last_error_in(log: &str) -> Option<String> {
 /// has ended must not keep the caller's pipes and locks open.
 #[allow(unsafe_code)]
 fn close_inherited_files() {
-    // SAFETY: the call marks file descriptors as close-on-exec, and does not access memory. The descriptors
-    // that this program has opened itself are marked already.
-    unsafe {
-        libc::close_range(3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC as libc::c_int);
+    // `close_range` would need glibc 2.34, and its flag for this Linux 5.11.
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let numbers = open.filter_map(|file| file.file_name().to_str()?.parse::<libc::c_int>().ok());
+    for number in numbers.filter(|number| *number > 2) {
+        // SAFETY: the call marks a file descriptor as close-on-exec, and does not access memory. The
+        // descriptors that this program has opened itself are marked already.
+        unsafe {
+            libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
+        }
     }
 }
 
@@ -296,6 +301,15 @@ pub(crate) fn load_api_token(node: &LocalNode) -> CliResult<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_agent_inherits_no_file_of_the_caller() {
+        use rustix::io::{FdFlags, dup, fcntl_getfd};
+        let inherited = dup(std::io::stderr()).unwrap();
+        close_inherited_files();
+        assert_eq!(fcntl_getfd(inherited), Ok(FdFlags::CLOEXEC));
+        assert_eq!(fcntl_getfd(std::io::stderr()), Ok(FdFlags::empty()));
+    }
 
     #[test]
     fn the_reason_is_what_the_agent_said_last() {

@@ -51,6 +51,8 @@ fn the_version_names_the_commit() {
     };
     let expected = format!("trine {} (commit {commit}", env!("CARGO_PKG_VERSION"));
     assert!(version.starts_with(&expected) && version.ends_with(" build)\n"), "{version}");
+    let level = format!(", feature level {}, ", trine_protocol::FeatureLevel::NEWEST.0);
+    assert!(version.contains(&level), "set FEATURE_LEVEL in build.rs: {version}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 pub mod container;
 pub mod messages;
+pub mod own_program;
 mod process;
 pub mod process_tree;
 
@@ -446,7 +447,7 @@ impl Shared {
     #[allow(unsafe_code)]
     fn fork(&self, spec: &[u8]) -> io::Result<tokio::process::Child> {
         let log = std::fs::OpenOptions::new().append(true).create(true).open(&self.log)?;
-        let mut command = tokio::process::Command::new(&self.command.program);
+        let mut command = tokio::process::Command::from(own_program::command(&self.command.program));
         command.args(&self.command.args).args(self.folders.first()).current_dir("/");
         // The launch spec is in memory, not in a pipe: it is written at once, however long the guard takes to
         // read it.

@@ -11,7 +11,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::mm::MlockAllFlags;
@@ -345,7 +345,7 @@ fn open_log(spec: &LaunchSpec) -> io::Result<File> {
 #[allow(unsafe_code)]
 fn spawn(spec: &LaunchSpec) -> io::Result<Pid> {
     let log = open_log(spec)?;
-    let mut command = Command::new(&spec.program);
+    let mut command = super::own_program::command(&spec.program);
     command.args(&spec.args).env_clear().envs(spec.env.iter().cloned());
     command.current_dir(spec.workdir()).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     if let Some((uid, gid)) = spec.account {
