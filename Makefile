@@ -4,6 +4,8 @@
 # make demo-restore
 #                destroys a cluster with all of its disks, and restores a chosen moment from its store
 # make build     builds the program for release: target/release/trine
+# make package   builds dist/: a deb, an rpm, a tarball, an OCI image with PostgreSQL, and their checksums
+#                (FORMATS="deb rpm tar oci"; TRINE_BIN=FILE packs this program, and compiles nothing)
 # make check     the lints, the stored forms, and the unit tests of the crates that you changed
 # make test      unit tests, model, simulation, and real faults on PostgreSQL, MariaDB and a volume
 #                (ONLY=switchover: the tests with this word in their names)
@@ -22,7 +24,7 @@ DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
 
-.PHONY: help demo demo-down demo-restore build lint check test soak fuzz bench torture sim model
+.PHONY: help demo demo-down demo-restore build package lint check test soak fuzz bench torture sim model
 
 help:
 	@sed -n 's/^# //p' $(firstword $(MAKEFILE_LIST))
@@ -38,6 +40,9 @@ demo-restore:
 
 build:
 	cargo build --release -p trine
+
+package:
+	@bash scripts/package.sh $(FORMATS)
 
 lint:
 	cargo fmt --all --check

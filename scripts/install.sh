@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Names the missing programs, and installs them from the distribution's packages.
-# Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint …
+# Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint|deb|rpm|oci|machines …
 #
 # `tests` is what `make test` needs, and `ci` is what the other tiers need. No service is started.
 # For mysql, the script installs only the C compiler. mysql-for-tests.sh provides MySQL itself.
@@ -68,6 +68,10 @@ package() {
         node)      apt="nodejs npm" dnf=nodejs     apk="nodejs npm" pacman="nodejs npm" ;;
         chromium)  apt=chromium   dnf=chromium     apk=chromium   pacman=chromium ;;
         shellcheck) apt=shellcheck dnf=ShellCheck  apk=shellcheck pacman=shellcheck ;;
+        dpkg-shlibdeps) apt=dpkg-dev dnf=dpkg-dev  apk=dpkg-dev   pacman=dpkg ;;
+        rpmbuild)  apt=rpm        dnf=rpm-build    apk=rpm        pacman=rpm-tools ;;
+        systemd-nspawn) apt=systemd-container dnf=systemd-container apk='' pacman=systemd ;;
+        mmdebstrap|umoci|jq) apt=$1 dnf=$1         apk=$1         pacman=$1 ;;
         cc)        apt=gcc        dnf=gcc          apk="gcc musl-dev" pacman=gcc ;;
         c++)       apt=g++        dnf=gcc-c++      apk=g++        pacman=gcc ;;
         *) die "no package is known for $1" ;;
@@ -84,8 +88,15 @@ package() {
 missing=()
 postgres=
 need() { missing+=("$(package "$1")"); }
+need_programs() { for program in "$@"; do have "$program" || need "$program"; done; }
 for what in "$@"; do
     have cc || need cc
+    case "$what" in
+        deb) need_programs dpkg-shlibdeps; continue ;;
+        rpm) need_programs rpmbuild; continue ;;
+        oci) need_programs dpkg-shlibdeps mmdebstrap umoci jq; continue ;;
+        machines) need_programs mmdebstrap systemd-nspawn ip; continue ;;
+    esac
     if [ "$what" = fuzz ]; then
         # libFuzzer is compiled from its sources.
         have c++ || need c++

@@ -21,7 +21,8 @@ cargo build --workspace --bins --tests
 
 if [ "$tier" != default ]; then
     say "Installing other servers and versions"
-    bash scripts/install.sh ci
+    bash scripts/install.sh ci deb machines
+    bash scripts/machines.sh prepare
     bash scripts/mysql-for-tests.sh
     for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done

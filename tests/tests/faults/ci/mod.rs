@@ -23,6 +23,7 @@ mod monitoring;
 mod notifications;
 mod one_server;
 mod other_engines;
+mod package;
 mod rebuild_room;
 mod relay_flush;
 mod replica;
