@@ -10,6 +10,7 @@ groups:
         for: 10s
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#no-primary
           summary: "{{ $labels.cluster }}: commits do not succeed"
           description: >-
             The cluster has no open primary, or its commits wait for standbys. Run `trine status`: it names
@@ -20,6 +21,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#no-majority
           summary: "{{ $labels.cluster }}: no majority of the nodes is connected"
           description: >-
             No node can lead. Bring the missing nodes back, or repair the network between the nodes. If the
@@ -30,6 +32,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#agent-unreachable
           summary: "{{ $labels.job }}: no node answers Prometheus"
           description: >-
             All nodes are down, or Prometheus can't reach them. Run `trine status`. If the cluster is healthy,
@@ -42,6 +45,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#too-few-standbys
           summary: "{{ $labels.cluster }}: commits wait, because only {{ $value }} standbys receive the log"
           description: >-
             The sync rule needs more standbys. Bring a standby back: `trine status` shows what each node
@@ -52,6 +56,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#standby-lost
           summary: "{{ $labels.cluster }}: only {{ $value }} nodes have a current copy of the data"
           description: >-
             A node is down, does not receive the log, or can't be reached by Prometheus. The loss of a further
@@ -74,6 +79,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#lag
           summary: "{{ $labels.cluster }}: readers on {{ $labels.node }} see data that is {{ $value }} s old"
           description: >-
             The standby does not apply the log fast enough. Look for a long query on this node, a paused
@@ -117,6 +123,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#notifications-waiting
           summary: "{{ $labels.cluster }}: nobody may hear of alarms, because {{ $value }} notifications wait"
           description: >-
             A target has not accepted its notifications. `trine notify test` shows the answer of each target.
@@ -142,6 +149,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: &disk
+          runbook: /usr/share/doc/trine/docs/alarms.md#disk-space
           summary: >-
             {{ $labels.cluster }}: {{ $value | humanizePercentage }} of the disk for {{ $labels.what }} on
             {{ $labels.node }} are free
@@ -161,6 +169,7 @@ groups:
         for: 10m
         labels: { severity: critical }
         annotations:
+          runbook: /usr/share/doc/trine/docs/alarms.md#disk-space
           summary: >-
             {{ $labels.cluster }}: the disk for {{ $labels.what }} on {{ $labels.node }} will be full within 4
             hours

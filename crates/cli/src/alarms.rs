@@ -88,6 +88,7 @@ fn details(t: &TroubleView, colors: Colors) -> Vec<String> {
         let good = t.checks.iter().filter(|check| check.ok).count();
         below(&format!("{good} of {} checks are good", t.checks.len()));
     }
+    below(&format!("what to do: {}", trine_notify::runbook(&t.id)));
     lines
 }
 
@@ -170,6 +171,7 @@ mod tests {
             "report of n2: follows epoch 4",
             "database n2, seen from n1: connection refused",
             "1 of 2 checks are good",
+            "what to do: /usr/share/doc/trine/docs/alarms.md#standby-lost\n",
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }

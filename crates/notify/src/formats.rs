@@ -113,6 +113,9 @@ pub(crate) fn alertmanager(
     if let (Some(link), Value::Object(alert)) = (&n.link, &mut alert) {
         alert.insert("generatorURL".to_owned(), link.clone().into());
     }
+    if let (Some(runbook), Some(Value::Object(annotations))) = (n.runbook(), alert.get_mut("annotations")) {
+        annotations.insert("runbook".to_owned(), runbook.into());
+    }
     Post::new(&url.join("/api/v2/alerts"), authorization, notification::json(&[alert]))
 }
 
@@ -124,6 +127,8 @@ pub(crate) fn pagerduty(url: &HttpUrl, routing_key: &SecretText, n: &Notificatio
     };
     let summary: String = format!("{}: {}", n.cluster, n.text).chars().take(MAX_SUMMARY).collect();
     let links: Vec<Value> = n.link.iter().map(|link| json!({ "href": link, "text": "Console" })).collect();
+    let mut details = n.evidence.clone();
+    details.extend(n.runbook().map(|runbook| ("runbook".to_owned(), runbook)));
     let body = json!({
         "routing_key": routing_key.0,
         "event_action": action,
@@ -137,7 +142,7 @@ pub(crate) fn pagerduty(url: &HttpUrl, routing_key: &SecretText, n: &Notificatio
             "timestamp": time(n.since_ms.unwrap_or(n.at_ms)),
             "group": n.cluster,
             "class": n.subject,
-            "custom_details": n.evidence,
+            "custom_details": details,
         },
     });
     Post::new(url, None, notification::json(&body))
@@ -163,6 +168,9 @@ pub(crate) fn slack(url: &HttpUrl, n: &Notification) -> Post {
     for line in evidence(n).lines() {
         // A `String` takes every text.
         let _ = write!(text, "\n> {}", escape(line));
+    }
+    if let Some(runbook) = n.runbook() {
+        let _ = write!(text, "\nWhat to do: {}", escape(&runbook));
     }
     if let Some(link) = &n.link {
         let _ = write!(text, "\n<{}|Console>", escape(link));

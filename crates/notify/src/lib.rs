@@ -41,6 +41,6 @@ pub use courier::Courier;
 pub use deliverer::{Deliverer, DeliveryObserver, DeliveryProgress, DropReason};
 pub use error::DeliveryError;
 pub use http_url::{HttpUrl, InvalidUrl};
-pub use notification::{Notification, NotificationKind, NotificationSeverity, Origin};
+pub use notification::{Notification, NotificationKind, NotificationSeverity, Origin, runbook};
 pub use secret::{InvalidSecret, SecretText, SigningSecret};
 pub use target::{DeliveryMethod, NotificationTarget};

@@ -165,8 +165,21 @@ impl Notification {
             acknowledged_by: self.acknowledged_by.as_deref(),
             evidence: &self.evidence,
             link: self.link.as_deref(),
+            runbook: self.runbook(),
         }
     }
+
+    /// Where the manual says what to do. `None`: this is an event, or the alarm is over.
+    pub(crate) fn runbook(&self) -> Option<String> {
+        matches!(self.kind, NotificationKind::AlarmBegins | NotificationKind::AlarmChanges)
+            .then(|| runbook(&self.subject))
+    }
+}
+
+/// The place in the installed manual that says what to do about the alarm with this id.
+#[must_use]
+pub fn runbook(id: &str) -> String {
+    format!("/usr/share/doc/trine/docs/alarms.md#{}", id.split_once('/').map_or(id, |(kind, _)| kind))
 }
 
 /// The layout that Standard Webhooks recommends.
@@ -192,6 +205,8 @@ pub(crate) struct NotificationData<'a> {
     acknowledged_by: Option<&'a str>,
     evidence: &'a BTreeMap<String, String>,
     link: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    runbook: Option<String>,
 }
 
 /// Serializes a body. The types of this crate have only texts as keys, so this can't fail.
