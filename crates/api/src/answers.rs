@@ -1,13 +1,12 @@
-//! Reads the bodies of requests, and writes the answers.
+//! Writes the answers.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
-use axum::extract::{FromRequest, Request};
+use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use http::{StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::{ApiError, ErrorCode};
@@ -15,36 +14,45 @@ use crate::{ApiError, ErrorCode};
 /// How long the server may take to answer. A request waits for consensus, which elects a leader in much less
 /// time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a client may take to send its request's body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads the JSON in a request's body. An empty body counts as `{}`.
-///
-/// # Errors
-/// The refusal for the client.
-pub(crate) async fn read_json<T: DeserializeOwned>(request: Request) -> Result<T, (ApiError, StatusCode)> {
-    let body = match timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await {
-        Ok(Ok(body)) => body,
-        Ok(Err(e)) => return Err((ApiError::wrong_use(e.body_text()), e.status())),
-        Err(_) => {
-            let message = format!("the request's body did not arrive within {} s", BODY_TIMEOUT.as_secs());
-            return Err((ApiError::wrong_use(message), StatusCode::REQUEST_TIMEOUT));
-        }
-    };
-    let text: &[u8] = if body.is_empty() { b"{}" } else { &body };
-    serde_json::from_slice(text)
-        .map_err(|e| (ApiError::wrong_use(format!("invalid request: {e}")), StatusCode::BAD_REQUEST))
+/// The JSON of a `T`, or a refusal. No other answer can be made, so a handler keeps to its description.
+pub(crate) struct Reply<T>(Response, PhantomData<fn() -> T>);
+
+impl<T: Serialize> Reply<T> {
+    pub(crate) fn ok(value: &T) -> Self {
+        Self(json_response(value, StatusCode::OK), PhantomData)
+    }
+
+    pub(crate) fn refused(refusal: &ApiError) -> Self {
+        Self(refusal_response(refusal), PhantomData)
+    }
+
+    /// A refusal with a more exact status than its code has.
+    pub(crate) fn refused_as(refusal: &ApiError, status: StatusCode) -> Self {
+        Self(error_response(refusal, status), PhantomData)
+    }
+
+    pub(crate) fn with_header(mut self, name: HeaderName, value: Option<HeaderValue>) -> Self {
+        self.0.headers_mut().extend(value.map(|value| (name, value)));
+        self
+    }
+}
+
+impl<T> IntoResponse for Reply<T> {
+    fn into_response(self) -> Response {
+        self.0
+    }
 }
 
 /// Waits for the result of a request, and answers with its JSON.
-pub(crate) async fn respond<T: Serialize>(work: impl Future<Output = Result<T, ApiError>>) -> Response {
+pub(crate) async fn respond<T: Serialize>(work: impl Future<Output = Result<T, ApiError>>) -> Reply<T> {
     match timeout(RESPONSE_TIMEOUT, work).await {
-        Ok(Ok(value)) => json_response(&value, StatusCode::OK),
-        Ok(Err(refusal)) => refusal_response(&refusal),
+        Ok(Ok(value)) => Reply::ok(&value),
+        Ok(Err(refusal)) => Reply::refused(&refusal),
         Err(_) => {
             let seconds = RESPONSE_TIMEOUT.as_secs();
             let message = format!("no answer within {seconds} s: see the result in `trine status`");
-            error_response(&ApiError::unknown(message), StatusCode::GATEWAY_TIMEOUT)
+            Reply::refused(&ApiError::unknown(message))
         }
     }
 }
@@ -65,7 +73,7 @@ pub(crate) fn error_response(refusal: &ApiError, status: StatusCode) -> Response
     json_response(refusal, status)
 }
 
-pub(crate) fn json_response<T: Serialize>(value: &T, status: StatusCode) -> Response {
+fn json_response<T: Serialize>(value: &T, status: StatusCode) -> Response {
     match serde_json::to_vec(value) {
         Ok(mut body) => {
             body.push(b'\n');

@@ -4,9 +4,10 @@ use async_trait::async_trait;
 use trine_protocol::Actor;
 
 use crate::{
-    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, DrillStatus,
-    EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
-    Preview, ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, DatabaseSettingsView,
+    DrillStatus, EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NodeHealth,
+    NotificationTest, Preview, ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery,
+    Status, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -169,6 +170,11 @@ pub trait Control: NodeHealth {
     fn history(&self, series: &[String], step_s: u64, since_ms: u64) -> Result<MetricsHistory, ApiError> {
         let _ = (series, step_s, since_ms);
         Ok(MetricsHistory::default())
+    }
+
+    /// Returns the settings of this node's database.
+    fn database_settings(&self) -> DatabaseSettingsView {
+        DatabaseSettingsView::default()
     }
 
     /// Returns the names of all series with a history.

@@ -1,40 +1,9 @@
 //! The HTTP API: status, events and requests. Contains the server and the client.
 //!
-//! | request | allowed for |
-//! |---|---|
-//! | `GET /`, `/assets/…` | everybody; the files of the web console contain no data |
-//! | health checks: `GET /primary`, … | everybody; also on a port of their own ([`HealthServer`]) |
-//! | `GET /patroni`, `/cluster`, `/history` | this machine; others with the token |
-//! | `GET /metrics` | this machine; others with the token; with `metrics.public`, everybody |
-//! | `GET /v1/history?series=A,B&step=1&since=MS` | this machine; others with the token |
-//! | `GET /v1/history/series`; names the series | this machine; others with the token |
-//! | `GET /v1/status` | this machine; others with the token |
-//! | `GET /v1/events?after=N&since=MS&wait=1` | this machine; others with the token |
-//! | `GET /v1/stream` | this machine; others with the token. Sends the status and the events as they happen |
-//! | `GET /v1/availability?month=2026-12` | this machine; others with the token |
-//! | `GET /v1/drills`, `GET /v1/drills/ID` | this machine; others with the token |
-//! | `POST /v1/cancel`, `POST /v1/write-alone` | callers with the token |
-//! | `POST /v1/drills` | callers with the token. Stores a drill that the caller has run |
-//! | `GET /v1/endpoints` | callers with the token, because the answer contains passwords |
-//! | `GET /v1/doctor` | callers with the token, because it queries the databases and names tables |
-//! | `POST /v1/notify/test?target=NAME` | callers with the token |
-//! | `GET /v1/backups?since=MS` | callers with the token, because it sends requests to the store |
-//! | `GET /v1/backups/plan?time=MS`, `?position=…`, `?backup=…` | the same. Says what a restore would read |
-//! | `POST /v1/backup` | callers with the token. This node makes a base backup |
-//! | `POST /v1/replicas` | callers with the token or the replica token. A read replica reports |
-//! | `GET /v1/replicas/token` | callers with the token |
-//! | `POST /v1/request` | callers with the token |
-//! | `POST /v1/preview` | callers with the token. Says what a request would do |
-//! | `POST /v1/login` `{"token"}` or `{"code"}` | everybody; starts a session of the console |
-//! | `POST /v1/login-link` `{"for": NODE}` | callers with the token. Makes a link that logs in once |
-//! | `POST /v1/logout`, `GET /v1/session` | everybody |
+//! `routes/mod.rs` lists the routes. The signature of a handler says who may call it, what it reads
+//! and what it answers, and the OpenAPI description is derived from these signatures: see `docs/api.md`.
 //!
-//! A session counts as the token. For everything that a caller on this machine may not do without the token,
-//! the request must also come from the console's own page.
-//!
-//! All answers are JSON, except the stream, the files, and those to health checks and with metrics. A refused
-//! request gets `{"code": "failed|wrong_use|unsafe|unauthorized", "message": "…"}`. The [`HealthServer`] also
-//! serves `/metrics`, but accepts no token.
+//! The [`HealthServer`] serves the health checks and `/metrics` on a port of their own, and accepts no token.
 
 mod access;
 mod answers;
@@ -46,7 +15,9 @@ pub mod fuzzing;
 mod health;
 mod health_server;
 mod http_server;
+mod inputs;
 mod json;
+mod openapi;
 mod permission;
 mod request_monitor;
 mod routes;
@@ -67,6 +38,7 @@ pub use json::backups::{
     BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
     RestoreQuery, RestoreSummary, TestRestoreView,
 };
+pub use json::drill_report::{DrillReport, DrillStepResult, VerifiedRows};
 pub use json::drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
 pub use json::events::{EventView, Events};
 pub use json::findings::{ClusterFinding, FindingSeverity, Findings};
@@ -77,7 +49,7 @@ pub use json::replicas::{
     AutoscalingStatus, ReplicaInstructions, ReplicaReport, ReplicaState, ReplicaStatus, ReplicaToken,
 };
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
-pub use json::settings::SettingsView;
+pub use json::settings::{DatabaseSettingsView, SettingsView};
 pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,

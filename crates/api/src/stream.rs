@@ -26,6 +26,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::access::Session;
 use crate::answers::refusal_response;
+use crate::openapi::{Described, Operation};
 use crate::permission::Reader;
 use crate::server_state::ServerState;
 use crate::{ApiError, Control};
@@ -75,20 +76,38 @@ impl Streams {
     }
 }
 
+/// A stream, or a refusal.
+pub(crate) struct EventStream(Response);
+
+impl IntoResponse for EventStream {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
+impl Described for EventStream {
+    fn describe(operation: &mut Operation<'_>) {
+        operation
+            .header("Last-Event-ID", "The number of the last event seen. By default, only new ones follow.");
+        operation.text(200, "text/event-stream", "`status` carries a `Status`, and `event` an `EventView`.");
+        operation.refusals();
+    }
+}
+
 /// Answers with a stream that ends when the reader leaves, or when the reader's session ends.
 pub(crate) async fn stream(
     _: Reader,
     State(s): State<Arc<ServerState>>,
     Extension(streams): Extension<Arc<Streams>>,
     headers: HeaderMap,
-) -> Response {
+) -> EventStream {
     let last_event = match s.control.status().await {
         Ok(status) => status.last_event,
-        Err(refusal) => return refusal_response(&refusal),
+        Err(refusal) => return EventStream(refusal_response(&refusal)),
     };
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let session = s.access.session(&headers);
-    match start(s, streams, session, seen.map_or(last_event, |seen: u64| seen.min(last_event))) {
+    EventStream(match start(s, streams, session, seen.map_or(last_event, |seen: u64| seen.min(last_event))) {
         Some(body) => {
             let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
             (headers, Body::new(body)).into_response()
@@ -96,7 +115,7 @@ pub(crate) async fn stream(
         None => refusal_response(&ApiError::failed(format!(
             "{MAX_STREAMS} consoles are open at this node: close one, or use another node"
         ))),
-    }
+    })
 }
 
 /// Starts the writer of a stream with the events after the number `after`. `None`: there are too many

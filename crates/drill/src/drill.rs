@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::time::sleep;
-use trine_api::Status;
+use trine_api::{DrillReport, Status};
 use trine_platform::error_chain;
 
 use crate::cluster::DrillCluster;
 use crate::error::DrillError;
 use crate::observer::{DrillObserver, DrillStage, RunningStage};
 use crate::plan::DrillPlan;
-use crate::report::DrillReport;
+use crate::report::{empty_report, verdict};
 use crate::session::DrillDatabase;
 use crate::steps::StepRunner;
 use crate::workload::Workload;
@@ -42,7 +42,7 @@ impl Drill {
         began: Timestamp,
     ) -> Result<Self, DrillError> {
         let workload = Workload::open(database, label).await?;
-        let report = DrillReport::new(status, workload.clients(), began);
+        let report = empty_report(status, workload.clients(), began);
         Ok(Self { plan, workload, report })
     }
 
@@ -89,7 +89,7 @@ impl Drill {
                 workload.location().1
             ));
         }
-        let verdict = done.and_then(|()| report.verdict());
+        let verdict = done.and_then(|()| verdict(&report));
         (report, verdict)
     }
 }

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trine_api::{Accepted, ClientError, ErrorCode, Health, Request, RequestMonitor, RequestProgress, Status};
+use trine_api::{
+    Accepted, ClientError, DrillReport, DrillStepResult, ErrorCode, Health, Request, RequestMonitor,
+    RequestProgress, Status,
+};
 use trine_protocol::NodeName;
 
 use crate::cluster::DrillCluster;
 use crate::error::DrillError;
 use crate::observer::{DrillObserver, DrillStage, RunningStage};
 use crate::plan::{CustomFault, DrillPlan, PlannedSteps, check_allowed};
-use crate::report::{DrillReport, DrillStepResult};
 use crate::workload::Workload;
 
 /// The longest acceptable times without writes, in seconds, with the default timing. They cover half a second
@@ -336,7 +338,8 @@ pub(crate) mod tests {
         let workload = Workload::open(Arc::new(EmptyDatabase), "test").await.unwrap();
         for (code, may_be_done) in [(ErrorCode::Unknown, true), (ErrorCode::Unsafe, false)] {
             let cluster = RefusingCluster(code, i32::MAX.into());
-            let mut report = DrillReport::new(&status(), workload.clients(), Timestamp::UNIX_EPOCH);
+            let mut report =
+                crate::report::empty_report(&status(), workload.clients(), Timestamp::UNIX_EPOCH);
             let mut steps = StepRunner {
                 plan: &plan,
                 cluster: &cluster,

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
+use trine_api::VerifiedRows;
 
 use crate::error::DrillError;
 use crate::session::{DrillDatabase, DrillSession};
@@ -29,17 +29,6 @@ struct WriteLog {
     acknowledged: Vec<(i64, Instant)>,
     /// The number of rows that were sent and not acknowledged.
     unknown: usize,
-}
-
-/// The result of the check for lost rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VerifiedRows {
-    /// The number of acknowledged rows.
-    pub acknowledged: usize,
-    /// The number of acknowledged rows that are missing.
-    pub lost: usize,
-    /// The number of rows that were sent and not acknowledged.
-    pub unknown: usize,
 }
 
 /// The running clients of a drill.

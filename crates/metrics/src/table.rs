@@ -189,7 +189,7 @@ metrics! {
     "Probes" {
         probe_disk_seconds: Histogram[what] kept
             "The time of a small write to the disk of a folder of the node";
-        probe_database_seconds: Histogram[kind] (if "the node has probed the writer endpoint")
+        probe_database_seconds: Histogram[kind] kept (if "the node has probed the writer endpoint")
             "The time of a successful probe of the availability: a connection, a login, and a `commit` on \
              PostgreSQL or a `read` on other databases";
         probe_peer_seconds: Histogram[peer] kept (if "the cluster has several nodes")

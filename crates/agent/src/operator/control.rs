@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_api::{
-    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, Control, DrillStatus,
-    EventView, Findings, FinishedDrill, MetricsHistory, MetricsText, Month, NotificationTest, Preview,
-    ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, Control,
+    DatabaseSettingsView, DrillStatus, EventView, Findings, FinishedDrill, MetricsHistory, MetricsText,
+    Month, NotificationTest, Preview, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
+    RestoreQuery, Status, Uris,
 };
 use trine_config::{ClientTls, EngineKind, MemberConfig};
 use trine_drill::ActingControl;
@@ -200,6 +201,10 @@ impl Control for NodeControl {
         let page = self.0.metrics_history.read(series, step_s, since_ms);
         let page = page.ok_or_else(|| ApiError::wrong_use("the step is in seconds: use 1 or 15"))?;
         Ok(MetricsHistory { step_ms: page.step_ms, from_ms: page.from_ms, series: page.series })
+    }
+
+    fn database_settings(&self) -> DatabaseSettingsView {
+        DatabaseSettingsView::new(&self.0.config.engine.parameters, &self.0.config.engine.hba)
     }
 
     fn history_series(&self) -> Vec<String> {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, header};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tracing::{info, warn};
 use trine_platform::{Clock, RateLimitedLog};
@@ -56,7 +57,7 @@ pub(crate) struct Access {
 }
 
 /// What a person logs in with.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Credential {
     /// The cluster's token.

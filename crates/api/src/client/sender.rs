@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use trine_platform::{BoxStream, Network};
 
 use super::error::ClientError;
-use crate::routes::ACTOR_HEADER;
+use crate::inputs::ACTOR_HEADER;
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;

@@ -3,6 +3,7 @@
 use http::StatusCode;
 
 use super::conditions::Conditions;
+use super::description::CHECKS;
 use super::view::{HealthView, ServingRole};
 
 /// The answer to a check: the status code, and one word for people.
@@ -14,8 +15,10 @@ type Answer = (StatusCode, &'static str);
 #[must_use]
 pub fn check_health(path: &str, query: &str, view: &HealthView) -> Option<Answer> {
     let name = path.strip_prefix('/')?.replace('_', "-");
+    let name = name.strip_prefix("is-").unwrap_or(&name);
+    CHECKS.iter().find(|(names, ..)| names.contains(&name))?;
     let standby = |or_primary, sync| check_standby(query, view, or_primary, sync);
-    Some(match name.strip_prefix("is-").unwrap_or(&name) {
+    Some(match name {
         "" | "primary" | "master" | "leader" | "read-write" => {
             answer(view.role == ServingRole::Primary, "primary", view.role.as_str())
         }

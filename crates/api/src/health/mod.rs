@@ -4,9 +4,11 @@
 mod answer;
 mod check;
 mod conditions;
+mod description;
 mod view;
 
 pub use check::check_health;
 pub use view::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth};
 
 pub(crate) use answer::{is_allowed, respond};
+pub(crate) use description::describe;

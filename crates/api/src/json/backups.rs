@@ -2,11 +2,12 @@
 //!
 //! All times are in milliseconds since the Unix epoch.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::Epoch;
 
 /// The content of the store as a node has read it, and what a command needs to read the same store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupCatalog {
     /// When the node began to read the store. The store may have got more since then.
     pub read_ms: u64,
@@ -22,7 +23,7 @@ pub struct BackupCatalog {
 }
 
 /// The content of the store. `trine backup list --json` prints this.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupList {
     /// The cluster's name.
     pub cluster: String,
@@ -50,7 +51,7 @@ pub struct BackupList {
 }
 
 /// A range within which each position can be restored.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecoveryWindowView {
     /// The end of the oldest base backup.
     pub from: RestorePointView,
@@ -59,7 +60,7 @@ pub struct RecoveryWindowView {
 }
 
 /// A state of the database.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestorePointView {
     /// When the log had this end. `None`: the time is unknown.
     pub time_ms: Option<u64>,
@@ -70,7 +71,7 @@ pub struct RestorePointView {
 }
 
 /// A complete base backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupView {
     /// The id of the backup.
     pub id: String,
@@ -100,7 +101,7 @@ pub struct BackupView {
 }
 
 /// A test restore that has passed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestRestoreView {
     /// When the checks ended.
     pub time_ms: u64,
@@ -109,7 +110,7 @@ pub struct TestRestoreView {
 }
 
 /// A hold: what it keeps does not expire.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HoldView {
     /// The name of the hold.
     pub name: String,
@@ -135,7 +136,7 @@ pub enum RestoreQuery {
 }
 
 /// What a restore would do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestorePreview {
     /// When the node began to read the store.
     pub read_ms: u64,
@@ -151,7 +152,7 @@ pub struct RestorePreview {
 }
 
 /// What a restore reads. `trine restore --dry-run --json` prints this, too.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestoreSummary {
     /// The name of the cluster's folder in the store.
     pub series: String,

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::Actor;
 
 /// A drill that is under way, or over.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillStatus {
     /// The drill's name: the node that runs or stores the drill, and a number.
     pub id: String,
@@ -18,6 +19,7 @@ pub struct DrillStatus {
     pub steps: Vec<DrillStepStatus>,
     /// The results: the same object as that of `trine drill --json`. `None` until the drill has ended, and
     /// for a drill that was interrupted.
+    #[schemars(with = "Option<crate::DrillReport>")]
     pub report: Option<serde_json::Value>,
     /// The reason why the drill has failed, in one sentence.
     #[serde(default)]
@@ -28,20 +30,21 @@ pub struct DrillStatus {
 }
 
 /// A drill that a client has run by itself, and hands to a node for the list of drills.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FinishedDrill {
     /// How long the drill took, in milliseconds. The node computes the start from its own clock.
     pub ms: u64,
     /// The steps that have begun, in this order.
     pub steps: Vec<DrillStepStatus>,
     /// The results: the same object as that of `trine drill --json`.
+    #[schemars(with = "crate::DrillReport")]
     pub report: serde_json::Value,
     /// The reason why the drill has failed, in one sentence. `None`: the drill has passed.
     pub problem: Option<String>,
 }
 
 /// The state of a drill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillState {
     /// The drill is under way.
@@ -54,7 +57,7 @@ pub enum DrillState {
 }
 
 /// A step of a drill.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillStepStatus {
     /// What the drill does in this step.
     pub text: String,

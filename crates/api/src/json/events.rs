@@ -1,10 +1,11 @@
 //! The JSON of the cluster's events.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::{Actor, NodeName};
 
 /// An event: a decision of the cluster, or a change. Consensus numbers all events.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EventView {
     /// The number of the event: 1, 2, 3, … without gaps.
     pub number: u64,
@@ -30,7 +31,7 @@ pub struct EventView {
 }
 
 /// A page of events, oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Events {
     /// The events.
     pub events: Vec<EventView>,

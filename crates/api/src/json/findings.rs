@@ -1,11 +1,12 @@
 //! The JSON of `trine doctor --json`. As in [`crate::Status`], fields may be added, but never renamed or
 //! removed.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
 /// The findings of all nodes: things that an operator should know or change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Findings {
     /// The findings, the most important first.
     pub findings: Vec<ClusterFinding>,
@@ -14,7 +15,7 @@ pub struct Findings {
 }
 
 /// A finding, with all places where it applies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterFinding {
     /// The importance of the finding.
     pub severity: FindingSeverity,
@@ -35,7 +36,7 @@ pub struct ClusterFinding {
 }
 
 /// The importance of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingSeverity {
     /// Data can be lost, or a failover takes long, when a node fails.

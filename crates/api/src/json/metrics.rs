@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The text of a node's metrics.
@@ -14,7 +15,7 @@ pub struct MetricsText {
 }
 
 /// The latest values of some series.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricsHistory {
     /// The length of an interval, in milliseconds.
     pub step_ms: u64,

@@ -1,6 +1,7 @@
 //! The JSON of the API's requests and answers.
 
 pub(crate) mod backups;
+pub(crate) mod drill_report;
 pub(crate) mod drill_status;
 pub(crate) mod events;
 pub(crate) mod findings;

@@ -1,10 +1,11 @@
 //! The JSON of `trine notify test --json`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
 /// What the targets of notifications have answered to a test.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotificationTest {
     /// The node that has sent the test.
     pub node: NodeName,
@@ -13,7 +14,7 @@ pub struct NotificationTest {
 }
 
 /// The answer of one target.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TargetAnswer {
     /// The target's name in the configuration.
     pub name: String,

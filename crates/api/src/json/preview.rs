@@ -1,9 +1,10 @@
 //! The JSON that says what a request would do.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a request would do, and whether the cluster would accept the request now.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Preview {
     /// The request in words.
     pub title: String,
@@ -20,7 +21,7 @@ pub struct Preview {
 }
 
 /// A condition for a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewCheck {
     /// The condition, or the reason why the condition is not met.
     pub text: String,

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::{NodeName, Position};
 
 /// What a read replica says about itself, once a second to every node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaReport {
     /// The replica's name.
     pub name: NodeName,
@@ -43,7 +44,7 @@ pub struct ReplicaReport {
 }
 
 /// A node's answer to a [`ReplicaReport`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaInstructions {
     /// Whether the replica must drain, because the autoscaling removes it.
     #[serde(default)]
@@ -58,14 +59,14 @@ pub struct ReplicaInstructions {
 }
 
 /// The token that permits a read replica's reports, and nothing else.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaToken {
     /// The token.
     pub token: String,
 }
 
 /// What a read replica is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
     /// The replica restores its data, or catches up for the first time.
@@ -96,7 +97,7 @@ impl ReplicaState {
 }
 
 /// The status of one read replica, as one node sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaStatus {
     /// The replica's name.
     pub name: NodeName,
@@ -122,7 +123,7 @@ pub struct ReplicaStatus {
 }
 
 /// The state of the autoscaling.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AutoscalingStatus {
     /// What is tracked: `cpu` or `connections`.
     pub metric: String,

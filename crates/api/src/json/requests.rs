@@ -1,12 +1,13 @@
 //! The JSON of operator requests and their answers, and of errors.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
 use crate::Status;
 
 /// An operator request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
     /// Elect another primary now, without the help of the old one.
@@ -21,7 +22,7 @@ pub enum Request {
         #[serde(default)]
         to: Option<NodeName>,
     },
-    /// Stop all automatic operations until [`Request::Resume`].
+    /// Stop all automatic operations until `resume`.
     Pause {
         /// The reason, for other people.
         reason: String,
@@ -69,16 +70,16 @@ pub enum Request {
         #[serde(default)]
         node: Option<NodeName>,
         /// `false`: only estimate the data loss. Without a majority, the answer is
-        /// [`ErrorCode::NoMajority`] if the database of a node shows no position.
+        /// `no_majority` if the database of a node shows no position.
         #[serde(default)]
         confirm: bool,
         /// Whether such a node may start its database as a standby, and cut its replication, to read its
-        /// position. The answer is [`ErrorCode::NotYet`] meanwhile. `confirm` allows this, too.
+        /// position. The answer is `not_yet` meanwhile. `confirm` allows this, too.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         read_positions: bool,
         /// With `confirm`: the new primary first takes from the store what it lacks. Send the request to this
-        /// node, and repeat it while the answer is [`ErrorCode::NotYet`]. Only an agent whose estimate has
-        /// [`LossEstimate::can_catch_up`] is sure to know this field.
+        /// node, and repeat it while the answer is `not_yet`. Only an agent whose estimate has
+        /// `can_catch_up` is sure to know this field.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         from_store: bool,
     },
@@ -121,7 +122,7 @@ impl Request {
 }
 
 /// The answer to an accepted request.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Accepted {
     /// The number of the request in [`Status::requests`](crate::Status::requests). `None`: there is
     /// nothing to wait for.
@@ -130,13 +131,13 @@ pub struct Accepted {
     /// A message for people, in one sentence.
     #[serde(default)]
     pub message: String,
-    /// The data loss that [`Request::AcceptDataLoss`] would cause.
+    /// The data loss that `accept_data_loss` would cause.
     #[serde(default)]
     pub estimate: Option<LossEstimate>,
 }
 
 /// An estimate of the data loss if a node becomes the primary without proof that it has all commits.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LossEstimate {
     /// The node that would become the primary.
     pub node: NodeName,
@@ -167,7 +168,7 @@ pub struct LossEstimate {
 }
 
 /// The refusal of a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     /// The reason, for programs.
@@ -209,7 +210,7 @@ impl ApiError {
 }
 
 /// The reason why a request was refused. The command line has an exit code for each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCode {
     /// The request failed. Exit code 1.

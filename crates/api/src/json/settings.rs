@@ -1,10 +1,13 @@
-//! The settings in the status of the cluster.
+//! The settings of the cluster and of its databases.
 
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The settings that people ask for most. Everybody who may read the status sees them, so they contain no
 /// secret, and no URL or command that may contain one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingsView {
     /// The length of the lease in force, in milliseconds.
     pub lease_ms: u64,
@@ -14,4 +17,31 @@ pub struct SettingsView {
     pub dns_zone: Option<String>,
     /// The names of the answering node's notification targets.
     pub notification_targets: Vec<String>,
+}
+
+/// The settings that the answering node has read from `trine.toml` for its database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DatabaseSettingsView {
+    /// `engine.parameters`. A value that looks like a credential is replaced by `…`.
+    pub parameters: BTreeMap<String, String>,
+    /// `engine.hba`. A line ends with `…` at the value of its first option, since options carry credentials.
+    pub hba: Vec<String>,
+}
+
+impl DatabaseSettingsView {
+    /// Leaves out the credentials of other systems, such as an LDAP server: the token gives no right to them.
+    #[must_use]
+    pub fn new(parameters: &BTreeMap<String, String>, hba: &[String]) -> Self {
+        const SIGNS: [&str; 9] =
+            ["pass", "pwd", "secret", "token", "key=", "auth=", "command", "conninfo", "://"];
+        let parameter = |(name, value): (&String, &String)| {
+            let text = format!("{name}={value}").to_lowercase();
+            let shown = if SIGNS.iter().any(|sign| text.contains(sign)) { "…" } else { value };
+            (name.clone(), shown.to_owned())
+        };
+        let rule = |line: &String| {
+            line.split_once('=').map_or_else(|| line.clone(), |(rule, _)| format!("{rule}=…"))
+        };
+        Self { parameters: parameters.iter().map(parameter).collect(), hba: hba.iter().map(rule).collect() }
+    }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// The status of the whole cluster, as one node sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// The cluster's name.
     pub cluster: String,
@@ -102,7 +103,7 @@ impl Status {
 }
 
 /// The health of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
     /// Writes succeed, and all nodes run and are up to date.
@@ -114,7 +115,7 @@ pub enum Health {
 }
 
 /// The sync rule in force.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SyncStatus {
     /// The standbys that may acknowledge commits.
     pub standbys: Vec<NodeName>,
@@ -123,7 +124,7 @@ pub struct SyncStatus {
 }
 
 /// The addresses for clients: `address:port` of every node. For the API, URLs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Endpoints {
     /// The writer endpoints. Each leads to the primary.
     pub writer: Vec<String>,
@@ -137,7 +138,7 @@ pub struct Endpoints {
 }
 
 /// The status of one member.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// The node's name.
     pub name: NodeName,
@@ -219,7 +220,7 @@ fn default_true() -> bool {
 }
 
 /// The clients' sessions at a node's endpoints, including those that wait for a database.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Sessions {
     /// The number of sessions at the writer endpoint.
     pub writer: usize,
@@ -233,7 +234,7 @@ pub struct Sessions {
 }
 
 /// The sessions from one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionsFrom {
     /// The client's address. With `endpoint.proxy_protocol`, the address that the proxy has sent.
     pub address: IpAddr,
@@ -242,7 +243,7 @@ pub struct SessionsFrom {
 }
 
 /// A comparison of the copies' content with each other.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VerificationStatus {
     /// The number of the comparison, counted from 1 by the agent that runs it.
     pub number: u64,
@@ -273,7 +274,7 @@ pub struct VerificationStatus {
 }
 
 /// The role of a node's database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRole {
     /// The database accepts writes.
@@ -285,7 +286,7 @@ pub enum NodeRole {
 }
 
 /// What a node is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// The database runs in its role.
@@ -316,7 +317,7 @@ pub enum NodeState {
 }
 
 /// The progress of a copy that is being made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgressStatus {
     /// What is being done, for example `cloning from n1`.
     pub what: String,
@@ -327,7 +328,7 @@ pub struct ProgressStatus {
 }
 
 /// An operator request that the cluster has accepted, and its state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RequestStatus {
     /// The number from [`Accepted::request`](crate::Accepted::request).
     pub number: u64,
@@ -341,7 +342,7 @@ pub struct RequestStatus {
 }
 
 /// The state of an operator request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RequestState {
     /// The cluster has accepted the request, but it is not done yet.

@@ -1,10 +1,11 @@
 //! The store and its backups, as JSON.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
 /// How far the store has the cluster's data, as the primary sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StoreStatus {
     /// The address of the store.
     pub url: String,
@@ -30,7 +31,7 @@ pub struct StoreStatus {
 }
 
 /// Asks a node for a base backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupRequest {
     /// The name of the backup. A backup with a name is a full one, and does not expire.
     #[serde(default)]
@@ -57,7 +58,7 @@ impl BackupRequest {
 }
 
 /// A base backup that a person has asked for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
     /// When the node accepted the request, in milliseconds since the Unix epoch. This identifies the request.
     pub requested_ms: u64,

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::{NodeName, TroubleCheck, TroubleSeverity};
 
 /// Something that is wrong with the cluster. It is being investigated, and becomes an alarm if it lasts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TroubleView {
     /// The stable id, for example `standby-lost/n2`.
     pub id: String,

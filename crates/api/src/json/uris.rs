@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Connection strings for the database's clients. They contain the user, the password and the nodes'
 /// addresses.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Uris {
     /// Leads to the primary. The primary's own address comes first.
     pub writer: String,

@@ -2,27 +2,28 @@
 
 use std::sync::Arc;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, Request, State};
-use axum::response::Response;
+use axum::extract::State;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::answers::{error_response, read_json, respond};
+use crate::answers::{Reply, respond};
+use crate::inputs::{JsonBody, Params};
 use crate::permission::Operator;
 use crate::server_state::ServerState;
-use crate::{ApiError, RestoreQuery};
+use crate::{ApiError, BackupCatalog, BackupRequest, BackupStatus, RestorePreview, RestoreQuery};
 
-pub(super) async fn start(_: Operator, State(s): State<Arc<ServerState>>, request: Request) -> Response {
-    match read_json(request).await {
-        Ok(backup) => respond(s.control.start_backup(backup)).await,
-        Err((refusal, status)) => error_response(&refusal, status),
-    }
+pub(super) async fn start(
+    _: Operator,
+    State(s): State<Arc<ServerState>>,
+    JsonBody(backup): JsonBody<BackupRequest>,
+) -> Reply<BackupStatus> {
+    respond(s.control.start_backup(backup)).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CatalogQuery {
-    /// In milliseconds since the Unix epoch.
+    /// Asks for a reading of the store that began no earlier, in milliseconds since the Unix epoch.
     #[serde(default)]
     since: u64,
 }
@@ -30,39 +31,33 @@ pub(super) struct CatalogQuery {
 pub(super) async fn catalog(
     _: Operator,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<CatalogQuery>, QueryRejection>,
-) -> Response {
-    respond(async {
-        let Query(query) = query.map_err(|e| ApiError::wrong_use(e.body_text()))?;
-        s.control.backups(query.since).await
-    })
-    .await
+    Params(query): Params<CatalogQuery>,
+) -> Reply<BackupCatalog> {
+    respond(s.control.backups(query.since)).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PlanQuery {
-    /// In milliseconds since the Unix epoch.
+    /// The time to restore, in milliseconds since the Unix epoch. Without a target: the latest state.
     time: Option<u64>,
+    /// A position in the log, instead of a time.
     position: Option<String>,
+    /// The name of a backup, instead of a time.
     backup: Option<String>,
 }
 
 pub(super) async fn plan(
     _: Operator,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<PlanQuery>, QueryRejection>,
-) -> Response {
-    respond(async {
-        let Query(query) = query.map_err(|e| ApiError::wrong_use(e.body_text()))?;
-        let target = match (query.time, query.position, query.backup) {
-            (None, None, None) => RestoreQuery::Latest,
-            (Some(time_ms), None, None) => RestoreQuery::Time(time_ms),
-            (None, Some(position), None) => RestoreQuery::Position(position),
-            (None, None, Some(name)) => RestoreQuery::Backup(name),
-            _ => return Err(ApiError::wrong_use("name only one of time, position and backup")),
-        };
-        s.control.preview_restore(target).await
-    })
-    .await
+    Params(query): Params<PlanQuery>,
+) -> Reply<RestorePreview> {
+    let target = match (query.time, query.position, query.backup) {
+        (None, None, None) => RestoreQuery::Latest,
+        (Some(time_ms), None, None) => RestoreQuery::Time(time_ms),
+        (None, Some(position), None) => RestoreQuery::Position(position),
+        (None, None, Some(name)) => RestoreQuery::Backup(name),
+        _ => return Reply::refused(&ApiError::wrong_use("name only one of time, position and backup")),
+    };
+    respond(s.control.preview_restore(target)).await
 }

@@ -3,49 +3,47 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::response::Response;
-use http::StatusCode;
+use axum::extract::State;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use crate::answers::{error_response, respond};
+use crate::answers::{Reply, respond};
+use crate::inputs::Params;
 use crate::permission::{Operator, Reader};
 use crate::server_state::ServerState;
-use crate::{ApiError, Events, Month};
+use crate::{ApiError, AvailabilityReport, DatabaseSettingsView, Events, Findings, Month, Status, Uris};
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
 const MAX_EVENT_WAIT: Duration = Duration::from_secs(15);
 /// The maximum number of events in one answer.
 const PAGE_SIZE: usize = 500;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EventsQuery {
+    /// Only events with a greater number.
     #[serde(default)]
     after: u64,
-    /// In milliseconds since the Unix epoch.
+    /// Only events from this time on, in milliseconds since the Unix epoch.
     #[serde(default)]
     since: u64,
+    /// 1: waits up to 15 s for a new event.
     #[serde(default)]
     wait: u8,
+    /// The maximum number of events, up to 500.
     limit: Option<usize>,
 }
 
-pub(super) async fn status(_: Reader, State(s): State<Arc<ServerState>>) -> Response {
+pub(super) async fn status(_: Reader, State(s): State<Arc<ServerState>>) -> Reply<Status> {
     respond(s.control.status()).await
 }
 
 pub(super) async fn events(
     _: Reader,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<EventsQuery>, QueryRejection>,
-) -> Response {
-    let query = match query {
-        Ok(Query(query)) => query,
-        Err(e) => return error_response(&ApiError::wrong_use(e.body_text()), StatusCode::BAD_REQUEST),
-    };
+    Params(query): Params<EventsQuery>,
+) -> Reply<Events> {
     if query.wait != 0 {
         // A timeout is not an error: the answer is an empty page.
         let _ = timeout(MAX_EVENT_WAIT, s.control.new_events(query.after)).await;
@@ -54,30 +52,32 @@ pub(super) async fn events(
     respond(async { Ok(Events { events: s.control.events(query.after, query.since, limit).await? }) }).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AvailabilityQuery {
+    /// The month in UTC, such as `2026-12`. By default the present one.
     month: Option<String>,
 }
 
 pub(super) async fn availability(
     _: Reader,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<AvailabilityQuery>, QueryRejection>,
-) -> Response {
-    let month = query.map_err(|e| e.body_text()).and_then(|Query(query)| {
-        query.month.map(|text| text.parse::<Month>()).transpose().map_err(|e| e.to_string())
-    });
-    match month {
+    Params(query): Params<AvailabilityQuery>,
+) -> Reply<AvailabilityReport> {
+    match query.month.map(|text| text.parse::<Month>()).transpose() {
         Ok(month) => respond(s.control.availability(month)).await,
-        Err(why) => error_response(&ApiError::wrong_use(why), StatusCode::BAD_REQUEST),
+        Err(e) => Reply::refused(&ApiError::wrong_use(e.to_string())),
     }
 }
 
-pub(super) async fn endpoints(_: Operator, State(s): State<Arc<ServerState>>) -> Response {
+pub(super) async fn endpoints(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<Uris> {
     respond(s.control.uris()).await
 }
 
-pub(super) async fn doctor(_: Operator, State(s): State<Arc<ServerState>>) -> Response {
+pub(super) async fn doctor(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<Findings> {
     respond(s.control.examine()).await
+}
+
+pub(super) async fn settings(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<DatabaseSettingsView> {
+    Reply::ok(&s.control.database_settings())
 }

@@ -2,22 +2,26 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Extension, Request, State};
+use axum::extract::{Extension, FromRequestParts, State};
 use axum::response::Response;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 use trine_protocol::NodeName;
 
 use crate::access::{Credential, LoginError, Session, is_cross_site};
-use crate::answers::{error_response, json_response, read_json, refusal_response};
+use crate::answers::{Reply, error_response};
 use crate::http_server::Caller;
+use crate::inputs::JsonBody;
+use crate::openapi::Described;
 use crate::permission::Operator;
 use crate::server_state::ServerState;
 use crate::{ApiError, ErrorCode};
 
 /// A link that logs a person in.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct LoginLink {
     /// The console's address with a code. The code is behind `#`, so browsers send it to no server by
     /// themselves.
@@ -25,48 +29,77 @@ pub(crate) struct LoginLink {
 }
 
 /// Whom a login link is for.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct LinkRequest {
+pub(super) struct LinkRequest {
     /// The node whose console the link opens. `None`: this node.
     #[serde(default, rename = "for")]
     node: Option<NodeName>,
 }
 
+/// A session that has begun. Its cookie comes with the answer.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct NewSession {
+    /// When the session ends, in milliseconds since the Unix epoch.
+    expires_ms: u64,
+}
+
+/// Whether the caller is logged in, and to which cluster.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct SessionView {
+    /// Whether the request has the token, or belongs to a session.
+    logged_in: bool,
+    /// When the session ends, in milliseconds since the Unix epoch. `None`: there is no session.
+    expires_ms: Option<u64>,
+    /// The cluster's name.
+    cluster: String,
+    /// The cluster's identity.
+    cluster_id: String,
+}
+
+/// A caller who may try to log in: no page of another site.
+pub(super) struct Visitor;
+
+impl Described for Visitor {}
+
+impl FromRequestParts<Arc<ServerState>> for Visitor {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, s: &Arc<ServerState>) -> Result<Self, Response> {
+        if is_cross_site(&parts.headers) {
+            return Err(forbidden("only the console's own page can log in"));
+        }
+        if !s.access.is_known_host(&parts.headers) {
+            return Err(forbidden(
+                "nobody can log in under this host name: use the node's address, or add the name to \
+                 api.names in trine.toml",
+            ));
+        }
+        Ok(Self)
+    }
+}
+
 /// Starts a session, and sets its cookie.
 pub(super) async fn log_in(
+    _: Visitor,
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Response {
-    if is_cross_site(request.headers()) {
-        return forbidden("only the console's own page can log in");
-    }
-    if !s.access.is_known_host(request.headers()) {
-        return forbidden(
-            "nobody can log in under this host name: use the node's address, or add the name to api.names in \
-             trine.toml",
-        );
-    }
-    let credential = match read_json::<Credential>(request).await {
-        Ok(credential) => credential,
-        Err((refusal, status)) => return error_response(&refusal, status),
-    };
+    JsonBody(credential): JsonBody<Credential>,
+) -> Reply<NewSession> {
     match s.access.log_in(caller.address, &credential) {
         Ok(session) => {
             caller.pending.mark_authenticated();
-            let answer = serde_json::json!({ "expires_ms": session.expires_ms() });
-            with_cookie(json_response(&answer, StatusCode::OK), s.access.cookie(Some(&session)))
+            Reply::ok(&NewSession { expires_ms: session.expires_ms() })
+                .with_header(header::SET_COOKIE, s.access.cookie(Some(&session)))
         }
         Err(error @ LoginError::Delayed { seconds }) => {
             let refusal = ApiError::failed(error.to_string());
-            let mut response = error_response(&refusal, StatusCode::TOO_MANY_REQUESTS);
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
-            response
+            Reply::refused_as(&refusal, StatusCode::TOO_MANY_REQUESTS)
+                .with_header(header::RETRY_AFTER, Some(HeaderValue::from(seconds)))
         }
         Err(error) => {
             let refusal = ApiError { code: ErrorCode::Unauthorized, message: error.to_string() };
-            error_response(&refusal, StatusCode::UNAUTHORIZED)
+            Reply::refused(&refusal)
         }
     }
 }
@@ -77,17 +110,14 @@ pub(super) async fn login_link(
     _: Operator,
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Response {
-    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
-    let node = match read_json::<LinkRequest>(request).await {
-        Ok(LinkRequest { node }) => node,
-        Err((refusal, status)) => return error_response(&refusal, status),
-    };
+    headers: HeaderMap,
+    JsonBody(LinkRequest { node }): JsonBody<LinkRequest>,
+) -> Reply<LoginLink> {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let address = match (&node, host) {
         (Some(node), _) => match s.control.status().await {
             Ok(status) => status.api_url(node).map(str::to_owned),
-            Err(refusal) => return refusal_response(&refusal),
+            Err(refusal) => return Reply::refused(&refusal),
         },
         // The caller has reached this node at this address, so a browser beside the caller can, too.
         (None, host) => host.map(|host| format!("{}://{host}", s.scheme)),
@@ -97,11 +127,11 @@ pub(super) async fn login_link(
             Some(node) => format!("there is no node {node}"),
             None => "the request does not name its host".to_owned(),
         });
-        return error_response(&refusal, StatusCode::BAD_REQUEST);
+        return Reply::refused(&refusal);
     };
     info!(from = %caller.address.to_canonical(), address, "a login link for the console was made");
     let url = format!("{address}/#login={}", s.access.login_code(node.as_ref()));
-    json_response(&LoginLink { url }, StatusCode::OK)
+    Reply::ok(&LoginLink { url })
 }
 
 /// Ends the session, and removes its cookie.
@@ -109,36 +139,28 @@ pub(super) async fn log_out(
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-) -> Response {
+) -> Reply<SessionView> {
     let has_ended = s.access.log_out(caller.address, &headers);
     let response = session_response(&s, &headers);
-    if has_ended { with_cookie(response, s.access.cookie(None)) } else { response }
+    if has_ended { response.with_header(header::SET_COOKIE, s.access.cookie(None)) } else { response }
 }
 
 /// Says whether the caller is logged in. Everybody may ask.
-pub(super) async fn session(State(s): State<Arc<ServerState>>, headers: HeaderMap) -> Response {
+pub(super) async fn session(State(s): State<Arc<ServerState>>, headers: HeaderMap) -> Reply<SessionView> {
     session_response(&s, &headers)
 }
 
-fn session_response(s: &ServerState, headers: &HeaderMap) -> Response {
+fn session_response(s: &ServerState, headers: &HeaderMap) -> Reply<SessionView> {
     let session = s.access.session(headers);
-    let answer = serde_json::json!({
-        "logged_in": session.is_some() || s.access.has_token(headers),
-        "expires_ms": session.as_ref().map(Session::expires_ms),
-        "cluster": s.cluster,
-        "cluster_id": s.cluster_id,
-    });
-    json_response(&answer, StatusCode::OK)
+    Reply::ok(&SessionView {
+        logged_in: session.is_some() || s.access.has_token(headers),
+        expires_ms: session.as_ref().map(Session::expires_ms),
+        cluster: s.cluster.clone(),
+        cluster_id: s.cluster_id.clone(),
+    })
 }
 
 fn forbidden(message: &str) -> Response {
     let refusal = ApiError { code: ErrorCode::Unauthorized, message: message.to_owned() };
     error_response(&refusal, StatusCode::FORBIDDEN)
-}
-
-fn with_cookie(mut response: Response, cookie: Option<HeaderValue>) -> Response {
-    if let Some(cookie) = cookie {
-        response.headers_mut().insert(header::SET_COOKIE, cookie);
-    }
-    response
 }

@@ -2,38 +2,63 @@
 
 use std::sync::Arc;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Extension, Query, Request, State};
+use axum::extract::{Extension, Request, State};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::answers::{error_response, respond};
+use crate::answers::{Reply, respond};
 use crate::http_server::Caller;
+use crate::inputs::Params;
+use crate::openapi::{Described, Operation};
 use crate::permission::Reader;
 use crate::server_state::ServerState;
-use crate::{ApiError, scrape};
+use crate::{ApiError, MetricsHistory, scrape};
 
 /// The maximum number of series in one answer. A page of charts shows fewer.
 const MAX_SERIES: usize = 32;
+
+/// The metrics as text, or a refusal.
+pub(crate) struct Scrape(Response);
+
+impl IntoResponse for Scrape {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
+impl Described for Scrape {
+    fn describe(operation: &mut Operation<'_>) {
+        Reader::describe(operation);
+        operation.text(
+            200,
+            "text/plain",
+            "The format of Prometheus, or OpenMetrics if `Accept` asks for it.",
+        );
+        operation.text(429, "text/plain", "The connection has too many unread answers.");
+        operation.refusals();
+    }
+}
 
 pub(super) async fn metrics(
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-) -> Response {
-    scrape::respond(&*s.control, &caller, &headers, || s.require_read_access(&caller, &headers))
+) -> Scrape {
+    Scrape(scrape::respond(&*s.control, &caller, &headers, || s.require_read_access(&caller, &headers)))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HistoryQuery {
+    /// Up to 32 names of series, separated by commas.
     series: String,
-    /// The length of the intervals, in seconds.
+    /// The length of the intervals, in seconds: 1 or 15.
     #[serde(default = "one_second")]
     step: u64,
-    /// In milliseconds since the Unix epoch.
+    /// The beginning, in milliseconds since the Unix epoch.
     #[serde(default)]
     since: u64,
 }
@@ -45,22 +70,18 @@ fn one_second() -> u64 {
 pub(super) async fn history(
     _: Reader,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<HistoryQuery>, QueryRejection>,
-) -> Response {
-    let query = match query {
-        Ok(Query(query)) => query,
-        Err(e) => return error_response(&ApiError::wrong_use(e.body_text()), StatusCode::BAD_REQUEST),
-    };
+    Params(query): Params<HistoryQuery>,
+) -> Reply<MetricsHistory> {
     let series = split_series(&query.series);
     if series.len() > MAX_SERIES {
         let message = format!("one request can read {MAX_SERIES} series; this one names {}", series.len());
-        return error_response(&ApiError::wrong_use(message), StatusCode::BAD_REQUEST);
+        return Reply::refused(&ApiError::wrong_use(message));
     }
     respond(async { s.control.history(&series, query.step, query.since) }).await
 }
 
-pub(super) async fn history_series(_: Reader, State(s): State<Arc<ServerState>>) -> Response {
-    respond(async { Ok(s.control.history_series()) }).await
+pub(super) async fn history_series(_: Reader, State(s): State<Arc<ServerState>>) -> Reply<Vec<String>> {
+    Reply::ok(&s.control.history_series())
 }
 
 /// Splits a list of series at its commas. Commas between the labels of a series do not count.

@@ -9,26 +9,28 @@ mod metrics;
 mod notifications;
 mod replicas;
 mod requests;
+mod table;
 
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Extension, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::{get, post};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use serde_json::Value;
 use trine_console::FILES;
 
 use crate::ApiError;
-use crate::answers::error_response;
+use crate::answers::{Reply, error_response};
 use crate::http_server::Caller;
+use crate::permission::Reader;
 use crate::server_state::ServerState;
 use crate::stream::{self, Streams};
 
 pub(crate) use login::LoginLink;
-pub(crate) use requests::ACTOR_HEADER;
+use table::{Routes, get, post};
 
 /// The maximum size of a request's body, in bytes. A request has a few hundred bytes.
 const MAX_BODY_BYTES: usize = 64 * 1024;
@@ -40,39 +42,53 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
      img-src 'self'; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'; \
      require-trusted-types-for 'script'";
 
-/// Creates the router of the API's port.
-pub(crate) fn router(state: Arc<ServerState>) -> Router {
-    let mut router: Router<Arc<ServerState>> = Router::new()
-        .route("/metrics", get(metrics::metrics))
-        .route("/v1/history", get(metrics::history))
-        .route("/v1/history/series", get(metrics::history_series))
-        .route("/v1/status", get(cluster::status))
-        .route("/v1/events", get(cluster::events))
-        .route("/v1/availability", get(cluster::availability))
-        .route("/v1/stream", get(stream::stream))
-        .route("/v1/cancel", post(requests::cancel))
-        .route("/v1/write-alone", post(requests::write_alone))
-        .route("/v1/drills", get(drills::drills).post(drills::record))
-        .route("/v1/drills/{id}", get(drills::drill))
-        .route("/v1/endpoints", get(cluster::endpoints))
-        .route("/v1/doctor", get(cluster::doctor))
-        .route("/v1/notify/test", post(notifications::test))
-        .route("/v1/backup", post(backups::start))
-        .route("/v1/backups", get(backups::catalog))
-        .route("/v1/backups/plan", get(backups::plan))
+fn routes() -> Routes {
+    Routes::default()
+        .route("/metrics", get(metrics::metrics, "getMetrics", "The metrics of this node"))
+        .route("/v1/openapi.json", get(description, "getDescription", "This description"))
+        .route("/v1/history", get(metrics::history, "getHistory", "Earlier values of this node's metrics"))
+        .route("/v1/history/series", get(metrics::history_series, "listSeries", "The series with a history"))
+        .route("/v1/status", get(cluster::status, "getStatus", "The cluster, its nodes and its alarms"))
+        .route("/v1/events", get(cluster::events, "listEvents", "The cluster's decisions, oldest first"))
+        .route("/v1/availability", get(cluster::availability, "getAvailability", "A month's availability"))
+        .route("/v1/stream", get(stream::stream, "stream", "The status and the events as they happen"))
+        .route("/v1/settings", get(cluster::settings, "getSettings", "The settings of this node's database"))
+        .route("/v1/endpoints", get(cluster::endpoints, "getEndpoints", "URIs for clients, with passwords"))
+        .route("/v1/doctor", get(cluster::doctor, "examine", "Look for what would hurt in a failover"))
+        .route("/v1/request", post(requests::request, "request", "Ask for a switchover or another change"))
+        .route("/v1/preview", post(requests::preview, "preview", "What a request would do"))
+        .route("/v1/cancel", post(requests::cancel, "cancel", "End the request under way"))
+        .route("/v1/write-alone", post(requests::write_alone, "writeAlone", "Let a survivor commit alone"))
+        .route("/v1/drills", get(drills::drills, "listDrills", "The latest drills of all nodes"))
+        .route("/v1/drills", post(drills::record, "recordDrill", "Store a finished drill; returns its id"))
+        .route("/v1/drills/{id}", get(drills::drill, "getDrill", "One drill"))
+        .route("/v1/notify/test", post(notifications::test, "testNotifications", "Send a test alarm"))
+        .route("/v1/backup", post(backups::start, "startBackup", "Begin a base backup on this node"))
+        .route("/v1/backups", get(backups::catalog, "listBackups", "What the store can restore"))
+        .route("/v1/backups/plan", get(backups::plan, "planRestore", "What a restore would read"))
         .route(
             "/v1/replicas",
-            post(replicas::report).layer(DefaultBodyLimit::max(replicas::MAX_REPORT_BYTES)),
+            post(replicas::report, "reportReplica", "Report as a read replica")
+                .max_body(replicas::MAX_REPORT_BYTES),
         )
-        .route("/v1/replicas/token", get(replicas::token))
-        .route("/v1/request", post(requests::request))
-        .route("/v1/preview", post(requests::preview))
-        .route("/v1/login", post(login::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))
-        .route("/v1/login-link", post(login::login_link))
-        .route("/v1/logout", post(login::log_out))
-        .route("/v1/session", get(login::session));
+        .route("/v1/replicas/token", get(replicas::token, "getReplicaToken", "The token for read replicas"))
+        .route("/v1/login", post(login::log_in, "logIn", "Begin a console session").max_body(MAX_LOGIN_BYTES))
+        .route("/v1/login-link", post(login::login_link, "makeLoginLink", "Make a link that logs in once"))
+        .route("/v1/logout", post(login::log_out, "logOut", "End the console session"))
+        .route("/v1/session", get(login::session, "getSession", "Whether the caller is logged in"))
+}
+
+async fn description(_: Reader) -> Reply<Value> {
+    static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| routes().describe());
+    Reply::ok(&*DESCRIPTION)
+}
+
+/// Creates the router of the API's port.
+pub(crate) fn router(state: Arc<ServerState>) -> Router {
+    let mut router = routes().into_router();
     for file in FILES {
-        router = router.route(file.path, get(move |headers: HeaderMap| ready(files::file(file, &headers))));
+        let send = move |headers: HeaderMap| ready(files::file(file, &headers));
+        router = router.route(file.path, axum::routing::get(send));
     }
     router
         .fallback(no_such_path)

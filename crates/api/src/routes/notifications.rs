@@ -2,31 +2,27 @@
 
 use std::sync::Arc;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::response::Response;
-use http::StatusCode;
+use axum::extract::State;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::ApiError;
-use crate::answers::{error_response, respond};
+use crate::NotificationTest;
+use crate::answers::{Reply, respond};
+use crate::inputs::Params;
 use crate::permission::Operator;
 use crate::server_state::ServerState;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TestQuery {
-    /// `None`: all targets.
+    /// The name of a target. By default all targets.
     target: Option<String>,
 }
 
 pub(super) async fn test(
     _: Operator,
     State(s): State<Arc<ServerState>>,
-    query: Result<Query<TestQuery>, QueryRejection>,
-) -> Response {
-    match query {
-        Ok(Query(query)) => respond(s.control.test_notifications(query.target)).await,
-        Err(e) => error_response(&ApiError::wrong_use(e.body_text()), StatusCode::BAD_REQUEST),
-    }
+    Params(query): Params<TestQuery>,
+) -> Reply<NotificationTest> {
+    respond(s.control.test_notifications(query.target)).await
 }

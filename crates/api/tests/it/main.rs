@@ -5,5 +5,6 @@ mod client;
 mod console;
 mod faults;
 mod health;
+mod openapi;
 mod reading;
 mod server;

@@ -1,0 +1,77 @@
+//! What a handler reads from a request. If that is malformed, the handler does not run.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Extension, FromRequest, FromRequestParts, Query, Request};
+use axum::response::{IntoResponse, Response};
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use trine_protocol::{Actor, ActorRole};
+
+use crate::ApiError;
+use crate::answers::error_response;
+use crate::http_server::Caller;
+
+/// How long a client may take to send its request's body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The header with the name of the client's user.
+pub(crate) const ACTOR_HEADER: &str = "trine-user";
+/// The maximum length of that name, in characters.
+const MAX_USER_NAME_LENGTH: usize = 64;
+
+/// The parameters of the query.
+pub(crate) struct Params<T>(pub(crate) T);
+
+/// The JSON in the body. An empty body counts as `{}`.
+pub(crate) struct JsonBody<T>(pub(crate) T);
+
+/// The person behind a request that may change the cluster. The name comes from the client; control
+/// characters are removed.
+pub(crate) struct Acting(pub(crate) Actor);
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+        let Query(query) =
+            Query::try_from_uri(&parts.uri).map_err(|e| malformed(e.body_text(), e.status()))?;
+        Ok(Self(query))
+    }
+}
+
+impl<S: Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Response> {
+        let Ok(body) = timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await else {
+            let message = format!("the request's body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+            return Err(malformed(message, StatusCode::REQUEST_TIMEOUT));
+        };
+        let body = body.map_err(|e| malformed(e.body_text(), e.status()))?;
+        let text: &[u8] = if body.is_empty() { b"{}" } else { &body };
+        serde_json::from_slice(text)
+            .map(Self)
+            .map_err(|e| malformed(format!("invalid request: {e}"), StatusCode::BAD_REQUEST))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Acting {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+        let caller = Extension::<Caller>::from_request_parts(parts, &()).await;
+        let from = caller.map_err(IntoResponse::into_response)?.address.to_canonical();
+        let said = parts.headers.get(ACTOR_HEADER).map_or(&b""[..], HeaderValue::as_bytes);
+        let text = String::from_utf8_lossy(said);
+        let name: String = text.chars().filter(|c| !c.is_control()).take(MAX_USER_NAME_LENGTH).collect();
+        let name = if name.trim().is_empty() { "an operator".to_owned() } else { name };
+        Ok(Self(Actor { name, role: ActorRole::Operator, from }))
+    }
+}
+
+fn malformed(message: String, status: StatusCode) -> Response {
+    error_response(&ApiError::wrong_use(message), status)
+}
