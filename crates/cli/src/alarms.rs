@@ -34,7 +34,7 @@ async fn acknowledge(args: &args::AcknowledgeArgs) -> CliResult {
     if args.target.json {
         print::json(&serde_json::json!({ "done": true, "message": text }));
     } else {
-        print::line(text);
+        print::line(print::inline(&text));
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ mod replica;
 mod setup;
 mod solo;
 mod store;
+mod value;
 
 use clap::{Parser, Subcommand};
 
@@ -45,11 +46,17 @@ use observe::{ALARMS_HELP, AVAILABILITY_HELP, CONSOLE_HELP, DOCTOR_HELP, VERIFY_
 use operate::DRILL_HELP;
 use solo::AGENT_HELP;
 
+const AFTER_HELP: &str = "\
+On a node, commands find their cluster in /var/lib/trine. Elsewhere, set TRINE_API, TRINE_CA and \
+TRINE_TOKEN, or use --dir for a local cluster. Durations take units: 500ms, 30s, 1h30m.
+
+Exit codes: 0 done, 1 failed, 2 wrong use, 3 refused for safety.";
+
 /// A group of three: a highly available database of three machines in three zones.
 #[derive(Debug, Parser)]
 #[command(name = "trine", version = env!("TRINE_VERSION"))]
-#[command(max_term_width = 100, disable_help_subcommand = true)]
-#[command(after_help = "Exit codes: 0 done, 1 failed, 2 wrong use, 3 refused for safety.")]
+#[command(max_term_width = 100)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: CliCommand,
@@ -142,6 +149,20 @@ pub(crate) enum CliCommand {
     /// The old name of `trine verify`
     #[command(subcommand, hide = true)]
     Volume(VolumeCommand),
+    /// Print the script with which a shell completes trine's commands
+    #[command(after_help = "For the present session of bash: source <(trine completions bash)")]
+    Completions {
+        /// The shell
+        #[arg(ignore_case = true)]
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages (for packages)
+    #[command(hide = true)]
+    Man {
+        /// The folder for the pages
+        #[arg(long, value_name = "DIR")]
+        out: std::path::PathBuf,
+    },
     /// Show the version
     Version,
 }

@@ -5,9 +5,13 @@ use trine_config::Config;
 
 /// The user of the command. With `sudo`, the user who called it.
 pub(crate) fn user() -> Option<String> {
-    ["SUDO_USER", "USER", "LOGNAME"]
-        .iter()
-        .find_map(|name| std::env::var(name).ok().filter(|u| !u.is_empty()))
+    ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(variable)
+}
+
+/// An environment variable, without what a file from Windows adds to it. An empty one counts as not set.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    let text = std::env::var_os(name)?.to_string_lossy().trim_start_matches('\u{feff}').trim().to_owned();
+    (!text.is_empty()).then_some(text)
 }
 
 /// The URL of a node's API.

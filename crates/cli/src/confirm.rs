@@ -15,7 +15,8 @@ pub(crate) fn confirm(status: &Status, consequence: &str) -> CliResult {
         return refuse(format!("{consequence}, so this needs a confirmation in a terminal"));
     }
     let mut stderr = io::stderr();
-    let _ = write!(stderr, "{consequence}. Type the cluster's name ({}) to continue: ", status.cluster);
+    let question = format!("{consequence}. Type the cluster's name ({}) to continue: ", status.cluster);
+    let _ = write!(stderr, "{}", crate::print::inline(&question));
     let _ = stderr.flush();
     let mut answer = String::new();
     if io::stdin().read_line(&mut answer).is_err() || answer.trim() != status.cluster {

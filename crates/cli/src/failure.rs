@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use trine_agent::SwitchError;
@@ -62,11 +61,12 @@ impl Failure {
 
     /// Prints the error to stderr, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
-        let mut text = format!("trine: {}\n", self.message);
+        // A message may quote a database. Its further lines must not look like messages of their own.
+        let mut text = format!("trine: {}", self.message.replace("\n  ", "\n").replace('\n', "\n  "));
         if let Some(hint) = &self.hint {
-            let _ = writeln!(text, "  hint: {hint}");
+            let _ = write!(text, "\n  hint: {hint}");
         }
-        let _ = std::io::stderr().write_all(text.as_bytes());
+        crate::print::note(text);
         ExitCode::from(self.exit as u8)
     }
 }
@@ -79,7 +79,13 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
 
 impl From<ConfigError> for Failure {
     fn from(e: ConfigError) -> Self {
-        Self::wrong_use(error_chain(&e))
+        let failure = Self::wrong_use(error_chain(&e));
+        match e {
+            ConfigError::Read { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => {
+                failure.hint("run the command with sudo")
+            }
+            _ => failure,
+        }
     }
 }
 
@@ -141,9 +147,9 @@ impl From<ClientError> for Failure {
             // The error itself says what to do.
             ClientError::NoResponse { tried } if tried.iter().any(|t| t.contains(": use http")) => None,
             ClientError::NoResponse { .. } => Some("are the agents running?"),
-            ClientError::NoCa { .. } => Some("use --ca with the cluster's ca.pem"),
+            ClientError::NoCa { .. } => Some("use --ca with the cluster's ca.pem, or set TRINE_CA"),
             ClientError::Refused(r) if r.code == ErrorCode::Unauthorized => {
-                Some("use --token-file with a node's secrets.toml, or set TRINE_TOKEN")
+                Some("use --token-file with a node's secrets.toml, or set TRINE_TOKEN; on a node, use sudo")
             }
             ClientError::Refused(r) if r.code == ErrorCode::NoMajority => Some(
                 "bring another node back. If the missing nodes are permanently lost: \

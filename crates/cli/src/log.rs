@@ -11,6 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// The environment variable with the log filter, for example `info`. The format is that of `RUST_LOG`.
 pub(crate) const FILTER_VARIABLE: &str = "TRINE_LOG";
@@ -102,6 +104,17 @@ fn write_lines(mut sink: impl Write, messages: &Receiver<Message>, lost: &Atomic
     }
 }
 
+/// Keeps each entry in one line of plain text, whatever it quotes.
+struct InlineFields;
+
+impl<'w> FormatFields<'w> for InlineFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&crate::print::inline(&text))
+    }
+}
+
 /// Starts logging to stderr.
 pub(crate) fn start() -> io::Result<()> {
     let log = Log::new(io::stderr())?;
@@ -113,6 +126,7 @@ pub(crate) fn start() -> io::Result<()> {
         .and_then(|filter| EnvFilter::try_new(with_crates(&filter)).ok())
         .unwrap_or_else(|| EnvFilter::new("info,openraft=off,fuser::reply=off,object_store=warn"));
     tracing_subscriber::fmt()
+        .fmt_fields(InlineFields)
         .with_env_filter(filter)
         .with_ansi(io::stderr().is_terminal())
         .with_writer({
@@ -176,6 +190,15 @@ mod tests {
             assert!(tracing::enabled!(target: "trine_engine_mysql::session", tracing::Level::TRACE));
             assert!(!tracing::enabled!(target: "trine_engine_mysql::state", tracing::Level::TRACE));
         });
+    }
+
+    #[test]
+    fn an_entry_is_one_line_of_text() {
+        let sink = Sink::default();
+        let log = tracing_subscriber::fmt().fmt_fields(InlineFields).with_writer(Mutex::new(sink.clone()));
+        tracing::subscriber::with_default(log.finish(), || tracing::info!(table = %"\x1b[2J", "a\nb"));
+        let text = String::from_utf8(sink.hang().clone()).unwrap();
+        assert!(text.ends_with("a\\nb table=\\u001b[2J\n"), "{text}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The command line of trine.
 
 mod alarms;
+mod api_address;
 mod args;
 mod availability;
 mod backup;
@@ -15,11 +16,13 @@ mod doctor;
 mod drill;
 mod events;
 mod failure;
+mod help;
 mod import;
 mod local;
 mod local_time;
 mod log;
 mod notify;
+mod place;
 mod print;
 mod progress;
 mod replica;
@@ -42,11 +45,10 @@ use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, VolumeComm
 use failure::{CliResult, Failure};
 
 fn main() -> ExitCode {
-    let mut words = std::env::args();
     // The guard is the parent of the database and must stay small. It needs neither the argument parser nor
     // the async runtime.
-    if words.nth(1).as_deref() == Some("guard") {
-        return trine_engine::guard::main(words);
+    if std::env::args_os().nth(1).is_some_and(|word| word == "guard") {
+        return trine_engine::guard::main(std::env::args().skip(2));
     }
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -55,7 +57,10 @@ fn main() -> ExitCode {
             "trine: internal error at {place}: {text}\n  hint: this is a defect, please report it"
         ));
     }));
-    let cli = Cli::parse();
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => return help::report(error),
+    };
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
@@ -72,13 +77,15 @@ fn run(command: CliCommand) -> CliResult {
             }
             match args.config.as_deref() {
                 _ if args.replica.replica => replica::run(&args),
-                Some(path) if !args.instance.solo => daemon::agent(path),
+                path if !args.instance.solo => daemon::agent(path.unwrap_or(place::OWN_CONFIG.as_ref())),
                 settings => solo::run(&args.instance, settings),
             }
         }
         CliCommand::CloneFiles(args) => daemon::clone_files(&args),
         CliCommand::Init(args) => create::init(&args),
         CliCommand::Cert(args) => create::cert(&args),
+        CliCommand::Completions { shell } => help::completions(shell),
+        CliCommand::Man { out } => help::man(&out),
         CliCommand::Guard { .. } => Err(Failure::wrong_use("the guard is started by the agent")),
         CliCommand::Version => {
             print::line(concat!("trine ", env!("TRINE_VERSION")));
@@ -136,6 +143,8 @@ async fn run_async(command: CliCommand) -> CliResult {
         | CliCommand::Init(_)
         | CliCommand::Cert(_)
         | CliCommand::Guard { .. }
+        | CliCommand::Completions { .. }
+        | CliCommand::Man { .. }
         | CliCommand::Version => Ok(()),
     }
 }

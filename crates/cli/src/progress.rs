@@ -72,6 +72,7 @@ impl ProgressDisplay {
     }
 
     fn update(&mut self, name: &NodeName, what: &str, copied: Option<(u64, u64)>) {
+        let what = &*print::inline(what);
         if let Some(bar) = self.bars.as_ref().and_then(|b| b.bars.get(name)) {
             match copied {
                 Some((done, total)) => {

@@ -151,7 +151,7 @@ fn default_name(address: &HostAddress) -> String {
 fn secrets(args: &ReplicaArgs, config: &Config) -> CliResult<Secrets> {
     let app_password = match (&args.password_file, config.engine.kind) {
         (Some(path), _) => {
-            let text = fs::read_to_string(path).map_err(|e| io_failure("read", path, &e))?;
+            let text = trine_config::typed::read_text(path).map_err(|e| io_failure("read", path, &e))?;
             let own = || Ok(text.trim_end_matches(['\r', '\n']).to_owned());
             if text.contains("app_password") { Secrets::load(path).map(|s| s.app_password) } else { own() }?
         }

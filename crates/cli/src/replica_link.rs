@@ -1,7 +1,6 @@
 //! A read replica's link to its cluster, and `trine replica-token`.
 
-use std::fs;
-
+use trine_config::typed;
 use trine_replica::{ClusterLink, ClusterLinkError, ReplicaSettings};
 
 use crate::args::{ClusterArgs, ReplicaArgs};
@@ -12,9 +11,9 @@ use crate::{connect, print};
 /// Opens the link to the cluster. `None`: the replica serves only its own port.
 pub(crate) async fn open(args: &ReplicaArgs, settings: &ReplicaSettings) -> CliResult<Option<ClusterLink>> {
     let Some(ca) = &args.ca else { return Ok(None) };
-    let ca_pem = fs::read_to_string(ca).map_err(|e| io_failure("read", ca, &e))?;
+    let ca_pem = typed::read_text(ca).map_err(|e| io_failure("read", ca, &e))?;
     let (api, token_file) = (args.api.clone(), args.token_file.clone());
-    let target = ClusterArgs { dir: None, api, token_file, ca: Some(ca.clone()), json: false };
+    let target = ClusterArgs { api, token_file, ca: Some(ca.clone()), ..ClusterArgs::default() };
     let client = connect::to_cluster(&target)?.client;
     ClusterLink::open(settings, client, &ca_pem).await.map(Some).map_err(|error| match error {
         ClusterLinkError::Listen { .. } => Failure::failed(error_chain(&error)),

@@ -214,7 +214,7 @@ fn print_result(options: &RequestArgs, status: &Status, text: &str) -> CliResult
             "paused": status.paused,
         }));
     } else {
-        print::line(text);
+        print::line(print::inline(text));
     }
     Ok(())
 }

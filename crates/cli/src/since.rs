@@ -14,7 +14,7 @@ pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
 /// Parses a duration. `14:30:05` is a time of day, and no duration.
 pub(crate) fn parse_duration(text: &str) -> Option<Span> {
     let has_unit = text.contains(char::is_alphabetic);
-    text.parse::<Span>().ok().filter(|span| has_unit && !span.is_negative())
+    text.trim().to_ascii_lowercase().parse::<Span>().ok().filter(|span| has_unit && !span.is_negative())
 }
 
 /// Parses an age or a time. A missing day or zone is that of `now`. `None`: the text is no time. An error: it
@@ -35,7 +35,7 @@ pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, St
     if let Some(seconds) = text.strip_prefix('@') {
         return Timestamp::strptime("%s%.f", seconds).ok().map(Ok);
     }
-    let age = match text.strip_suffix(" ago") {
+    let age = match text.to_ascii_lowercase().strip_suffix(" ago") {
         Some(age) => age.parse::<Span>().ok().filter(|age| !age.is_negative()),
         None => parse_duration(&text),
     };
@@ -142,6 +142,8 @@ mod tests {
             "Mon 28 Dec 13:30:00 GMT 2026",
             "Mon 28 Dec 2026 02:30:00 PM CET",
             "210m",
+            "3H30M",
+            "210 Minutes AGO",
             "3 hours 30 minutes ago",
             "03:30:00 ago",
             "2026-12-28T14:30",

@@ -28,7 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// `trine status`.
 pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
-    if let Some(dir) = args.target.dir.as_deref().filter(|dir| crate::replica::is_alone_in(dir)) {
+    let is_own = !args.target.names_files() && args.target.addresses().is_empty();
+    let dir = args.target.dir.as_deref().or(is_own.then_some(crate::place::OWN_DIR.as_ref()));
+    if let Some(dir) = dir.filter(|dir| crate::replica::is_alone_in(dir)) {
         if args.watch {
             return Err(Failure::wrong_use("--watch is for a cluster, not for the folder of a replica"));
         }
@@ -95,7 +97,7 @@ struct Screen {
 
 impl Screen {
     fn new() -> Self {
-        print::out("\x1b[?25l");
+        print::raw("\x1b[?25l");
         Self { height: std::cell::Cell::new(0) }
     }
 
@@ -106,12 +108,13 @@ impl Screen {
         if self.height.get() > 1 {
             let _ = write!(output, "\x1b[{}A", self.height.get() - 1);
         }
+        let text = print::rendered(text);
         let rows: Vec<&str> = text.lines().collect();
         output.push_str(&rows.join("\x1b[K\n"));
         // Erase what is left of a longer text.
         output.push_str("\x1b[K\x1b[J\x1b[?2026l");
         self.height.set(rows.len());
-        print::out(&output);
+        print::raw(&output);
     }
 }
 

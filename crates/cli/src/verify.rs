@@ -85,7 +85,7 @@ fn print_result(args: &VerifyArgs, v: &VerificationStatus) -> CliResult {
         print::json(v);
     } else {
         for line in v.differences.iter().chain(&v.left_out) {
-            print::line(line);
+            print::line(print::inline(line));
         }
     }
     if let Some(problem) = &v.problem {

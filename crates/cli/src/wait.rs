@@ -43,7 +43,7 @@ pub(crate) async fn until_accepted(
         match client.request(request).await {
             Err(ClientError::Refused(r)) if r.code == ErrorCode::NotYet && began.elapsed() < timeout => {
                 if said != r.message {
-                    print::note(&r.message);
+                    print::note(print::inline(&r.message));
                     said = r.message;
                 }
             }

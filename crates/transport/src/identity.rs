@@ -149,7 +149,15 @@ impl Identity {
     pub fn load_files(ca: &Path, cert: &Path, key: &Path, cluster_id: &str) -> Result<Self, IdentityError> {
         let read = |what, path: &Path| {
             let file = PemFile { what, path: Some(path.to_owned()) };
-            match fs::read_to_string(path) {
+            let text = fs::File::open(path).and_then(|opened| {
+                let mut limited = io::Read::take(opened, (1 << 20) + 1);
+                let text = io::read_to_string(&mut limited);
+                if limited.limit() == 0 {
+                    return Err(io::Error::other("the file is larger than the limit of 1 MiB"));
+                }
+                text
+            });
+            match text {
                 Ok(text) => Ok((file, text)),
                 Err(source) => Err(IdentityError::Read { file, source }),
             }

@@ -10,6 +10,7 @@ use trine_store::{RestoreTarget, StoreUrl};
 
 use super::cluster::ClusterArgs;
 use super::setup::NodeSpec;
+use super::value;
 use crate::since::parse_time;
 
 pub(super) const BACKUP_HELP: &str = "\
@@ -35,7 +36,7 @@ For three machines, on the first of them:
     --node n1=IP1,zone=a --node n2=IP2,zone=b --node n3=IP3,zone=c
 
 Into the folders that `trine init` has created, on the first node, before its agent starts:
-  trine restore --from URL --key-file store.key --config DIR/trine.toml
+  trine restore --from URL --key-file store.key
 
 With --in-place, the cluster itself goes back. It keeps its addresses, its certificates, and the passwords \
 of app and of the agents. All other accounts go back to the restored time, with their passwords. Each node \
@@ -43,7 +44,7 @@ keeps its old data aside. For a local cluster:
   trine restore --in-place --to TIME --yes CLUSTER --dir DIR
 
 On three machines: stop the agents. Then run this on one node; it says how the others join:
-  trine restore --in-place --to TIME --yes CLUSTER --config DIR/trine.toml";
+  trine restore --in-place --to TIME --yes CLUSTER";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -57,7 +58,7 @@ pub(crate) struct BackupArgs {
     #[arg(long)]
     pub(crate) full: bool,
     /// The node whose files are read [default: the node that ships the log]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = value::node)]
     pub(crate) node: Option<NodeName>,
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
@@ -77,12 +78,12 @@ pub(crate) enum BackupCommand {
 
 /// Which store.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("store").required(true).args(["dir", "config", "from"])))]
+#[command(group(ArgGroup::new("store").args(["dir", "config", "from"])))]
 pub(crate) struct StoreArgs {
-    /// A local cluster's folder
+    /// The folder of a local cluster, or of a node
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// A node's configuration
+    /// A node's configuration [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
@@ -135,13 +136,10 @@ pub(crate) struct DeleteBackupArgs {
 #[derive(Debug, Args)]
 #[command(override_usage = "trine restore --from <URL> --key-file <FILE> [OPTIONS]\n       \
     trine restore --in-place --to <TARGET> --yes <CLUSTER> [OPTIONS]")]
-#[command(group(
-    ArgGroup::new("into").required(true).multiple(true).args(["dir", "out", "config", "dry_run"])
-))]
 #[command(group(ArgGroup::new("created").args(["dir", "out"])))]
 pub(crate) struct RestoreArgs {
-    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://… [default with --in-place: store.url]
-    #[arg(long, value_name = "URL", requires = "key_file", required_unless_present = "in_place")]
+    /// The store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://… [default: the node's store.url]
+    #[arg(long, value_name = "URL", requires = "key_file")]
     pub(crate) from: Option<StoreUrl>,
     /// The old cluster's store.key
     #[arg(long, value_name = "FILE", requires = "from")]
@@ -153,7 +151,7 @@ pub(crate) struct RestoreArgs {
     /// name:BACKUP, or event:NUMBER for the time just before an event [default for a new cluster: latest]
     #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
     pub(crate) to: Option<RestoreTo>,
-    /// For event:NUMBER: the folder of a node of the old cluster [default with --in-place: its own]
+    /// For event:NUMBER: the folder of a node of the old cluster [default: the node itself]
     #[arg(long, value_name = "DIR")]
     pub(crate) events_in: Option<PathBuf>,
     /// Create and start a local cluster in this new folder. With --in-place: the local cluster's folder
@@ -176,7 +174,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "FILE", requires = "created", conflicts_with = "in_place")]
     pub(crate) password_file: Option<PathBuf>,
     /// The configuration of the node that gets the data: the first node of a new cluster, or any node with
-    /// --in-place
+    /// --in-place [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Take unchanged blocks from this old copy, which is only read: a node's folder data, or volume
@@ -215,24 +213,30 @@ pub(crate) enum RestoreTo {
     Event(u64),
 }
 
+/// The rest of `KIND:REST`.
+fn after<'a>(kind: &str, text: &'a str) -> Option<&'a str> {
+    let (first, rest) = text.trim().split_once(':')?;
+    first.eq_ignore_ascii_case(kind).then_some(rest)
+}
+
 pub(super) fn parse_restore_to(text: &str) -> Result<RestoreTo, String> {
-    let Some(number) = text.strip_prefix("event:") else { return parse_target(text).map(RestoreTo::Target) };
+    let Some(number) = after("event", text) else { return parse_target(text).map(RestoreTo::Target) };
     number.parse().map(RestoreTo::Event).map_err(|_| "use a number of `trine events`: event:17".to_owned())
 }
 
 pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
-    if text == "latest" {
+    let text = text.trim();
+    if text.eq_ignore_ascii_case("latest") {
         return Ok(RestoreTarget::Latest);
     }
-    if let Some(name) = text.strip_prefix("name:") {
+    if let Some(name) = after("name", text) {
         return Ok(RestoreTarget::Backup(name.to_owned()));
     }
     if let Some(offset) = OffsetUnit::Bytes.parse(text) {
         return Ok(RestoreTarget::Offset(offset));
     }
     // Without the prefix, 14:30 could be a time of day.
-    if let Some(offset) = text.strip_prefix("position:").and_then(|text| OffsetUnit::Transactions.parse(text))
-    {
+    if let Some(offset) = after("position", text).and_then(|text| OffsetUnit::Transactions.parse(text)) {
         return Ok(RestoreTarget::Offset(offset));
     }
     let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or \
@@ -253,6 +257,7 @@ mod tests {
         assert_eq!(parse_target("16/B374D848"), Ok(RestoreTarget::Offset(0x16_B374_D848)));
         assert_eq!(parse_target("position:3:57"), Ok(RestoreTarget::Offset((3 << 40) + 57)));
         assert_eq!(parse_target("name:a"), Ok(RestoreTarget::Backup("a".into())));
+        assert_eq!(parse_target("Name:A"), Ok(RestoreTarget::Backup("A".into())));
         // The second form is that of PostgreSQL's now().
         for time in ["1970-01-01T00:00:01.5Z", "1970-01-01 01:00:01.500123+01"] {
             assert_eq!(parse_target(time), Ok(RestoreTarget::Time(1500)), "{time}");

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use trine_store::StoreUrl;
 
 use super::backup::{RestoreTo, parse_restore_to};
+use super::value;
 
 pub(super) const CLONE_HELP: &str = "\
 Start a writable copy of a cluster in seconds, from its store.
@@ -22,14 +23,14 @@ Remove a clone with `trine local down --dir DIR --wipe`, which also removes its 
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-#[command(override_usage = "trine clone --of <PATH> --dir <DIR> [OPTIONS]\n       \
+#[command(override_usage = "trine clone [--of <PATH>] --dir <DIR> [OPTIONS]\n       \
     trine clone --from <URL> --key-file <FILE> --dir <DIR> [OPTIONS]\n       \
     trine clone status --dir <DIR> [OPTIONS]")]
-#[command(group(ArgGroup::new("parent").required(true).args(["of", "from"])))]
+#[command(group(ArgGroup::new("parent").args(["of", "from"])))]
 pub(crate) struct CloneArgs {
     #[command(subcommand)]
     pub(crate) command: Option<CloneCommand>,
-    /// The parent: a local cluster's folder, or a node's trine.toml
+    /// The parent: a local cluster's folder, or a node's trine.toml [default: this machine's node]
     #[arg(long, value_name = "PATH")]
     pub(crate) of: Option<PathBuf>,
     /// The parent's store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
@@ -57,7 +58,7 @@ pub(crate) struct CloneArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// How fast the data is fetched in the background, in MiB/s. 0: fetch only what is read
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = value::mib_per_second)]
     pub(crate) hydrate_mb_s: u32,
     /// Write nothing into the store. The clone is lost if its base backup expires before it has all data
     #[arg(long)]

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use trine_protocol::NodeName;
 
+use super::value;
+
 pub(super) const IMPORT_HELP: &str = "\
 Restore a dump, so that every node gets the data.
 
@@ -25,10 +27,10 @@ line was restored.";
 pub(crate) struct ImportArgs {
     /// The dump; -: read it from stdin
     pub(crate) file: PathBuf,
-    /// A local cluster's folder
+    /// The folder of a local cluster, or of a node
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
-    /// The trine.toml of this machine's node, which must be the primary
+    /// The trine.toml of this machine's node, which must be the primary [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// The database for statements that name none
@@ -56,14 +58,14 @@ Exit code: that of the shell. If the shell can't be started, or the database doe
 
 #[derive(Debug, Args)]
 pub(crate) struct SqlArgs {
-    /// The trine.toml of this machine's node
-    #[arg(long, value_name = "FILE", default_value = "/var/lib/trine/trine.toml")]
-    pub(crate) config: PathBuf,
-    /// A local cluster's folder
+    /// The trine.toml of this machine's node [default: /var/lib/trine/trine.toml]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The folder of a local cluster, or of a node
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// The node of the local cluster [default: the primary]
-    #[arg(long, value_name = "NODE", requires = "dir")]
+    #[arg(long, value_name = "NODE", requires = "dir", value_parser = value::node)]
     pub(crate) node: Option<NodeName>,
     /// Arguments for the shell, such as: -- -c 'select 1'
     #[arg(last = true)]

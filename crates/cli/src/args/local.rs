@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use trine_protocol::NodeName;
 
+use super::value;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum LocalCommand {
     /// Create a cluster and leave it running; an existing cluster is started again
@@ -31,14 +33,15 @@ pub(crate) struct ScaleArgs {
     /// The cluster's folder
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// How long to wait until the replicas serve, in seconds
-    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    /// How long to wait until the replicas serve, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LocalReplicaArgs {
     /// The replica's name [default: the variable TRINE_REPLICA]
+    #[arg(value_parser = value::node)]
     pub(crate) name: Option<NodeName>,
     /// The cluster's folder
     #[arg(long)]
@@ -52,7 +55,7 @@ pub(crate) struct UpArgs {
     pub(crate) dir: PathBuf,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis) [default:
     /// postgres]
-    #[arg(long)]
+    #[arg(long, value_parser = value::engine)]
     pub(crate) engine: Option<String>,
     /// Settings to merge into each node's trine.toml
     #[arg(long, value_name = "FILE")]
@@ -67,8 +70,8 @@ pub(crate) struct UpArgs {
     /// moved into the cluster's folder
     #[arg(long, value_name = "DIR")]
     pub(crate) adopt: Option<PathBuf>,
-    /// How long to wait until the cluster is healthy, in seconds
-    #[arg(long, default_value_t = 180, value_name = "SECONDS")]
+    /// How long to wait until the cluster is healthy, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 180, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
     /// Leave the started nodes running if the cluster does not become healthy
     #[arg(long)]
@@ -86,14 +89,15 @@ pub(crate) struct DownArgs {
     /// Delete the folder as well, with all data
     #[arg(long)]
     pub(crate) wipe: bool,
-    /// How long the databases may take to stop before they are killed, in seconds
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    /// How long the databases may take to stop before they are killed, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LocalNodeArgs {
     /// The node's name
+    #[arg(value_parser = value::node)]
     pub(crate) node: NodeName,
     /// The cluster's folder
     #[arg(long)]
@@ -107,7 +111,7 @@ pub(crate) struct StartNodeArgs {
     /// Wait until the node's database runs, and show the progress
     #[arg(long)]
     pub(crate) wait: bool,
-    /// How long to wait, in seconds
-    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    /// How long to wait, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }

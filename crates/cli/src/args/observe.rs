@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use trine_api::Month;
 
 use super::cluster::ClusterArgs;
+use super::value;
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
@@ -171,7 +172,7 @@ Ctrl-C ends the waiting, not the comparison.";
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
-    /// How long to wait until it is done, in seconds
-    #[arg(long, default_value_t = 86_400, value_name = "SECONDS")]
+    /// How long to wait until it is done, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 86_400, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }

@@ -4,14 +4,15 @@ use clap::{Args, Subcommand};
 use trine_protocol::NodeName;
 
 use super::cluster::ClusterArgs;
+use super::value;
 
 /// A request to a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RequestArgs {
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
-    /// How long to wait until it is done, in seconds
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    /// How long to wait until it is done, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }
 
@@ -20,7 +21,7 @@ pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub(crate) options: RequestArgs,
     /// The new primary [default: the node whose data reaches furthest]
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = value::node)]
     pub(crate) to: Option<NodeName>,
     /// Continue even if acknowledged commits may be lost: shows an estimate, then asks for confirmation
     #[arg(long)]
@@ -41,7 +42,7 @@ pub(crate) struct SwitchoverArgs {
     #[command(flatten)]
     pub(crate) options: RequestArgs,
     /// The new primary [default: the best standby]
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = value::node)]
     pub(crate) to: Option<NodeName>,
 }
 
@@ -78,16 +79,16 @@ pub(crate) struct DrillArgs {
     #[arg(long, requires = "asks")]
     pub(crate) yes: bool,
     /// The standby [default: the first one in the sync rule]
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = value::node)]
     pub(crate) node: Option<NodeName>,
     /// The URI for the drill's clients, without TLS [default: the writer endpoint, as the role app]
     #[arg(long, value_name = "URI")]
     pub(crate) connect: Option<String>,
     /// The longest acceptable pause [default: 2 for a standby and a switchover, 5 for a failover and --run]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = value::exact_seconds)]
     pub(crate) aim: Option<f64>,
-    /// How long the cluster may take to be healthy again after each step, in seconds
-    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    /// How long the cluster may take to be healthy again after each step, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 120, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }
 
@@ -111,10 +112,11 @@ pub(crate) enum NodeCommand {
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     /// The node's name
+    #[arg(value_parser = value::node)]
     pub(crate) node: NodeName,
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
-    /// How long to wait until it is done, in seconds
-    #[arg(long, default_value_t = 3600, value_name = "SECONDS")]
+    /// How long to wait until it is done, in seconds or with a unit (5m)
+    #[arg(long, default_value_t = 3600, value_name = "SECONDS", value_parser = value::seconds)]
     pub(crate) timeout: u64,
 }

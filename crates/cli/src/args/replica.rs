@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use trine_protocol::NodeName;
 
+use super::value;
+
 #[derive(Debug, Args)]
 #[command(next_help_heading = "A read replica")]
 pub(crate) struct ReplicaArgs {
@@ -12,7 +14,7 @@ pub(crate) struct ReplicaArgs {
     #[arg(long, group = "from_store", requires_all = ["store", "key_file"])]
     pub(crate) replica: bool,
     /// The replica's name [default: from its address]
-    #[arg(long, requires = "replica", conflicts_with = "solo")]
+    #[arg(long, requires = "replica", conflicts_with = "solo", value_parser = value::node)]
     pub(crate) name: Option<NodeName>,
     /// The API of a node; may be repeated. The reader endpoints of the cluster then lead to this replica
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with = "solo")]
@@ -26,17 +28,19 @@ pub(crate) struct ReplicaArgs {
     pub(crate) ca: Option<PathBuf>,
     /// Refuse and end sessions while the data is older than this; 0: never
     #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "replica", conflicts_with = "solo")]
+    #[arg(value_parser = value::millis)]
     pub(crate) max_staleness_ms: u64,
     /// How long the replica waits for its sessions when it is stopped
     #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "replica", conflicts_with = "solo")]
+    #[arg(value_parser = value::millis)]
     pub(crate) drain_ms: u64,
     /// For a volume: the time after which new sessions see newer data
     #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "replica", conflicts_with = "solo")]
-    #[arg(value_parser = clap::value_parser!(u64).range(100..=86_400_000))]
+    #[arg(value_parser = value::millis_within::<100, 86_400_000>)]
     pub(crate) refresh_ms: u64,
     /// For a volume: how long older sessions go on after a refresh. The next refresh waits for them
     #[arg(long, value_name = "MS", default_value_t = 30_000, requires = "replica", conflicts_with = "solo")]
-    #[arg(value_parser = clap::value_parser!(u64).range(0..=86_400_000))]
+    #[arg(value_parser = value::millis_within::<0, 86_400_000>)]
     pub(crate) view_drain_ms: u64,
     /// For a volume or MySQL: a file with the password of app, or a node's secrets.toml
     #[arg(long, value_name = "FILE", requires = "replica", conflicts_with = "solo")]

@@ -8,6 +8,7 @@ use trine_protocol::NodeName;
 
 use super::replica::ReplicaArgs;
 use super::solo::SoloArgs;
+use super::value;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -24,7 +25,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "PATH")]
     pub(crate) node_dir: Option<PathBuf>,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
-    #[arg(long, default_value = "postgres")]
+    #[arg(long, default_value = "postgres", value_parser = value::engine)]
     pub(crate) engine: String,
     /// Settings to merge into each node's trine.toml
     #[arg(long, value_name = "FILE")]
@@ -40,7 +41,7 @@ pub(crate) struct CertArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) ca: PathBuf,
     /// The node's name
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = value::node)]
     pub(crate) node: NodeName,
     /// An address or a name at which others reach the node; may be repeated
     #[arg(long = "address", value_name = "ADDRESS", required = true)]
@@ -52,8 +53,9 @@ pub(crate) struct CertArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
-    /// The node's configuration. With --solo or --replica: settings to merge into it
-    #[arg(long, value_name = "FILE", required_unless_present = "from_store")]
+    /// The node's configuration. With --solo or --replica: settings to merge into it [default for a node of a
+    /// cluster: /var/lib/trine/trine.toml]
+    #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Leave the terminal's session (for local clusters)
     #[arg(long, hide = true)]
@@ -67,7 +69,7 @@ pub(crate) struct AgentArgs {
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
     /// The seed node's configuration
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = crate::place::OWN_CONFIG)]
     pub(crate) config: PathBuf,
     /// The data directory. Shut its database down cleanly first
     #[arg(long, value_name = "DIR")]
@@ -89,21 +91,25 @@ impl std::str::FromStr for NodeSpec {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, rest) = text.split_once('=').ok_or("use NAME=ADDRESS,zone=ZONE")?;
-        let name = name.parse::<NodeName>().map_err(|e| e.to_string())?;
-        let mut parts = rest.split(',');
+        let name = value::node(name)?;
+        let mut parts = rest.split(',').map(str::trim);
         let address = parts.next().unwrap_or_default();
         let address =
             address.parse::<HostAddress>().map_err(|why| format!("{address:?} is not an address: {why}"))?;
         let mut spec = Self { name, address, zone: String::new(), priority: None, voter: true };
         for part in parts {
-            match part.split_once('=') {
+            let pair = part.split_once('=').map(|(key, value)| (key.to_ascii_lowercase(), value));
+            match pair.as_ref().map(|(key, value)| (key.as_str(), *value)) {
                 Some(("zone", zone)) => zone.clone_into(&mut spec.zone),
                 None => part.clone_into(&mut spec.zone),
                 Some(("priority", n)) => {
                     spec.priority = Some(n.parse().map_err(|_| format!("priority {n:?} is not a number"))?);
                 }
                 Some(("voter", v)) => {
-                    spec.voter = v.parse().map_err(|_| format!("voter is true or false, not {v:?}"))?;
+                    spec.voter = v
+                        .to_ascii_lowercase()
+                        .parse()
+                        .map_err(|_| format!("voter is true or false, not {v:?}"))?;
                 }
                 Some((key, _)) => return Err(format!("{key:?} is unknown: use zone, priority, voter")),
             }
@@ -127,7 +133,8 @@ mod tests {
         assert_eq!("n1=fd00::1,b".parse::<NodeSpec>().unwrap().zone, "b");
         assert_eq!("n1=[fd00::1],b".parse::<NodeSpec>(), "n1=fd00::1,b".parse());
         assert_eq!("n1=db1.example,b".parse::<NodeSpec>().unwrap().address.to_string(), "db1.example");
-        for wrong in ["n1", "N1=10.0.0.1,zone=a", "n1=a:1,zone=a", "n1=10.0.0.1", "n1=10.0.0.1,zone=a,x=1"] {
+        assert_eq!("N1=10.0.0.1, Zone=a,priority=0,voter=False".parse(), Ok(spec));
+        for wrong in ["n1", "n 1=10.0.0.1,zone=a", "n1=a:1,zone=a", "n1=10.0.0.1", "n1=10.0.0.1,zone=a,x=1"] {
             assert!(wrong.parse::<NodeSpec>().is_err(), "{wrong}");
         }
     }

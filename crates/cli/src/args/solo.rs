@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use clap::Args;
 use trine_platform::HostAddress;
 
+use super::value;
+
 pub(super) const AGENT_HELP: &str = "\
 Run this machine's node.
 
 A node of a cluster:
-  trine agent --config DIR/trine.toml
+  trine agent [--config DIR/trine.toml]
 
 A group of one: a single instance, whose only other copy is the store. The instance restores the database \
 from the store, or creates it. A second instance waits, and takes over when the first one has stopped or is \
@@ -34,7 +36,7 @@ pub(crate) struct SoloArgs {
     #[arg(long, value_name = "FILE", requires = "from_store")]
     pub(crate) key_file: Option<PathBuf>,
     /// The instance's folder
-    #[arg(long, default_value = "/var/lib/trine", requires = "from_store")]
+    #[arg(long, default_value = crate::place::OWN_DIR, requires = "from_store")]
     pub(crate) dir: PathBuf,
     /// The database's name in the store. With --solo, instances with the same name replace each other, and
     /// the default is main
@@ -42,13 +44,14 @@ pub(crate) struct SoloArgs {
     pub(crate) cluster: Option<String>,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
     #[arg(long, default_value = "postgres", requires = "solo", conflicts_with = "replica")]
+    #[arg(value_parser = value::engine)]
     pub(crate) engine: String,
     /// The address at which clients reach this instance [default: that of the default route]
     #[arg(long, requires = "from_store")]
     pub(crate) address: Option<HostAddress>,
     /// How long the instance serves without an answer of the store, and how long the next one waits for it
     #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo", conflicts_with = "replica")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1000..=600_000))]
+    #[arg(value_parser = value::millis_within::<1000, 600_000>)]
     pub(crate) lease_ms: u64,
     /// Answer clients however far the store is behind. A lost machine may then lose more than a lease and an
     /// interval

@@ -73,7 +73,7 @@ pub(crate) struct CopyStoreArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("settings").required(true).args(["dir", "config"])))]
+#[command(group(ArgGroup::new("settings").args(["dir", "config"])))]
 pub(crate) struct GcArgs {
     /// Only show what would expire, and what would be deleted
     #[arg(long)]
@@ -81,10 +81,10 @@ pub(crate) struct GcArgs {
     /// For a full store: delete what expires at once, not a day later
     #[arg(long)]
     pub(crate) now: bool,
-    /// A local cluster's folder
+    /// The folder of a local cluster, or of a node
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// A node's configuration
+    /// A node's configuration [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// A copy of the store, instead of store.url
@@ -137,6 +137,10 @@ pub(crate) struct RemoveHoldArgs {
 
 /// Parses a time in the future. Returns milliseconds since the Unix epoch.
 fn parse_end(text: &str) -> Result<u64, String> {
+    // A hold for six months must not end after six minutes.
+    if text.trim().strip_suffix('M').is_some_and(|number| number.trim().parse::<f64>().is_ok()) {
+        return Err("M could mean minutes or months: use min or mo".to_owned());
+    }
     let now = Zoned::now();
     let time = match parse_duration(text) {
         Some(span) => now.checked_add(span).ok().map(|time| time.timestamp()),

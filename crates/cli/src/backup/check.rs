@@ -16,7 +16,7 @@ pub(super) async fn check(args: &StoreArgs) -> CliResult {
     let bucket = url.bucket()?;
     let keys = trine_config::load_store_keys(&key_file)?;
     // A bare mount point passes each other test.
-    let config = node_config(args.config.as_deref(), args.dir.as_deref())?;
+    let config = node_config(args)?;
     if let Some(series) = config.as_ref().and_then(trine_agent::used_series) {
         Descriptor::check_not_missing(&*bucket, &series).await?;
         Store::open(bucket.clone(), &series, keys.clone()).await?;

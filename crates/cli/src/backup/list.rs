@@ -46,7 +46,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
                 _ => " no log",
             },
         ));
-        backup.damage.iter().for_each(|damage| print::line(format!("  ! {damage}")));
+        backup.damage.iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
     }
     let (data, log) = (print::bytes(catalog.data_stored_bytes), print::bytes(catalog.log_stored_bytes));
     print::line(format!("\nthe store has {data} of base backups, and {log} of log"));
@@ -101,7 +101,7 @@ pub(super) async fn verify(args: &StoreArgs) -> CliResult {
     if args.json {
         print::json(&report);
     } else {
-        report.problems.iter().for_each(|problem| print::line(format!("! {problem}")));
+        report.problems.iter().for_each(|problem| print::line(print::inline(&format!("! {problem}"))));
         let log = print::bytes(report.intact_log_bytes);
         print::line(format!("intact: {} base backups, {log} of log", report.intact_backups));
     }

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use trine_config::{Config, StoreConfig, load_store_keys};
-use trine_solo::SoloFolder;
 use trine_store::{Descriptor, Store, StoreError, StoreUrl};
 
 use crate::args::StoreArgs;
 use crate::failure::{CliResult, Failure};
-use crate::local::LocalCluster;
 use crate::local_time;
+use crate::place::Place;
 
 /// The store that the arguments name.
 pub(super) struct StoreAddress {
@@ -25,7 +24,8 @@ impl StoreAddress {
         if let Some((url, key_file)) = args.from.clone().zip(args.key_file.clone()) {
             return Ok(Self { url, key_file, cluster, allow_unconditional: false });
         }
-        let (cluster_id, store) = configured_store(args.config.as_deref(), args.dir.as_deref())?;
+        let (cluster_id, store) = configured_store(args.config.as_deref(), args.dir.as_deref())
+            .map_err(|e| e.add_hint("or name the store with --from URL --key-file FILE"))?;
         let StoreConfig { url, key_file, allow_unconditional, .. } = store;
         Ok(Self { url, key_file, cluster: cluster.or(Some(cluster_id)), allow_unconditional })
     }
@@ -43,19 +43,17 @@ pub(super) fn configured_store(
     config: Option<&Path>,
     dir: Option<&Path>,
 ) -> CliResult<(String, StoreConfig)> {
-    node_config(config, dir)?.and_then(|config| Some((config.incarnation_id(), config.store?))).ok_or_else(
-        || Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node"),
-    )
+    let config = Place::here(config, dir)?.config()?;
+    let id = config.incarnation_id();
+    config.store.map(|store| (id, store)).ok_or_else(|| {
+        Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
+    })
 }
 
-/// The configuration of the node that the arguments name. For a local cluster, this is the first node.
-pub(super) fn node_config(config: Option<&Path>, dir: Option<&Path>) -> CliResult<Option<Config>> {
-    Ok(match (config, dir) {
-        (Some(path), _) => Some(Config::load(path)?),
-        (None, Some(dir)) if SoloFolder::is_at(dir) => crate::solo::config_in(dir)?,
-        (None, Some(dir)) => LocalCluster::open(dir)?.nodes.first().map(|node| node.config()).transpose()?,
-        (None, None) => None,
-    })
+/// The configuration of the node that the arguments name. `None`: they name only a store.
+pub(super) fn node_config(args: &StoreArgs) -> CliResult<Option<Config>> {
+    let config = || Place::here(args.config.as_deref(), args.dir.as_deref())?.config();
+    args.from.is_none().then(config).transpose()
 }
 
 /// Opens the one series that the key opens. `cluster` is the name or the id of a cluster, or the name of a

@@ -17,9 +17,9 @@ use trine_restore::{RESTORE_FOLDER, RestoreJob};
 
 pub(crate) use self::clone::clone;
 pub(super) use self::display::{log_bar, observer};
-use super::open::open_url;
+use super::open::{node_config, open};
 use super::volume;
-use crate::args::RestoreArgs;
+use crate::args::{RestoreArgs, StoreArgs};
 use crate::failure::{CliResult, Failure};
 use crate::{daemon, local, print};
 
@@ -28,14 +28,24 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     if args.in_place {
         return in_place::restore_in_place(args).await;
     }
-    let (Some(url), Some(key_file)) = (&args.from, &args.key_file) else {
-        return Err(Failure::wrong_use("name the store with --from URL --key-file FILE"));
-    };
+    let is_for_node = args.dir.is_none() && args.out.is_none() && !args.dry_run;
+    let node = is_for_node.then(|| nodes::one(args)).transpose()?;
     if let Some(old) = args.delta.as_ref().filter(|old| !old.is_dir()) {
         return Err(Failure::wrong_use(format!("--delta {}: this is not a folder", old.display())));
     }
-    let store = open_url(url, key_file, args.cluster.as_deref()).await?;
-    let target = args.to.as_ref().map(|to| event::resolve(to, args.events_in.as_slice())).transpose()?;
+    let source = StoreArgs {
+        dir: None,
+        config: args.config.clone(),
+        from: args.from.clone(),
+        key_file: args.key_file.clone(),
+        cluster: args.cluster.clone(),
+        json: false,
+    };
+    let store = open(&source).await?;
+    // The node's events may be those of another series.
+    let own = node_config(&source)?.filter(|_| args.cluster.is_none());
+    let events_in = args.events_in.clone().or(own.map(|node| node.dir));
+    let target = args.to.as_ref().map(|to| event::resolve(to, events_in.as_slice())).transpose()?;
     let job = reach::plan_new(&store, target).await?;
     if args.dry_run {
         display::preview(job, args.json).await;
@@ -65,8 +75,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     }
     if let Some(out) = &args.out {
         machines::restore_for_machines(args, out, job).await?;
-    } else if let Some(path) = &args.config {
-        let config = Config::load(path)?;
+    } else if let Some(config) = node {
         inherit::compare(&job, &config).await?;
         restore_into(&config, job, &config.restore_dir(), old).await?;
         volume::note_password(store.descriptor());

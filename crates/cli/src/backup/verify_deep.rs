@@ -60,8 +60,8 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
         let _ = set_parent_process_death_signal(Some(Signal::TERM));
         let _ = setpriority_process(None, NICE);
     }
-    let config = node_config(args.store.config.as_deref(), args.store.dir.as_deref())?
-        .ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
+    let config =
+        node_config(&args.store)?.ok_or_else(|| Failure::wrong_use("--deep needs --config or --dir"))?;
     let store = open(&args.store).await?;
     let plan = RestoreJob::new(store.clone(), RestoreTarget::Latest, &|_| {}).await?.plan;
     let backup = plan.backup.id.clone();

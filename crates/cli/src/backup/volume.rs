@@ -95,7 +95,7 @@ pub(super) fn note_password(old: &Descriptor) {
 
 /// Reads the password of `--password-file`.
 pub(super) fn read_password(file: &Path) -> CliResult<String> {
-    let text = fs::read_to_string(file).map_err(|e| io_failure("read", file, &e))?;
+    let text = trine_config::typed::read_text(file).map_err(|e| io_failure("read", file, &e))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 

@@ -16,7 +16,7 @@ use crate::args::ImportArgs;
 use crate::client::node_api_url;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
-use crate::local::LocalCluster;
+use crate::place::Place;
 
 /// The size in bytes of the buffer for reading the dump.
 const BUFFER: usize = 1 << 20;
@@ -57,24 +57,12 @@ async fn primary(args: &ImportArgs) -> CliResult<Config> {
                 .hint("`trine status` says why")
         })
     };
-    if let Some(dir) = &args.dir {
-        if let Some(config) = crate::solo::config_in(dir)? {
-            return leads(&crate::solo::client(dir)?.status().await?).map(|_| config);
-        }
-        let cluster = LocalCluster::open(dir)?;
-        let primary = leads(&cluster.client()?.status().await?)?;
-        let node = cluster.nodes.iter().find(|node| node.name == primary);
-        return node
-            .ok_or_else(|| Failure::failed(format!("the primary {primary} is not in {}", dir.display())))?
-            .config();
-    }
-    let Some(path) = &args.config else {
-        return Err(Failure::wrong_use("no cluster is given").hint(
-            "use --dir DIR for a local cluster. For a real one, use --config with the node's trine.toml, on \
-             the primary's machine",
-        ));
+    let place = Place::here(args.config.as_deref(), args.dir.as_deref())?;
+    let config = match &place {
+        Place::Solo(dir) => return leads(&crate::solo::client(dir)?.status().await?).and(place.config()),
+        Place::Local(cluster) => return cluster.node(&leads(&cluster.client()?.status().await?)?)?.config(),
+        Place::Node(_) => place.config()?,
     };
-    let config = Config::load(path)?;
     let token = Secrets::load(&config.dir.join(SECRETS_FILE))?.api_token;
     let client = Client::new(&[node_api_url(&config)], Some(token), Some(&config.ca_cert()))?;
     let primary = leads(&client.status().await?)?;

@@ -3,11 +3,11 @@
 mod shell;
 mod volume;
 
-use trine_config::{Config, ConfigError, EngineKind};
+use trine_config::{Config, EngineKind};
 
 use crate::args::SqlArgs;
 use crate::failure::{CliResult, Failure};
-use crate::local::LocalCluster;
+use crate::place::Place;
 use crate::print;
 use shell::Shell;
 
@@ -26,18 +26,14 @@ pub(crate) async fn sql(args: &SqlArgs) -> CliResult {
 
 /// The configuration of the node that the arguments name.
 async fn node(args: &SqlArgs) -> CliResult<Config> {
-    let Some(dir) = &args.dir else {
-        return Config::load(&args.config).map_err(|e| match e {
-            ConfigError::Read { .. } => Failure::from(e).hint(
-                "use --config with the trine.toml of this machine's node, or --dir for a local cluster",
-            ),
-            e => e.into(),
-        });
+    let place = Place::here(args.config.as_deref(), args.dir.as_deref())?;
+    let Place::Local(cluster) = place else {
+        let config = place.config()?;
+        return match args.node.as_ref().filter(|name| **name != config.node) {
+            Some(name) => Err(Failure::wrong_use(format!("this is the node {}, not {name}", config.node))),
+            None => Ok(config),
+        };
     };
-    if let Some(config) = crate::solo::config_in(dir)? {
-        return Ok(config);
-    }
-    let cluster = LocalCluster::open(dir)?;
     if let Some(name) = &args.node {
         return cluster.node(name)?.config();
     }

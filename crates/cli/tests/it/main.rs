@@ -6,6 +6,7 @@
     reason = "tests: a panic is a failed test"
 )]
 
+mod help;
 mod init;
 mod requests;
 mod sql;

@@ -1,5 +1,7 @@
 //! Tests for requests with a simulated API: the messages, and the exit codes.
 
+mod finding;
+
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
@@ -487,4 +489,26 @@ fn a_token_is_needed_and_explained() {
     let file = dir.path().join("token");
     std::fs::write(&file, format!("{TOKEN}\n")).unwrap();
     assert_eq!(run(None, &["switchover", "--token-file", file.to_str().unwrap()]).0, Some(0));
+}
+
+#[test]
+fn values_are_read_as_people_type_them() {
+    let api = Api::of(FakeCluster::default());
+    let (code, _, err) = api.says(&["switchover", "--to", "N3", "--timeout", "2Min"]);
+    assert_eq!(code, Some(0), "{err}");
+    assert_eq!(api.requests(), [Request::Switchover { to: "n3".parse().ok() }]);
+}
+
+#[test]
+fn quoted_text_stays_text() {
+    let text = "a\x1b[2J\u{9b}\u{202e}\nforged";
+    let paused = Status { paused: Some(text.into()), ..status() };
+    let outcome = Some((RequestState::Failed, text));
+    let api =
+        Api::of(FakeCluster { status: Mutex::new(Some(paused.clone())), outcome, ..Default::default() });
+    let json = api.says(&["status", "--json"]).1;
+    assert_eq!(serde_json::from_str::<Status>(&json).unwrap(), paused);
+    for shown in [json, api.says(&["status"]).1, api.says(&["switchover"]).2] {
+        assert!(shown.contains(r"a\u001b[2J\u009b\u202e") && !shown.contains("\nforged"), "{shown:?}");
+    }
 }

@@ -35,7 +35,7 @@ fn add_help(page: &mut String, command: &str) {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|l| !l.is_empty());
     // The further lines of a description begin with more spaces: they have no name.
     let names = listed.filter_map(|line| line.trim_end().strip_prefix("  ")?.split(' ').next());
-    for name in names.filter(|name| !name.is_empty()) {
+    for name in names.filter(|name| !["", "help"].contains(name)) {
         add_help(page, &format!("{command} {name}"));
     }
 }

@@ -25,19 +25,6 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-#[test]
-fn help() {
-    let help = trine(&["--help"]);
-    assert!(help.status.success());
-    let said = String::from_utf8_lossy(&help.stdout).into_owned();
-    for command in
-        ["local", "init", "agent", "adopt", "status", "events", "endpoints", "failover", "switchover"]
-    {
-        assert!(said.contains(command), "{command} is missing in:\n{said}");
-    }
-    assert!(!said.contains("guard"), "the guard is not for people");
-}
-
 /// Reports of tests and measurements name the build by this line.
 #[test]
 fn the_version_names_the_commit() {

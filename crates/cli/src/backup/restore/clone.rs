@@ -27,7 +27,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
     let parent = parent_args(args);
     let address = StoreAddress::of(&parent)?;
     let store = open_url(&address.url, &address.key_file, address.cluster.as_deref()).await?;
-    let parent_node = node_config(parent.config.as_deref(), parent.dir.as_deref())?.map(|node| node.dir);
+    let parent_node = node_config(&parent)?.map(|node| node.dir);
     let events_in = args.events_in.clone().or(parent_node);
     let target = args.to.as_ref().map(|to| event::resolve(to, events_in.as_slice())).transpose()?;
     let job = reach::plan_new(&store, target).await?;

@@ -75,7 +75,11 @@ fn show(bar: &mut ProgressBar, event: RestoreEvent<'_>) {
         }
         RestoreEvent::Fetch(FetchEvent::Begun(backup)) => {
             if let Some(damage) = &backup.damage {
-                print::note(format!("! the base backup {} has damaged pages: {damage}", backup.id));
+                print::note(format!(
+                    "! the base backup {} has damaged pages: {}",
+                    backup.id,
+                    print::inline(damage)
+                ));
             }
             *bar = bytes_bar("base backup", Some(backup.size));
         }

@@ -21,7 +21,7 @@ pub(super) fn resolve(to: &RestoreTo, nodes: &[PathBuf]) -> CliResult<RestoreTar
         if let Some(event) = LoggedEvent::find(&node.join("state"), number)? {
             let (time, proposer) = (local_time::with_zone(event.at_ms), event.node.escape_debug());
             print::note(format!("event {number}, at {time} by the clock of {proposer}:"));
-            print::note(format!("  {}", event.text.replace(char::is_control, " ")));
+            print::note(format!("  {}", print::inline(&event.text)));
             return Ok(RestoreTarget::Time(event.at_ms.saturating_sub(1)));
         }
     }

@@ -1,4 +1,4 @@
-//! The nodes that one restore in place changes: all nodes of a local cluster, or one node of a real one.
+//! The nodes that one restore changes: all nodes of a local cluster, or one node of a real one.
 
 use std::path::Path;
 
@@ -10,25 +10,35 @@ use trine_solo::SoloFolder;
 use crate::args::RestoreArgs;
 use crate::failure::{CliResult, Failure};
 use crate::local::{self, LocalCluster};
+use crate::place::Place;
 use crate::print;
 
 /// The nodes that the arguments name, and their local cluster. `None`: the command is about one node.
 pub(super) fn load(args: &RestoreArgs) -> CliResult<(Nodes, Option<LocalCluster>)> {
-    let Some(dir) = &args.dir else {
-        let path = args.config.as_ref().ok_or_else(|| {
-            Failure::wrong_use("--in-place needs a local cluster's --dir, or a node's --config")
-        })?;
-        let seed = Config::load(path)?;
-        seed.dir.parent().map_or(Ok(()), check_not_solo)?;
-        return Ok((Nodes { seed, others: Vec::new() }, None));
+    args.dir.as_deref().map_or(Ok(()), check_not_solo)?;
+    let cluster = match Place::here(args.config.as_deref(), args.dir.as_deref())? {
+        Place::Local(cluster) => cluster,
+        place => {
+            let seed = place.config()?;
+            seed.dir.parent().map_or(Ok(()), check_not_solo)?;
+            return Ok((Nodes { seed, others: Vec::new() }, None));
+        }
     };
-    check_not_solo(dir)?;
-    let cluster = LocalCluster::open(dir)?;
     let mut others = cluster.nodes.iter().map(|node| node.config()).collect::<CliResult<Vec<_>>>()?;
     let first = others.iter().position(may_lead);
     let first =
         first.ok_or_else(|| Failure::failed("no node may lead, so no node can have the first copy"))?;
     Ok((Nodes { seed: others.remove(first), others }, Some(cluster)))
+}
+
+/// The node that gets the first copy of a new cluster.
+pub(super) fn one(args: &RestoreArgs) -> CliResult<Config> {
+    let hint = "name the new cluster's place with --dir, --out or --config, or use --dry-run";
+    match Place::here(args.config.as_deref(), None) {
+        Ok(Place::Node(config)) => Ok(*config),
+        Ok(_) => Err(Failure::wrong_use("this machine has no node of a new cluster").hint(hint)),
+        Err(failure) => Err(failure.add_hint(hint)),
+    }
 }
 
 /// Stops a local cluster, and refuses a real node that runs. No agent starts until the result is dropped.
