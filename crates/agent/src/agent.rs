@@ -358,7 +358,7 @@ fn task_ended(ended: Result<&str, JoinError>) -> AgentError {
     AgentError::TaskEnded(ended.map_or_else(|e| e.to_string(), str::to_owned))
 }
 
-fn identity(config: &Config) -> Result<Arc<Identity>, AgentError> {
+pub(crate) fn identity(config: &Config) -> Result<Arc<Identity>, AgentError> {
     let identity =
         Identity::load_files(&config.ca_cert(), &config.node_cert(), &config.node_key(), &config.cluster_id)
             .map_err(AgentError::Identity)?;

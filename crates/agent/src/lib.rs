@@ -5,6 +5,7 @@
 //! | folder | duty |
 //! |---|---|
 //! | `engines.rs` | an agent with all engines of trine (feature `engines`) |
+//! | `preflight.rs` | checks a node's files without a start |
 //! | `agent/` | opens the ports, and starts the tasks |
 //! | `shutdown.rs` | ends the tasks and the database; a primary steps down first |
 //! | `reconciler/` | brings the database to the node's goal |
@@ -45,6 +46,7 @@ mod observe;
 mod operator;
 mod peers;
 mod ports;
+mod preflight;
 mod reconciler;
 mod replicas;
 mod restart;
@@ -59,6 +61,7 @@ pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
 pub use node::StoreClaim;
+pub use preflight::preflight;
 pub use restart::RestartReason;
 pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{

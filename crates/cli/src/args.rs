@@ -1,6 +1,7 @@
 //! What can be typed.
 
 mod backup;
+mod check;
 mod clone;
 mod cluster;
 mod database;
@@ -19,6 +20,7 @@ pub(crate) use backup::{
     BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
     StoreArgs, VerifyBackupArgs,
 };
+pub(crate) use check::CheckArgs;
 pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
@@ -69,6 +71,8 @@ pub(crate) enum CliCommand {
     Local(LocalCommand),
     /// Create the folders of a real cluster's nodes: configuration, certificates, secrets
     Init(InitArgs),
+    /// Try a node's configuration and its machine before a start
+    Check(CheckArgs),
     /// Create new certificates for a node: for a new address, or because its database has none
     Cert(CertArgs),
     /// Run this machine's node

@@ -45,6 +45,7 @@ pub(crate) struct ClusterSpec<'a> {
 impl ClusterSpec<'_> {
     /// The text of the `trine.toml` of the node whose folder is `dir`.
     pub(crate) fn config_text(&self, cluster_id: &str, node: &NodeSpec, dir: &Path) -> CliResult<String> {
+        let engine = &*trine_config::engine_name(self.engine);
         let mut table = Table::new();
         table.insert("cluster".into(), self.cluster.into());
         table.insert("cluster_id".into(), cluster_id.into());
@@ -54,12 +55,9 @@ impl ClusterSpec<'_> {
             .ok_or_else(|| Failure::wrong_use(format!("{} is not UTF-8: use another path", dir.display())))?;
         table.insert("dir".into(), path.into());
         table.insert("members".into(), Value::Array(self.nodes.iter().map(member_table).collect()));
-        table.insert(
-            "engine".into(),
-            Value::Table(Table::from_iter([("kind".to_owned(), self.engine.into())])),
-        );
+        table.insert("engine".into(), Value::Table(Table::from_iter([("kind".to_owned(), engine.into())])));
         // Not a default of the setting, because an upgrade must not slow an existing cluster.
-        if self.nodes.len() > 1 && matches!(self.engine, "postgres" | "mariadb" | "mysql") {
+        if self.nodes.len() > 1 && matches!(engine, "postgres" | "mariadb" | "mysql") {
             let limit = Table::from_iter([("max_backlog_ms".into(), 1000.into())]);
             table.insert("flow_control".into(), limit.into());
         }
@@ -205,7 +203,7 @@ pub(crate) fn complete_store_key(ca: &Path, config: &Config, dir: &Path) -> CliR
 fn load_ca(folder: &Path) -> CliResult<Authority> {
     let read = |name: &str| {
         let path = folder.join(name);
-        fs::read_to_string(&path).map_err(|e| io_failure("read", &path, &e))
+        trine_config::typed::read_text(&path).map_err(|e| io_failure("read", &path, &e))
     };
     let made = Authority::from_pem(&read("ca.pem")?, &read("ca.key")?);
     made.map_err(|e| Failure::with_cause(format!("can't use the CA in {}", folder.display()), &e))
@@ -329,6 +327,7 @@ pub(crate) fn init(args: &InitArgs) -> CliResult {
     let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
     let plan = ClusterPlan::new(&wanted, dir_of)?;
     plan.check_unused(&out)?;
+    plan.configs().take(1).try_for_each(crate::check::check_planned)?;
     plan.write(&out)?;
     print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));
     for config in plan.configs() {
@@ -364,6 +363,7 @@ pub(crate) fn last_steps(plan: &ClusterPlan, out: &Path) -> Vec<String> {
         let ports: Vec<String> = ports.map(|(name, port)| format!("{name} {port}")).collect();
         lines.push(format!("  open these ports on each: {}", ports.join(", ")));
     }
+    lines.push("  on each: trine check --config DIR/trine.toml".to_owned());
     lines.push("  on each: trine agent --config DIR/trine.toml".to_owned());
     lines.push(format!(
         "Keep {} in a safe place: with its key, anybody can add nodes to this cluster.",

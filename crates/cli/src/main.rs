@@ -5,6 +5,7 @@ mod api_address;
 mod args;
 mod availability;
 mod backup;
+mod check;
 mod client;
 mod clone_files;
 mod confirm;
@@ -112,6 +113,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Local(LocalCommand::StartReplica(args)) => local::start_replica(&args).await,
         CliCommand::Local(LocalCommand::RemoveReplica(args)) => local::remove_replica(&args).await,
         CliCommand::ReplicaToken(args) => replica_link::show_token(&args).await,
+        CliCommand::Check(args) => check::check(&args).await,
         CliCommand::Adopt(args) => daemon::adopt(&args).await,
         CliCommand::Status(args) => status::status(&args).await,
         CliCommand::Alarms(args) => alarms::alarms(&args).await,

@@ -1,10 +1,10 @@
 //! Merges the settings from `--config` and `--set` into the generated configuration.
 
-use std::fs;
 use std::path::Path;
 
 use toml::{Table, Value};
-use trine_config::{Config, ConfigError};
+use trine_config::typed::{read_text, shorten};
+use trine_config::{Config, ConfigError, canonical_toml};
 
 use crate::failure::{CliResult, Failure};
 
@@ -16,13 +16,14 @@ const GENERATED_KEYS: [&str; 5] = ["cluster", "cluster_id", "node", "dir", "memb
 pub(crate) fn overrides(file: Option<&Path>, set: &[String]) -> CliResult<Table> {
     let mut all = Table::new();
     if let Some(path) = file {
-        let text = fs::read_to_string(path).map_err(|e| Failure {
+        let text = read_text(path).map_err(|e| Failure {
             exit: crate::failure::Exit::WrongUse,
             ..Failure::with_cause(format!("can't read {}", path.display()), &e)
         })?;
+        let text = canonical_toml(&text);
         let table: Table = toml::from_str(&text).map_err(|e| {
             let line = e.span().map_or(1, |s| text.bytes().take(s.start).filter(|b| *b == b'\n').count() + 1);
-            Failure::wrong_use(format!("{}:{line}: {}", path.display(), e.message().replace('\n', ", ")))
+            Failure::wrong_use(format!("{}:{line}: {}", path.display(), shorten(e.message())))
         })?;
         refuse_generated_keys(&table, &path.display().to_string())?;
         merge(&mut all, table);
@@ -46,18 +47,19 @@ fn refuse_generated_keys(table: &Table, from: &str) -> CliResult {
 
 /// Parses `KEY=VALUE`. The key is dotted. The value is TOML, or a string if it is not valid TOML.
 fn parse_setting(setting: &str) -> CliResult<Table> {
-    let wrong =
-        || Failure::wrong_use(format!("--set {setting}: use KEY=VALUE, such as timing.lease_ms=2000"));
+    let wrong = || {
+        Failure::wrong_use(format!("--set {}: use KEY=VALUE, such as timing.lease_ms=2000", shorten(setting)))
+    };
     let (key, value) = setting.split_once('=').ok_or_else(wrong)?;
     let (key, value) = (key.trim(), value.trim());
     if key.is_empty() || key.contains(['\n', '#']) {
         return Err(wrong());
     }
-    if let Ok(table) = toml::from_str::<Table>(&format!("{key} = {value}")) {
-        return Ok(table);
+    let mut line = format!("{key} = {value}");
+    if line.parse::<Table>().is_err() {
+        line = format!("{key} = {}", Value::from(value));
     }
-    let quoted = Value::String(value.to_owned()).to_string();
-    toml::from_str(&format!("{key} = {quoted}")).map_err(|_| wrong())
+    canonical_toml(&line).parse().map_err(|_| wrong())
 }
 
 /// Splits the dotted key of an `--unset` into its parts.
@@ -170,7 +172,7 @@ pub(crate) fn check_config(text: &str, file: Option<&Path>) -> CliResult<Config>
             _ => return Failure::from(e),
         };
         let place = file.zip(key.and_then(|k| k.rsplit('.').next())).and_then(|(path, name)| {
-            let text = fs::read_to_string(path).ok()?;
+            let text = read_text(path).ok()?;
             let line = text.lines().position(|l| l.trim_start().starts_with(name))?;
             Some(format!("{}:{}: ", path.display(), line + 1))
         });

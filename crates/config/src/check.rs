@@ -15,6 +15,7 @@ const MAX_DIR_LENGTH: usize = 107 - "/run/db/.s.PGSQL.65535".len();
 
 /// Parses the text of a configuration file and checks its values.
 pub(super) fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
+    let text = &crate::canonical_toml(text);
     let file: ConfigFile = toml::from_str(text).map_err(|e| syntax_error(path, text, &e))?;
     Checker { path, text }.config(file)
 }
@@ -32,13 +33,7 @@ impl Checker<'_> {
         value: impl std::fmt::Debug,
         allowed: impl Into<String>,
     ) -> ConfigError {
-        ConfigError::Value {
-            path: self.path.to_owned(),
-            line: line_number(self.text, at.span().start),
-            key: key.to_owned(),
-            value: format!("{value:?}"),
-            allowed: allowed.into(),
-        }
+        self.value_error_at(at.span().start, key.to_owned(), format!("{value:?}"), allowed.into())
     }
 
     /// Builds the error for a wrong value that another module has found. `at` is a byte offset in the file.
@@ -50,6 +45,7 @@ impl Checker<'_> {
         allowed: String,
     ) -> ConfigError {
         let line = line_number(self.text, at);
+        let [key, value, allowed] = [key, value, allowed].map(|text| crate::typed::shorten(&text));
         ConfigError::Value { path: self.path.to_owned(), line, key, value, allowed }
     }
 

@@ -41,7 +41,12 @@ impl Checker<'_> {
         }
         let mut parameters = BTreeMap::new();
         for (name, value) in &t.parameters {
-            self.parameter(name, value.get_ref(), value, &mut parameters)?;
+            self.parameter(&name.replace('-', "_"), value.get_ref(), value, &mut parameters)?;
+        }
+        for (name, value) in parameters.iter_mut().filter(|_| kind == EngineKind::Postgres) {
+            if let Some(quantity) = crate::spelling::postgres_quantity(name, value) {
+                *value = quantity;
+            }
         }
         for line in &t.hba {
             let text = line.get_ref();

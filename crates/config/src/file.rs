@@ -9,6 +9,8 @@ use trine_description::DatabaseTable;
 use trine_notify::NotificationSeverity;
 use trine_protocol::NodeName;
 
+use super::spelling::expected_number;
+use super::typed::shorten;
 use super::{ClientTls, ConfigError, Durability, Grade};
 
 #[derive(Deserialize)]
@@ -224,10 +226,12 @@ pub(super) fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> 
     let at = error.span().map_or(0, |s| s.start);
     let message = error.message().lines().collect::<Vec<_>>().join(", ");
     let message = match key_at(text, at) {
-        Some(key) if !message.contains(&format!("`{key}`")) => format!("{key}: {message}"),
+        Some(key) if !message.contains(&format!("`{key}`")) => {
+            format!("{key}: {}", message.replace("expected i64", &expected_number(&key)))
+        }
         _ => message,
     };
-    ConfigError::Syntax { path: path.to_owned(), line: line_number(text, at), message }
+    ConfigError::Syntax { path: path.to_owned(), line: line_number(text, at), message: shorten(&message) }
 }
 
 pub(super) fn line_number(text: &str, at: usize) -> usize {

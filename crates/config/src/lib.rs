@@ -17,12 +17,12 @@ mod paths;
 mod ports;
 mod secrets;
 mod settings;
+mod spelling;
 mod store;
 pub mod typed;
 mod volume;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -44,6 +44,7 @@ pub use error::ConfigError;
 pub use notify::{NotifyConfig, NotifyReceiver};
 pub use ports::Ports;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};
+pub use spelling::{canonical_toml, engine_name};
 pub use store::{STORE_KEY_FILE, StoreConfig, load_store_keys};
 
 pub use secrets::read_secret_file;
@@ -312,7 +313,7 @@ impl Config {
     /// [`ConfigError`]: the file can't be read, is not valid TOML, or contains a value that is not allowed.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text =
-            fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+            typed::read_text(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let config = Self::parse(path, &text)?;
         Ok(Self { incarnation: config.read_incarnation()?, ..config })
     }

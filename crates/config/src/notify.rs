@@ -291,10 +291,12 @@ impl Checker<'_> {
 
     fn every(&self, t: &NotifyTable) -> Result<Duration, ConfigError> {
         let Some(every) = &t.every else { return Ok(Duration::from_secs(60)) };
-        let parsed = every.get_ref().parse::<jiff::SignedDuration>().ok();
-        parsed.and_then(|d| Duration::try_from(d).ok()).filter(|d| EVERY.contains(d)).ok_or_else(|| {
-            self.value_error(every, "notify.every", every.get_ref(), "use 10s to 10m, such as \"1m\"")
-        })
+        crate::typed::duration(every.get_ref(), Duration::from_secs(1))
+            .ok()
+            .filter(|d| EVERY.contains(d))
+            .ok_or_else(|| {
+                self.value_error(every, "notify.every", every.get_ref(), "use 10s to 10m, such as \"1m\"")
+            })
     }
 
     fn event_kind(&self, kind: &Spanned<String>) -> Result<String, ConfigError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
@@ -63,7 +63,12 @@ impl Secrets {
     /// too short.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = read_secret_file(path)?;
-        let secrets: Self = toml::from_str(&text).map_err(|e| file::syntax_error(path, &text, &e))?;
+        let mut secrets: Self = toml::from_str(&text).map_err(|e| file::syntax_error(path, &text, &e))?;
+        // Blanks around a token don't survive in a header. In a password they may be meant.
+        secrets.api_token = secrets.api_token.trim().to_owned();
+        for password in [&mut secrets.superuser_password, &mut secrets.app_password] {
+            password.truncate(password.trim_end_matches(['\r', '\n']).len());
+        }
         for (key, value) in [
             ("api_token", &secrets.api_token),
             ("superuser_password", &secrets.superuser_password),
@@ -100,15 +105,13 @@ impl Secrets {
 /// Reads a file that only its owner may read.
 pub fn read_secret_file(path: &Path) -> Result<String, ConfigError> {
     let failed = |source: io::Error| ConfigError::Read { path: path.to_owned(), source };
-    let mut file = fs::File::open(path).map_err(failed)?;
+    let file = fs::File::open(path).map_err(failed)?;
     // Check the mode of the open file. The file at `path` may be replaced at any time.
     let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o7777;
     if mode & 0o077 != 0 {
         return Err(ConfigError::InsecurePermissions { path: path.to_owned(), mode });
     }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(failed)?;
-    Ok(text)
+    crate::typed::text_of(file).map_err(failed)
 }
 
 /// Shows no secret.

@@ -84,6 +84,18 @@ pub(crate) fn text_of(file: impl Read) -> io::Result<String> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is not text: save it as UTF-8"))
 }
 
+/// Makes a message that repeats input fit to show: one line, without its middle if it is long.
+#[must_use]
+pub fn shorten(text: &str) -> String {
+    const HEAD: usize = 150;
+    const TAIL: usize = 450;
+    let mut chars: Vec<char> = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    if chars.len() > HEAD + TAIL {
+        chars.splice(HEAD..chars.len() - TAIL, ['…']);
+    }
+    chars.into_iter().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -76,3 +76,4 @@ mod writer_probe;
 pub use config::{MysqlConfig, server_id};
 pub use dialect::Dialect;
 pub use engine::MysqlEngine;
+pub use lifecycle::apparmor::apparmor_advice;

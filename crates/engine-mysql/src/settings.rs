@@ -36,7 +36,8 @@ pub(super) fn check(dialect: Dialect, parameters: &BTreeMap<String, String>) -> 
 
 /// Returns whether `value` means the same as `fixed`.
 pub(super) fn same_value(fixed: &str, value: &str) -> bool {
-    value.eq_ignore_ascii_case(fixed) || (fixed == "ON" && value == "1") || (fixed == "OFF" && value == "0")
+    let is = |word| value.eq_ignore_ascii_case(word);
+    is(fixed) || (fixed == "ON" && (is("1") || is("true"))) || (fixed == "OFF" && (is("0") || is("false")))
 }
 
 fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String> {

@@ -153,6 +153,7 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
             _ => Err(format!("it must be a number of at least {least}: the nodes themselves need that many")),
         };
     }
+    let value = &*value.to_ascii_lowercase();
     match key {
         "wal_level" if !["replica", "logical"].contains(&value) => {
             Err("it must be replica or logical: standbys need it".into())
@@ -162,7 +163,7 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
              session may still set another value for itself)"
                 .into(),
         ),
-        "log_min_messages" if ["fatal", "panic"].contains(&value.trim().to_ascii_lowercase().as_str()) => {
+        "log_min_messages" if ["fatal", "panic"].contains(&value.trim()) => {
             Err("the agent reads the log: the highest allowed value is error".into())
         }
         "max_slot_wal_keep_size" if value.trim().starts_with('-') => {
@@ -391,9 +392,7 @@ pub(super) fn render(
         write_setting(&mut text, key, value);
     }
     for (key, least) in min_settings {
-        let default =
-            DEFAULTS.iter().find(|(k, _)| k == key).map_or_else(|| default_value(key), |(_, v)| (*v).into());
-        let has = config.parameters.get(key).map_or(default, Clone::clone);
+        let has = chosen(&config.parameters, key);
         if has.trim().parse::<u32>().is_ok_and(|has| has < *least) {
             tracing::warn!(
                 setting = %key, value = %has, needed = least,
@@ -421,6 +420,12 @@ pub(super) fn render(
     }
     text.push_str("include 'live.conf'\n");
     text
+}
+
+/// The user's value of a limit, or else its default.
+pub(super) fn chosen(parameters: &BTreeMap<String, String>, key: &str) -> String {
+    let default = DEFAULTS.iter().find(|(k, _)| *k == key).map(|(_, value)| (*value).to_owned());
+    parameters.get(key).cloned().or(default).unwrap_or_else(|| default_value(key))
 }
 
 /// PostgreSQL's own defaults of the settings for which a standby must not have a lower value than its

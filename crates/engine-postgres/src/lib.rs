@@ -11,6 +11,7 @@ mod config;
 mod control_data;
 mod engine;
 mod hba;
+mod libraries;
 mod lifecycle;
 mod message_limit;
 mod observe;
@@ -54,6 +55,7 @@ use session::PgSession;
 use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
 pub use engine::PostgresEngine;
+pub use libraries::missing_libraries;
 
 /// The maximum number of idle connections: as many as the operations of the reconciler and a barrier use at
 /// the same time. Opening a connection takes a fork and an authentication, 5 to 15 ms during which clients

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use trine_config::{Config, DnsConfig, EngineKind, read_secret_file};
+use trine_config::{Config, DnsConfig, DnsUpdateConfig, EngineKind, read_secret_file};
 use trine_dns::{DnsServer, DnsSockets, DnsUpdater, DnsZone, DnsZoneSettings, UpdateKey};
 use trine_platform::{Clock, Network, RelayThreads, Resolver};
 
@@ -34,6 +34,13 @@ pub(crate) struct Dns {
     resolver: Resolver,
 }
 
+/// Reads the key that signs the updates.
+pub(crate) fn read_key(update: &DnsUpdateConfig) -> Result<UpdateKey, AgentError> {
+    let path = &update.key_file;
+    UpdateKey::parse(&read_secret_file(path)?, &update.key_name)
+        .map_err(|source| AgentError::DnsKey { path: path.clone(), source })
+}
+
 impl Dns {
     /// Opens the ports, to serve them on `threads`, and reads the key. `None`: the cluster has no names in
     /// DNS.
@@ -48,9 +55,7 @@ impl Dns {
         let updater = match &dns.update {
             None => None,
             Some(update) => {
-                let path = &update.key_file;
-                let key = UpdateKey::parse(&read_secret_file(path)?, &update.key_name)
-                    .map_err(|source| AgentError::DnsKey { path: path.clone(), source })?;
+                let key = read_key(update)?;
                 Some(DnsUpdater::new(
                     zone.clone(),
                     update.server.clone(),

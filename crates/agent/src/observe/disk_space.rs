@@ -41,6 +41,11 @@ pub(crate) async fn run_disk_space_monitor(node: Arc<Node>, disk: Arc<dyn Disk>)
     }
 }
 
+/// Says so if a database may fail at any moment with this much room.
+pub(crate) fn lack_of_space(room: FreeSpace) -> Option<String> {
+    is_low(room, false).then(|| describe(room))
+}
+
 fn is_low(room: FreeSpace, before: bool) -> bool {
     let least = if before { RECOVERED_FREE } else { MIN_FREE };
     room.free < least.free || room.files < least.files

@@ -18,7 +18,7 @@ mod view_history;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
 pub(crate) use clone_progress::{clone_finding, run_clone_monitor};
-pub(crate) use disk_space::run_disk_space_monitor;
+pub(crate) use disk_space::{lack_of_space, run_disk_space_monitor};
 pub(crate) use events::{EventsRequest, events_after, events_for_peer, run_event_writer};
 pub(crate) use kept_data::{KeptEntry, kept_entries, run_kept_data_cleanup};
 pub(crate) use log_holders::run_log_trimmer;

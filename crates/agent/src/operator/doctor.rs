@@ -111,12 +111,31 @@ pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiErr
     });
     let results = futures::future::join_all(asked).await;
     let primary = node.state().primary().cloned();
-    let found = merge_findings(results, primary.as_ref(), node.config.volume.is_some());
+    let mut found = merge_findings(results, primary.as_ref(), node.config.volume.is_some());
     if found.examined.is_empty() {
         let lines: Vec<String> = found.findings.iter().map(finding_line).collect();
         return Err(ApiError::failed(format!("no node's database could be examined:\n{}", lines.join("\n"))));
     }
+    found.findings.extend(missing_precautions(&node.config));
     Ok(found)
+}
+
+/// Notes about what a cluster runs without, and should have before it holds real data.
+fn missing_precautions(config: &trine_config::Config) -> impl Iterator<Item = ClusterFinding> {
+    let backups = config.store.is_none().then_some([
+        "the cluster has no backups",
+        "The standbys repeat every mistake, such as a dropped table.",
+        "set store.url on every node: see docs/backup.md.",
+    ]);
+    let notifications = (config.notify.is_empty() && config.heartbeat_url.is_none()).then_some([
+        "the cluster has no notifications",
+        "Unless you watch its metrics, nobody hears of a lost node.",
+        "add [[notify]] on every node: see docs/notifications.md.",
+    ]);
+    backups.into_iter().chain(notifications).map(|[what, why, remedy]| ClusterFinding {
+        severity: FindingSeverity::Note,
+        ..warning(what, Vec::new(), Vec::new(), why, remedy)
+    })
 }
 
 /// A finding as one line of an error message.
@@ -305,7 +324,11 @@ fn shared_certificate(node: &Node) -> Option<Finding> {
 }
 
 /// A finding about a node that has got another address or names in DNS, and still has its old certificate.
-fn missing_addresses(me: &NodeName, wanted: &[HostAddress], certified: &[HostAddress]) -> Option<Finding> {
+pub(crate) fn missing_addresses(
+    me: &NodeName,
+    wanted: &[HostAddress],
+    certified: &[HostAddress],
+) -> Option<Finding> {
     let missing: Vec<String> =
         wanted.iter().filter(|address| !certified.contains(address)).map(ToString::to_string).collect();
     let options: String = wanted.iter().map(|address| format!(" --address {address}")).collect();
@@ -351,7 +374,7 @@ async fn disk_space(node: &Node) -> Vec<Finding> {
 }
 
 /// Checks the file systems of `folders`. Blocks the thread.
-fn check_disks(folders: Vec<PathBuf>, is_trial: bool) -> Vec<Finding> {
+pub(crate) fn check_disks(folders: Vec<PathBuf>, is_trial: bool) -> Vec<Finding> {
     let mut seen: Vec<Finding> = Vec::new();
     let mut devices = Vec::new();
     for folder in folders {

@@ -23,7 +23,7 @@ mod troubles;
 mod verify;
 
 pub(crate) use control::NodeControl;
-pub(crate) use doctor::own_findings;
+pub(crate) use doctor::{check_disks, missing_addresses, own_findings};
 pub(crate) use drill::end_own_database;
 pub(crate) use drill_runner::{drill_database, run_drills};
 pub(crate) use status::status;

@@ -81,7 +81,7 @@ pub(crate) fn check_protected(config: &Config, dir: &Path) -> CliResult {
 }
 
 /// Checks that the programs and the user of the database exist, and that volumes can be mounted.
-fn check_database(config: &Config) -> CliResult {
+pub(crate) fn check_database(config: &Config) -> CliResult {
     // The node's own secrets do not exist yet. The check does not use their values.
     let any = || "looking".to_owned();
     let notify = std::collections::BTreeMap::new();

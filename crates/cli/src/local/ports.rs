@@ -1,10 +1,11 @@
 //! Checks that the ports are free, and finds the processes that use them.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use trine_config::{Config, Ports};
+use trine_config::{Config, EngineKind, Ports};
 
 use super::processes::{self, Process};
 use crate::failure::{CliResult, Failure, error_chain};
@@ -23,17 +24,27 @@ pub(super) fn free_ports() -> Vec<String> {
 /// Checks all ports of a node before anything is started. Ports that the node's own processes use are
 /// accepted.
 pub(crate) fn check(config: &Config) -> CliResult {
+    problems(config, "--set").into_iter().next().map_or(Ok(()), Err)
+}
+
+/// What [`check`] finds, for each port. `set` says how the user changes a setting.
+pub(crate) fn problems(config: &Config, set: &str) -> Vec<Failure> {
     let ports = config.ports.named().map(|(name, port)| (name, format!("ports.{name}"), port));
     let dns = config.dns.iter().map(|dns| ("DNS", "dns.port".to_owned(), dns.port));
+    let lacks_ipv6 = config.listen.is_unspecified() && UdpSocket::bind((config.listen, 0)).is_err();
+    let ip = if lacks_ipv6 { Ipv4Addr::UNSPECIFIED.into() } else { config.listen };
+    let mut all = Vec::new();
     for (name, key, port) in ports.into_iter().chain(dns).filter(|(_, _, port)| *port != 0) {
-        let at = config.listen_address(port);
-        let Err(error) = TcpListener::bind(at) else { continue };
-        match error.kind() {
+        let at = SocketAddr::new(ip, port);
+        let udp = || if name == "DNS" { UdpSocket::bind(at).err() } else { None };
+        let Some(error) = TcpListener::bind(at).err().or_else(udp) else { continue };
+        all.push(match error.kind() {
             io::ErrorKind::AddrInUse => {
-                let holder = find_listener(at);
-                if let Some(holder) = &holder
-                    && processes::of_node(&config.dir).iter().any(|(p, _)| p.pid == holder.pid)
-                {
+                let (holder, own) = (find_listener(at), own_processes(&config.dir));
+                // A container's runtime may hold the port for a volume's database.
+                let is_unclear =
+                    holder.is_none() || (name == "database" && config.engine.kind == EngineKind::Volume);
+                if own.iter().any(|own| is_unclear || holder.as_ref().is_some_and(|p| p.pid == own.pid)) {
                     continue;
                 }
                 let who = holder.map_or_else(
@@ -42,35 +53,46 @@ pub(crate) fn check(config: &Config) -> CliResult {
                 );
                 let message =
                     format!("{at} is in use by {who}, and {} needs it as its {name} port", config.node);
-                return Err(Failure::failed(message)
-                    .hint(format!("end that program, or choose other ports: --set {key}=N")));
+                Failure::failed(message)
+                    .hint(format!("end that program, or choose other ports: {set} {key}=N"))
             }
             io::ErrorKind::AddrNotAvailable => {
-                let message = format!("{} is not an address of this machine", at.ip());
-                return Err(
-                    Failure::failed(message).hint("the nodes of a local cluster need 127.0.0.1 to 127.0.0.3")
-                );
+                let hint = if ip.is_loopback() {
+                    "the nodes of a local cluster need 127.0.0.1 to 127.0.0.3"
+                } else {
+                    "is this another node's folder? Behind NAT, set listen in trine.toml"
+                };
+                return vec![Failure::failed(format!("{ip} is not an address of this machine")).hint(hint)];
             }
             io::ErrorKind::PermissionDenied => {
                 let message = format!("this user may not listen on {at}, the {name} port");
-                return Err(Failure::failed(message).hint(format!("use a port above 1023: --set {key}=N")));
+                Failure::failed(message).hint(format!("use a port above 1023: {set} {key}=N"))
             }
-            _ => return Err(Failure::failed(format!("can't listen on {at}: {}", error_chain(&error)))),
-        }
+            _ => Failure::failed(format!("can't listen on {at}: {}", error_chain(&error))),
+        });
     }
-    Ok(())
+    all
+}
+
+/// The arguments of an agent need not name its folder, but it keeps the folder open as a lock.
+fn own_processes(dir: &Path) -> Vec<Process> {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let agents = processes::all().into_iter().filter(|p| open_files(p).any(|file| file == dir));
+    agents.chain(processes::of_node(&dir).into_iter().map(|(process, _)| process)).collect()
+}
+
+fn open_files(process: &Process) -> impl Iterator<Item = PathBuf> {
+    let open = fs::read_dir(format!("/proc/{}/fd", process.pid)).into_iter().flatten().flatten();
+    open.filter_map(|fd| fs::read_link(fd.path()).ok())
 }
 
 /// The process that listens on an address, if this user may see it.
 fn find_listener(at: SocketAddr) -> Option<Process> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|t| fs::read_to_string(t).unwrap_or_default());
     let sockets: BTreeSet<String> = tables.iter().flat_map(|t| listening_sockets(t, at)).collect();
-    processes::all().into_iter().find(|p| {
-        let Ok(open) = fs::read_dir(format!("/proc/{}/fd", p.pid)) else { return false };
-        open.flatten()
-            .filter_map(|fd| fs::read_link(fd.path()).ok())
-            .any(|target| target.to_str().is_some_and(|t| sockets.contains(t)))
-    })
+    processes::all()
+        .into_iter()
+        .find(|p| open_files(p).any(|target| target.to_str().is_some_and(|t| sockets.contains(t))))
 }
 
 /// The sockets that listen on this address or on all addresses. `table` is the content of a file in

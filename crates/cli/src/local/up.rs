@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use toml::Table;
 use trine_api::{Client, Health, Status, Uris};
 use trine_clone::CloneFolder;
-use trine_config::{CONFIG_FILE, Config};
+use trine_config::{CONFIG_FILE, Config, canonical_toml, engine_name, typed};
 use trine_protocol::NodeName;
 use trine_restore::{RESTORE_FOLDER, RestoreFolder};
 
@@ -180,7 +180,7 @@ async fn create_cluster(
     let mut all_settings = names::dns_settings(overrides);
     settings::merge(&mut all_settings, overrides.clone());
     scale::add_hooks(&mut all_settings, dir)?;
-    let engine = args.engine.as_deref().unwrap_or("postgres");
+    let engine = &engine_name(args.engine.as_deref().unwrap_or("postgres"));
     let wanted = ClusterSpec {
         cluster: &name,
         engine,
@@ -226,7 +226,7 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
             format!("{} holds a cluster: only a new one can adopt a data directory", cluster.dir.display());
         return Err(Failure::wrong_use(message));
     }
-    if let Some(engine) = args.engine.as_ref().filter(|e| **e != cluster.record.engine) {
+    if let Some(engine) = args.engine.as_ref().filter(|e| engine_name(e) != cluster.record.engine) {
         let message =
             format!("{} holds a cluster of {}, not {engine}", cluster.dir.display(), cluster.record.engine);
         return Err(
@@ -271,8 +271,8 @@ fn merge_settings(
         args.unset.iter().map(|key| settings::parse_key(key)).collect::<CliResult<Vec<_>>>()?;
     let files = cluster.nodes.iter().map(|node| {
         let path = node.dir.join(CONFIG_FILE);
-        let old = fs::read_to_string(&path).map_err(|e| io_failure("read", &path, &e))?;
-        let mut table: Table = toml::from_str(&old)
+        let old = typed::read_text(&path).map_err(|e| io_failure("read", &path, &e))?;
+        let mut table: Table = toml::from_str(&canonical_toml(&old))
             .map_err(|e| Failure::wrong_use(format!("{}: {}", path.display(), e.message())))?;
         for (key, path) in args.unset.iter().zip(&removed_keys) {
             if !settings::unset(&mut table, path) {

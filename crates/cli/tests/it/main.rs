@@ -6,6 +6,7 @@
     reason = "tests: a panic is a failed test"
 )]
 
+mod check;
 mod help;
 mod init;
 mod requests;

@@ -15,6 +15,7 @@ pub mod log_excerpt;
 pub mod log_watch;
 pub mod login_check;
 pub mod measurement_runner;
+pub mod misspelling;
 pub mod password_hash;
 pub mod recent_messages;
 pub mod replace_copy;

@@ -5,13 +5,38 @@ use std::path::Path;
 
 use trine_engine_core::EngineError;
 
+use crate::Dialect;
+use crate::binaries::MysqlBinaries;
 use crate::state::Mysql;
+
+const PROFILES: &str = "/etc/apparmor.d";
+
+/// Says what to do if AppArmor confines the server, and its profile has no rule for the node's folder `dir`.
+#[must_use]
+pub fn apparmor_advice(dialect: Dialect, bin_dir: Option<&Path>, dir: &Path) -> Option<String> {
+    std::fs::read("/sys/module/apparmor/parameters/enabled").ok().filter(|on| on.starts_with(b"Y"))?;
+    let server = MysqlBinaries::find(dialect.programs(), bin_dir).ok()?.server().canonicalize().ok()?;
+    missing_rule(Path::new(PROFILES), &server, dir)
+}
+
+fn missing_rule(profiles: &Path, server: &Path, dir: &Path) -> Option<String> {
+    let name = profile_name(profiles, server)?;
+    let file = |folder: &str| profiles.join(folder).join(&name);
+    let texts = ["", "local"].map(|folder| std::fs::read_to_string(file(folder)).unwrap_or_default());
+    let allows = |line: &str| {
+        let rule = line.trim().trim_start_matches("owner ").trim_start_matches('"').split_once("/**");
+        rule.is_some_and(|(folder, rights)| dir.starts_with(folder) && rights.contains('w'))
+            || line.split_once("flags=").is_some_and(|(_, flags)| flags.contains("complain"))
+    };
+    let is_off = file("disable").exists() || file("force-complain").exists();
+    (!is_off && !texts.iter().flat_map(|text| text.lines()).any(allows)).then(|| remedy(profiles, &name, dir))
+}
 
 impl Mysql {
     /// Returns the error for a failed server with this output, if AppArmor may be the cause.
     pub(crate) fn apparmor_error(&self, output: &str) -> Option<EngineError> {
         let server = self.binaries.server().canonicalize().ok()?;
-        let why = advice(Path::new("/etc/apparmor.d"), &server, &self.paths.dir, output)?;
+        let why = advice(Path::new(PROFILES), &server, &self.paths.dir, output)?;
         Some(EngineError::StartRefused { why, log: output.to_owned() })
     }
 }
@@ -20,15 +45,22 @@ fn advice(profiles: &Path, server: &Path, dir: &Path, output: &str) -> Option<St
     if !["Permission denied", "open required defaults file"].iter().any(|text| output.contains(text)) {
         return None;
     }
+    Some(remedy(profiles, &profile_name(profiles, server)?, dir))
+}
+
+fn profile_name(profiles: &Path, server: &Path) -> Option<String> {
     let by_path = server.to_str()?.trim_start_matches('/').replace('/', ".");
     // Some packages have a profile with nothing but comments.
     let has_rules = |name: &&str| std::fs::read(profiles.join(name)).is_ok_and(|text| text.contains(&b'{'));
-    let name = [by_path.as_str(), server.file_name()?.to_str()?].into_iter().find(has_rules)?;
+    [by_path.as_str(), server.file_name()?.to_str()?].into_iter().find(has_rules).map(str::to_owned)
+}
+
+fn remedy(profiles: &Path, name: &str, dir: &Path) -> String {
     let (profiles, dir) = (profiles.display(), dir.display());
-    Some(format!(
+    format!(
         "AppArmor may keep it from its files: add the line `\"{dir}/**\" rwk,` to {profiles}/local/{name}, \
          and run `apparmor_parser -r {profiles}/{name}`"
-    ))
+    )
 }
 
 #[cfg(test)]
@@ -45,5 +77,12 @@ mod tests {
         let said = of(DENIED).unwrap();
         assert!(said.contains("\"/n1/**\" rwk,") && said.contains("/local/usr.sbin.mysqld"), "{said}");
         assert_eq!(of("unknown variable"), None);
+        std::fs::create_dir(profiles.path().join("local")).unwrap();
+        for (rule, is_missing) in [("# /n1/** rwk,", true), ("/n/** rwk,", true), ("\"/n1/**\" rwk,", false)]
+        {
+            std::fs::write(profiles.path().join("local/usr.sbin.mysqld"), rule).unwrap();
+            let said = missing_rule(profiles.path(), Path::new("/usr/sbin/mysqld"), Path::new("/n1"));
+            assert_eq!(said.is_some(), is_missing, "{rule}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 pub(super) mod accounts;
 pub(super) mod adopt;
-mod apparmor;
+pub(super) mod apparmor;
 pub(super) mod bootstrap;
 pub(super) mod events;
 pub(super) mod maintenance;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::remove_file;
+use trine_engine_core::common::misspelling::suggestion;
 use trine_engine_core::common::tool::Tool;
 
 use crate::settings::{normalize_name, render, value_of};
@@ -24,7 +25,8 @@ impl Mysql {
             return Ok(());
         }
         let path = self.paths.conf.join("trial.cnf");
-        trine_engine_core::common::files::write_readable(&path, &render(&config, &self.paths))?;
+        // In a temporary folder, AppArmor lets the server read only files that it owns.
+        self.account.write_without_sync(&path, render(&config, &self.paths).as_bytes())?;
         let tool =
             Tool { program: self.binaries.server(), account: &self.account, workdir: &self.paths.tools };
         let mut args = vec![format!("--defaults-file={}", path.display())];
@@ -36,10 +38,19 @@ impl Mysql {
         if let Some(error) = self.apparmor_error(&said.stderr).filter(|_| !said.ok) {
             return Err(error);
         }
-        match refusal_in_output(&config.parameters, said.ok, &said.stderr) {
-            Some(why) => Err(EngineError::Config(format!("{why} (message from {})", self.info().product))),
-            None => Ok(()),
+        let Some(why) = refusal_in_output(&config.parameters, said.ok, &said.stderr) else { return Ok(()) };
+        let mut why = format!("{why} (message from {})", self.info().product);
+        if let Some((name, _)) =
+            why.split_once("unknown variable '").and_then(|(_, rest)| rest.split_once('='))
+        {
+            let datadir = format!("--datadir={}", self.paths.tools.display());
+            let args = ["--no-defaults", &datadir, "--help", "--verbose"].map(str::to_owned);
+            // The help ends with a table of all settings.
+            let mut known = Vec::new();
+            tool.run(&args, |line| known.extend(line.split(' ').next().map(normalize_name))).await?;
+            why += &suggestion(name, &known);
         }
+        Err(EngineError::Config(why))
     }
 
     /// Refuses a change of the settings that the data was created with.
@@ -94,10 +105,9 @@ pub(crate) fn refused_setting(parameters: &BTreeMap<String, String>, said: &str)
     const REFUSALS: [&str; 3] = ["unknown variable", "unknown option", "Error while setting value"];
     said.lines().filter(|line| REFUSALS.iter().any(|r| line.contains(r))).find_map(|line| {
         let plain = normalize_name(line);
-        Some(refusal_message(
-            parameters.iter().find(|(name, _)| plain.contains(&normalize_name(name)))?,
-            line,
-        ))
+        // One name can be a part of another.
+        let named = parameters.iter().filter(|(name, _)| plain.contains(&normalize_name(name)));
+        Some(refusal_message(named.max_by_key(|(name, _)| name.len())?, line))
     })
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, write_readable};
+use trine_engine_core::common::misspelling::suggestion;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 
@@ -92,8 +93,9 @@ pub(crate) fn setting_in_error<'a>(
     log: &str,
 ) -> Option<(&'a String, &'a String, String)> {
     let errors = || log.lines().filter(|l| ["LOG:  ", "ERROR:  ", "FATAL:  "].iter().any(|e| l.contains(e)));
-    let named =
-        |line: &str| settings.iter().find(|(name, _)| line.contains(&format!("parameter \"{name}\"")));
+    let named = |line: &str| {
+        settings.iter().find(|(name, _)| line.to_lowercase().contains(&format!("parameter \"{name}\"")))
+    };
     // For a library, PostgreSQL names the file, but not the setting that asks for it.
     let loads = |(name, value): &(&String, &String), line: &str| {
         let mut files =
@@ -120,10 +122,14 @@ fn message(line: &str) -> String {
     trine_platform::strip_os_error_codes(words.split(" in file \"").next().unwrap_or(words).trim())
 }
 
+fn refusal(name: &str, value: &str, why: &str) -> EngineError {
+    EngineError::Config(format!("engine.parameters: {name} = {value:?} can't be used: {why}"))
+}
+
 impl Postgres {
     /// Checks that PostgreSQL itself accepts the user's settings. Called before there is any data.
     pub(crate) async fn validate_settings(&self) -> Result<(), EngineError> {
-        let binaries = self.newest_binaries()?;
+        let binaries = self.binaries()?;
         let path = self.paths.conf.join("trial.conf");
         write_readable(&path, &config::render(&self.config, &self.paths, binaries.major, &[]))?;
         self.write_live(&LiveSettings::default())?;
@@ -147,22 +153,41 @@ impl Postgres {
         let said = tool.run(&args, |_| {}).await?;
         remove_file(&path)?;
         if said.ok {
-            return Ok(());
+            return self.check_reserved_connections();
         }
-        Err(self.refused_setting(&said.text).unwrap_or_else(|| {
-            EngineError::Config(format!(
-                "engine.parameters can't be used: {}",
-                trine_platform::strip_os_error_codes(&said.last_lines())
-            ))
-        }))
+        let Some((name, value, why)) = setting_in_error(&self.config.parameters, &said.text) else {
+            let why = trine_platform::strip_os_error_codes(&said.last_lines());
+            return Err(EngineError::Config(format!("engine.parameters can't be used: {why}")));
+        };
+        let mut known = Vec::new();
+        if why.starts_with("unrecognized") {
+            let add = |line: &str| known.extend(line.split('\t').next().map(str::to_lowercase));
+            tool.run(&["--describe-config".to_owned()], add).await?;
+        }
+        let next_line = said.text.lines().skip_while(|line| !line.contains(&why)).nth(1);
+        let advice = match next_line.and_then(|line| line.split_once("HINT:  ")) {
+            Some((_, hint)) => format!(". {hint}"),
+            None => suggestion(name, &known),
+        };
+        Err(refusal(name, value, &(why + &advice)))
+    }
+
+    /// PostgreSQL compares these settings only in a real start.
+    fn check_reserved_connections(&self) -> Result<(), EngineError> {
+        let number = |name| config::chosen(&self.config.parameters, name).trim().parse::<u32>().ok();
+        match (number("max_connections"), number("superuser_reserved_connections")) {
+            (Some(most), Some(reserved)) if most <= reserved => {
+                let why = format!("it must be above superuser_reserved_connections, which is {reserved}");
+                Err(refusal("max_connections", &most.to_string(), &why))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The error for the setting that PostgreSQL has refused, according to its messages in `log`.
     pub(crate) fn refused_setting(&self, log: &str) -> Option<EngineError> {
         if let Some((name, value, why)) = setting_in_error(&self.config.parameters, log) {
-            return Some(EngineError::Config(format!(
-                "engine.parameters: {name} = {value:?} can't be used: {why}"
-            )));
+            return Some(refusal(name, value, &why));
         }
         data_major(&self.paths.data)?;
         let path = self.paths.data.join("postgresql.auto.conf");

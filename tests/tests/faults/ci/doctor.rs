@@ -26,7 +26,18 @@ fn examine(s: &Scenario) -> Result<Findings> {
     let mut found: Findings = serde_json::from_str(&text).with_context(|| text.clone())?;
     // The free space of this machine's disk does not depend on the tests, so this finding is ignored.
     found.findings.retain(|f| f.what != "little free space on a disk");
+    for what in ["the cluster has no backups", "the cluster has no notifications"] {
+        let at = found.findings.iter().position(|f| f.what == what && f.severity == "note");
+        found.findings.remove(at.with_context(|| format!("doctor does not say that {what}"))?);
+    }
     Ok(found)
+}
+
+/// `trine check` knows the ports and the files of a running node as its own.
+fn check_running(s: &Scenario) -> Result<()> {
+    let done = s.cluster.command().args(["check", "--config"]).arg(s.cluster.config("n1")).output()?;
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+    Ok(())
 }
 
 /// Checks that a finding names this place on this node, and has this severity.
@@ -55,6 +66,7 @@ fn tables_and_settings(database: TestDatabase) {
     scenario(name, &Options::local().with(database), |s| {
         let status = s.cluster.wait_healthy()?;
         s.writer()?.wait_acked(50)?;
+        check_running(s)?;
         let found = examine(s)?;
         ensure!(found.findings.is_empty(), "a new cluster is in order: {found:?}");
         ensure!(found.examined.len() == 3, "not every node was asked: {found:?}");
@@ -119,6 +131,7 @@ fn postgres() {
     scenario("doctor", &Options::local(), |s| {
         let status = s.cluster.wait_healthy()?;
         s.writer()?.wait_acked(50)?;
+        check_running(s)?;
         let found = examine(s)?;
         ensure!(found.findings.is_empty(), "a new cluster is in order: {found:?}");
         ensure!(found.examined.len() == 3, "not every node was asked: {found:?}");

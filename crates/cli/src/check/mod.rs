@@ -1,0 +1,63 @@
+//! `trine check`: tries a configuration and its machine, and changes nothing.
+
+mod file;
+mod logind;
+mod machine;
+mod parameters;
+mod report;
+
+use std::net::UdpSocket;
+
+use trine_config::{Config, ConfigError, typed};
+
+use crate::args::CheckArgs;
+use crate::failure::{CliResult, Failure};
+use crate::print;
+use parameters::{Cause, refusals};
+use report::{Report, Severity};
+
+/// `trine check`.
+pub(crate) async fn check(args: &CheckArgs) -> CliResult {
+    let (path, mut report) = (&args.config, Report::default());
+    match typed::read_text(path) {
+        Err(source) => {
+            let failure = Failure::from(ConfigError::Read { path: path.clone(), source });
+            report.add(Severity::Error, None, failure.hint("name a node's trine.toml with --config"));
+        }
+        Ok(text) => {
+            if let Some(config) = file::parse(path, &text, &mut report) {
+                parameters::check(&config, &text, &mut report).await;
+                machine::check(&config, &mut report).await;
+            }
+        }
+    }
+    report.finish(path, args.json)
+}
+
+/// Tries the database's settings for `trine init`. This machine may have another version of the database
+/// than the nodes will have, or none, so what depends on the version is only a warning.
+pub(crate) fn check_planned(config: &Config) -> CliResult {
+    if config.engine.parameters.is_empty() && config.engine.hba.is_empty() {
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|e| Failure::with_cause("can't start", &e))?;
+    let is_node =
+        config.members.iter().filter_map(|m| m.address.ip()).any(|ip| UdpSocket::bind((ip, 0)).is_ok());
+    let mut errors = Vec::new();
+    for refusal in runtime.block_on(refusals(config, None)) {
+        match refusal.cause {
+            Cause::Certain => errors.push(refusal.message),
+            Cause::Value if is_node => errors.push(refusal.message),
+            Cause::Value | Cause::UnknownName => print::note(format!(
+                "warning: {}\n  hint: the nodes' database may differ from this machine's: run `trine check` \
+                 there",
+                refusal.message
+            )),
+            Cause::Machine | Cause::NotTried => {
+                print::note("This machine can't try engine.parameters: run `trine check` on each node.");
+            }
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(Failure::wrong_use(errors.join("\ntrine: "))) }
+}
