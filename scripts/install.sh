@@ -48,6 +48,8 @@ package() {
         # Only Debian's packages: other distributions use other names for programs and folders.
         firebird)  apt="firebird3.0-server firebird3.0-utils" dnf= apk= pacman= ;;
         faketime)  apt=libfaketime dnf= apk= pacman= ;;
+        jdbc)      apt="default-jdk-headless libpostgresql-jdbc-java libmariadb-java" dnf= apk= pacman= ;;
+        pgbouncer) apt=pgbouncer  dnf=pgbouncer    apk=pgbouncer  pacman=pgbouncer ;;
         curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
         pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
@@ -145,9 +147,12 @@ for what in "$@"; do
                 have dnsmasq || need dnsmasq
                 have musl-gcc || need musl
                 have keytool || need java
+                have pgbouncer || need pgbouncer
                 if [ "$manager" = apt ]; then
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
                     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime
+                    have javac || need jdbc
+                    ls /usr/share/java/{postgresql,mariadb-java-client}.jar >/dev/null 2>&1 || need jdbc
                 fi
             fi
             # If no Docker daemon runs, the tests start one. Only root can do this.
@@ -230,7 +235,7 @@ exit 101
             for service in redis-server:redis-server docker.io:docker.service docker.io:docker.socket \
                 firebird3.0-server:firebird3.0.service haproxy:haproxy.service bind9:named.service \
                 unbound:unbound.service prometheus:prometheus.service mariadb-server:mariadb.service \
-                docker.io:containerd.service etcd-server:etcd.service; do
+                docker.io:containerd.service etcd-server:etcd.service pgbouncer:pgbouncer.service; do
                 if chosen "${service%%:*}"; then quiet+=("${service#*:}"); fi
             done
         fi

@@ -28,6 +28,7 @@ if [ "$tier" != default ]; then
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
     bash scripts/patroni-for-tests.sh
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
+    bash scripts/drivers-for-tests.sh
     bash scripts/previous-version.sh --build
 fi
 # The number of simulated clusters for each kind of database.

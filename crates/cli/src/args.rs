@@ -5,6 +5,7 @@ mod check;
 mod clone;
 mod cluster;
 mod database;
+mod endpoints;
 mod local;
 mod observe;
 mod operate;
@@ -24,12 +25,13 @@ pub(crate) use check::CheckArgs;
 pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
 pub(crate) use cluster::ClusterArgs;
 pub(crate) use database::{ImportArgs, SqlArgs};
+pub(crate) use endpoints::{Driver, EndpointsArgs};
 pub(crate) use local::{
     DownArgs, LocalCommand, LocalNodeArgs, LocalReplicaArgs, ScaleArgs, StartNodeArgs, UpArgs,
 };
 pub(crate) use observe::{
-    AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EndpointsArgs,
-    EventsArgs, NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,
+    AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EventsArgs,
+    NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,
 };
 pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,

@@ -1,4 +1,4 @@
-//! `trine events` shows what the cluster has decided and why. `trine endpoints` shows where clients connect.
+//! `trine events` shows what the cluster has decided and why.
 
 use std::time::Duration;
 
@@ -110,39 +110,4 @@ fn value_text(value: &Value) -> String {
         Value::String(s) => s.clone(),
         other => other.to_string(),
     }
-}
-
-/// `trine endpoints`.
-pub(crate) async fn endpoints(args: &args::EndpointsArgs) -> CliResult {
-    let client = connect::to_cluster(&args.target)?.client;
-    let uris = client.uris().await?;
-    if let Some(why) = &uris.refusal {
-        print::note(format!(
-            "the database refuses this password: {why}\nhint: the password was changed in the database, but \
-             not in secrets.toml (app_password); see `trine doctor`"
-        ));
-    }
-    if args.target.json {
-        print::json(&uris);
-    } else {
-        for (name, first, all) in [
-            ("writer", Some(&uris.writer), &uris.writers),
-            ("reader", Some(&uris.reader), &uris.readers),
-            // An agent of an earlier version has no instance endpoint.
-            ("instance", uris.instances.first(), &uris.instances),
-        ] {
-            let Some(first) = first else { continue };
-            print::line(format!("{name:<8}  {first}"));
-            // If a URI can name only one node, there is one URI for each node. Clients can use any writer or
-            // reader.
-            all.iter().skip(1).for_each(|uri| print::line(format!("          {uri}")));
-        }
-        if uris.tls {
-            print::note(
-                "to check the endpoints' certificates, clients need the CA certificate: tls/ca.pem in each \
-                 node's folder",
-            );
-        }
-    }
-    Ok(())
 }

@@ -15,6 +15,7 @@ mod create;
 mod daemon;
 mod doctor;
 mod drill;
+mod endpoints;
 mod events;
 mod failure;
 mod help;
@@ -122,7 +123,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Events(args) => events::events(&args).await,
         CliCommand::Console(args) => console::console(&args).await,
         CliCommand::Doctor(args) => doctor::doctor(&args).await,
-        CliCommand::Endpoints(args) => events::endpoints(&args).await,
+        CliCommand::Endpoints(args) => endpoints::endpoints(&args).await,
         CliCommand::Failover(args) => requests::failover(&args).await,
         CliCommand::Switchover(args) => requests::switchover(&args).await,
         CliCommand::Drill(args) => drill::drill(&args).await,

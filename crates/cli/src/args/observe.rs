@@ -141,12 +141,6 @@ pub(crate) struct DoctorArgs {
     pub(crate) target: ClusterArgs,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct EndpointsArgs {
-    #[command(flatten)]
-    pub(crate) target: ClusterArgs,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// Compare the content of all copies with each other

@@ -13,6 +13,7 @@ mod disk_faults;
 mod dns;
 mod doctor;
 mod drill;
+mod drivers;
 mod flow_control;
 mod instance;
 mod load_balancer;

@@ -1,5 +1,6 @@
 //! The tests that `make soak` adds to `.ci/run`.
 
+mod recipes;
 mod semisync_agents;
 mod store_clocks;
 mod store_endurance;

@@ -1,0 +1,165 @@
+//! Real drivers connect with the URLs of `trine endpoints --for`.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use trine_tests::cluster::{AddressKind, Cluster, TestDatabase};
+use trine_tests::namespace::run;
+use trine_tests::{Options, wait_until};
+
+const INSTALLED: &str = "/var/cache/trine-drivers";
+const JARS: &str = "/usr/share/java/postgresql.jar:/usr/share/java/mariadb-java-client.jar";
+const PASSWORD: &str = r#"a b+c%41@:/?#=;,'"\$[ä€"#;
+
+fn is_postgres(cluster: &Cluster) -> bool {
+    cluster.test_database() == TestDatabase::Postgres
+}
+
+fn start(name: &str, options: &Options) -> Result<Cluster> {
+    let cluster = Cluster::create(name, options)?;
+    cluster.init(options)?;
+    let password = if is_postgres(&cluster) { format!("{PASSWORD}&") } else { PASSWORD.to_owned() };
+    for node in cluster.nodes() {
+        let path = node.dir.join("secrets.toml");
+        let mut secrets: toml::Table = fs::read_to_string(&path)?.parse()?;
+        secrets.insert("app_password".into(), password.clone().into());
+        fs::write(path, secrets.to_string())?;
+        cluster.start_node(&node.name)?;
+    }
+    cluster.wait_healthy()?;
+    Ok(cluster)
+}
+
+fn url(cluster: &Cluster, driver: &str, flags: &[&str]) -> Result<String> {
+    Ok(cluster.trine_ok(&[&["endpoints", "--for", driver], flags].concat())?.trim_end().to_owned())
+}
+
+/// Checks that the driver's answer for each URL contains a word: the database's role, or a part of an error.
+fn expect(cluster: &Cluster, driver: &str, cases: &[(String, &str)]) -> Result<()> {
+    let is_standby = if is_postgres(cluster) { "pg_is_in_recovery()" } else { "@@read_only" };
+    let mut command = cluster.client_namespace().command("timeout".as_ref());
+    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/drivers")).env("LC_ALL", "C.UTF-8").arg("60");
+    match driver {
+        "jdbc" => command.args(["java", "-XX:TieredStopAtLevel=1", "-cp", JARS, "Query.java"]),
+        "node" => command.args(["node", "query.mjs"]).env("NODE_PATH", format!("{INSTALLED}/node_modules")),
+        "libpq" => command.arg(format!("{INSTALLED}/bin/python")).args(["query.py", "psycopg2"]),
+        _ => command.arg(format!("{INSTALLED}/bin/python")).args(["query.py", driver]),
+    };
+    command.arg(format!("select concat('at-', case when {is_standby} then 'standby' else 'primary' end)"));
+    let answers = run(command.args(cases.iter().map(|(url, _)| url)))?;
+    ensure!(answers.lines().count() == cases.len(), "{driver}: {answers}");
+    for ((url, word), answer) in cases.iter().zip(answers.lines()) {
+        ensure!(answer.contains(word), "{driver} with {url}: {answer}");
+    }
+    Ok(())
+}
+
+/// Like [`expect`], until the routes have settled: a reader gets the primary while no standby is reported.
+fn eventually(cluster: &Cluster, driver: &str, cases: &[(String, &str)]) -> Result<()> {
+    wait_until(driver, Duration::from_secs(40), || expect(cluster, driver, cases).map(|()| true))
+}
+
+fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
+    let ca = format!("{}/the ca.pem", cluster.dir().display());
+    fs::copy(cluster.dir().join("ca/ca.pem"), &ca)?;
+    let other = format!("{}/other", cluster.dir().display());
+    let nodes = ["--node", "a=127.0.0.1", "--node", "b=127.0.0.2", "--node", "c=127.0.0.3"];
+    run(cluster.command().args(["init", "--cluster", "other", "--out", &other]).args(nodes))?;
+    let wrong_ca = format!("{other}/ca/ca.pem");
+
+    let only_postgres: &[&str] = if is_postgres(cluster) { &["libpq", "asyncpg"] } else { &[] };
+    for &driver in ["sqlalchemy", "jdbc", "node"].iter().chain(only_postgres) {
+        let with = |flags: &[&str]| url(cluster, driver, flags);
+        let host = &cluster.node("n2").address;
+        let by_host = with(&["--reader", "--host", host])?;
+        ensure!(!by_host.contains(&cluster.node("n3").address), "{by_host}");
+        let mut cases = vec![(with(&[])?, "at-primary"), (by_host, "at-standby")];
+        if has_tls {
+            cases.push((with(&["--reader", "--ssl-ca", &ca])?, "at-standby"));
+            cases.push((with(&["--ssl-ca", &wrong_ca])?, "certific"));
+        } else {
+            ensure!(with(&["--ssl-ca", &ca]).is_err_and(|e| e.to_string().contains("offer no TLS")));
+        }
+        match driver {
+            "libpq" => cases.push((with(&["--standby"])?, "at-standby")),
+            "asyncpg" => cases.push((cluster.endpoints()?.writer, "at-primary")),
+            "sqlalchemy" => {
+                cases.push((with(&[])?.replace("postgresql:", "postgresql+psycopg2:"), "at-primary"))
+            }
+            _ => {}
+        }
+        eventually(cluster, driver, &cases)?;
+    }
+    Ok(())
+}
+
+/// The primary is the first node in the writer's URLs.
+fn drivers_pass_over_the_first_node(cluster: &Cluster) -> Result<()> {
+    let status = cluster.wait_healthy()?;
+    let first = status.primary.context("no primary")?;
+    let drivers: &[&str] =
+        if is_postgres(cluster) { &["libpq", "sqlalchemy", "jdbc", "asyncpg"] } else { &["jdbc"] };
+    let urls = drivers.iter().map(|driver| url(cluster, driver, &[])).collect::<Result<Vec<_>>>()?;
+
+    cluster.signal_node(&first, Signal::STOP)?;
+    // The two exceptions are those of docs/clients.md.
+    let extra = if is_postgres(cluster) { "" } else { "&socketTimeout=5000" };
+    std::thread::scope(|scope| {
+        let tries: Vec<_> = (drivers.iter().zip(&urls))
+            .filter(|(driver, _)| **driver != "asyncpg")
+            .map(|(driver, url)| {
+                scope.spawn(move || eventually(cluster, driver, &[(format!("{url}{extra}"), "at-primary")]))
+            })
+            .collect();
+        tries.into_iter().try_for_each(|thread| thread.join().unwrap())
+    })?;
+
+    cluster.kill_node(&first)?;
+    drivers.iter().zip(urls).try_for_each(|(driver, url)| eventually(cluster, driver, &[(url, "at-primary")]))
+}
+
+fn try_drivers(database: TestDatabase, addresses: AddressKind, tls: &str) -> Result<()> {
+    let _lock = trine_tests::machine_lock::lock_machine()?;
+    let options =
+        Options { addresses, ..Options::network() }.with(database).set(&format!("endpoint.tls={tls:?}"));
+    let cluster = start(&format!("drivers-{database:?}-{addresses:?}"), &options)?;
+    each_driver_connects(&cluster, tls != "off")
+        .and_then(|()| drivers_pass_over_the_first_node(&cluster))
+        .inspect_err(|_| eprintln!("{}", cluster.describe()))
+}
+
+#[test]
+fn postgres_with_ipv6() -> Result<()> {
+    try_drivers(TestDatabase::Postgres, AddressKind::Ipv6, "require")
+}
+
+#[test]
+fn mariadb_with_names() -> Result<()> {
+    try_drivers(TestDatabase::Mariadb, AddressKind::Name, "require")
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn postgres_with_names() -> Result<()> {
+        try_drivers(TestDatabase::Postgres, AddressKind::Name, "offer")
+    }
+
+    #[test]
+    fn postgres_without_tls() -> Result<()> {
+        try_drivers(TestDatabase::Postgres, AddressKind::Ipv4, "off")
+    }
+
+    #[test]
+    fn mysql_with_ipv6() -> Result<()> {
+        try_drivers(TestDatabase::Mysql, AddressKind::Ipv6, "require")
+    }
+
+    #[test]
+    fn mysql_without_tls() -> Result<()> {
+        try_drivers(TestDatabase::Mysql, AddressKind::Ipv4, "off")
+    }
+}
