@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Builds the web console: crates/console/web to crates/console/dist. The built files are in the repository.
-# Usage: console.sh [--check | --test | --first-paint]
+# Usage: console.sh [--check | --test | --first-paint | --pictures]
 #
 # --check builds into another folder, and fails if the files in the repository differ.
 # --test does the same, and runs the tests in Chromium, on a real local cluster and on a fake server.
 # --first-paint measures how soon the console of a real local cluster appears.
+# --pictures takes the pictures in docs/images on a real local cluster.
 #
 # The cluster runs the program $TRINE_BIN. Without this variable, the script builds trine.
 set -euo pipefail
@@ -13,7 +14,7 @@ cd "$(dirname "$0")/.."
 
 # Starts a cluster with these options, on ports that no demo uses and that the kernel gives to no client.
 start_cluster() {
-    export TRINE_BIN CONSOLE_CLUSTER_DIR=$work/tested CONSOLE_CLUSTER_PORT
+    export TRINE_BIN CONSOLE_CLUSTER_DIR=$work/demo CONSOLE_CLUSTER_PORT
     local name port ports
     for _ in 1 2 3 4 5; do
         CONSOLE_CLUSTER_PORT=$((10000 + RANDOM % 90 * 100))
@@ -32,16 +33,16 @@ start_cluster() {
 clean_up() {
     local code=$?
     trap '' INT TERM HUP
-    if [ -d "$work/tested" ]; then
-        [ "$code" != 1 ] || grep -E ' (WARN|ERROR) ' "$work"/tested/n*/log/agent.log >&2 || true
-        "$TRINE_BIN" local down --dir "$work/tested" --wipe
+    if [ -d "$work/demo" ]; then
+        [ "$code" != 1 ] || grep -E ' (WARN|ERROR) ' "$work"/demo/n*/log/agent.log >&2 || true
+        "$TRINE_BIN" local down --dir "$work/demo" --wipe
     fi
     rm -rf "$work"
 }
 
 case "${1:-}" in
 '' | --check) ;;
---test | --first-paint)
+--test | --first-paint | --pictures)
     bash scripts/install.sh console postgres
     if [ -z "${TRINE_BIN:-}" ]; then
         # The same build as in test.sh.
@@ -81,9 +82,15 @@ if [ "$1" = --test ]; then
     mkdir "$work/store"
     start_cluster --set timing.lease_ms=5000 --set "store.url=file://$work/store" \
         --set store.verify_every_h=0 \
+        --set 'engine.parameters={ work_mem = "8MB", "app.secret" = "a-secret" }' \
+        --set 'engine.hba=["local all nobody ldap ldapserver=127.0.0.9 ldapprefix=a-secret"]' \
         --set 'notify=[{ name = "pager", kind = "exec", command = ["/bin/true", "a-secret"] }]'
     npm test
 elif [ "$1" = --first-paint ]; then
     start_cluster
     node first-paint.mjs
+elif [ "$1" = --pictures ]; then
+    mkdir "$work/store"
+    start_cluster --set "store.url=file://$work/store"
+    node pictures.mjs ../../../docs/images
 fi

@@ -222,6 +222,9 @@ export class FakeServer {
                 return this.store(request, address).plan(query);
             case "POST /v1/backup":
                 return this.store(request, address).backUp(node, body);
+            case "GET /v1/settings":
+                this.requireChange(request, address);
+                return { parameters: { work_mem: "8MB" }, hba: ["local all all scram-sha-256"] };
             case "GET /v1/doctor":
                 this.requireChange(request, address);
                 return FINDINGS;

@@ -1,4 +1,5 @@
-// Takes pictures of every page on the fake server, light and dark.
+// Takes pictures of every page on the fake server, light and dark, to review the design of rare states.
+// The pictures of the manual come from pictures.mjs.
 //
 // Usage: node screenshots.mjs FOLDER [WORD …]   (only pictures whose names contain a word)
 

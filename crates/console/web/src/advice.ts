@@ -1,6 +1,6 @@
 // What a person does about a trouble, by the kind of its id. docs/alarms.md has the list of the ids.
 
-import type { Trouble } from "./api/types";
+import type { TroubleView } from "./api/types";
 
 interface Advice {
     /** What to do. `NODE` stands for the node that the trouble is about. Commands stand between backticks. */
@@ -101,7 +101,7 @@ const ADVICE: Record<string, Advice> = {
 };
 
 /** What to do about a trouble. */
-export function adviceFor({ id, about, text }: Pick<Trouble, "id" | "about" | "text">): Advice {
+export function adviceFor({ id, about, text }: Pick<TroubleView, "id" | "about" | "text">): Advice {
     if (/still appl(y their|ies its) log/.test(text)) {
         return { todo: "Wait, and restart nothing. The nodes below show their progress." };
     }

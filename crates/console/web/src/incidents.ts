@@ -8,7 +8,7 @@ export interface Step {
     atMs: number;
 }
 
-/** The time without an open primary, with everything that happened meanwhile. */
+/** The time without an open primary, with the steps that have ended it. */
 export interface Incident {
     title: string;
     planned: boolean;
@@ -28,23 +28,25 @@ export interface Incident {
 const isFirst = (event: EventView) => event.kind === "failover";
 const isLast = (event: EventView) => event.kind === "availability";
 
-/** Splits events into incidents and single events, in the same order. */
+/** Splits events into incidents and single events, in the order of their beginnings. */
 export function group(events: EventView[]): (Incident | EventView)[] {
     const found: (Incident | EventView)[] = [];
     let open: EventView[] = [];
+    const meanwhile: EventView[] = [];
     // A cluster is new until its first primary is open.
     let isNew = false;
     for (const event of events) {
         isNew ||= event.kind === "creation";
         if (open.length === 0 && !isFirst(event)) found.push(event);
-        else open.push(event);
+        else if (isFirst(event) || isLast(event)) open.push(event);
+        else meanwhile.push(event);
         if (isLast(event)) {
-            if (open.length > 0) found.push(incident(open, isNew));
+            if (open.length > 0) found.push(incident(open, isNew), ...meanwhile.splice(0));
             open = [];
             isNew = false;
         }
     }
-    if (open.length > 0) found.push(incident(open, isNew));
+    if (open.length > 0) found.push(incident(open, isNew), ...meanwhile.splice(0));
     return found;
 }
 
@@ -55,7 +57,7 @@ export function isIncident(item: Incident | EventView): item is Incident {
 function incident(events: EventView[], isCreation: boolean): Incident {
     const first = events[0] as EventView;
     const last = events.at(-1) as EventView;
-    const planned = events.some((event) => event.text.startsWith("switchover "));
+    const planned = events.some((event) => /^switchover |begins: switchover$/.test(event.text));
     const silenceMs = planned ? 0 : silence(first.evidence);
     const beganMs = Date.parse(first.time) - silenceMs;
     let latest = 0;
@@ -80,7 +82,9 @@ function title(events: EventView[], planned: boolean, isCreation: boolean): stri
     const opened = events.find(isLast);
     // The events of a new cluster and of older versions have no node. The text begins with its name.
     const to = opened?.node ?? opened?.text.split(" ")[0];
-    const what = planned ? "Switchover" : "Failover";
+    // A primary steps down when its agent is stopped cleanly.
+    const isClean = / has (stepped down|handed over its data)$/.test(events[0]?.text ?? "");
+    const what = planned ? "Switchover" : isClean ? "Handover" : "Failover";
     if (!to) return from ? `${what}: ${from} no longer leads` : "A primary is being elected";
     if (!from) return `${to} becomes the primary`;
     return from === to ? `${to} leads again` : `${what} from ${from} to ${to}`;

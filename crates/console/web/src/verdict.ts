@@ -1,6 +1,6 @@
 // The first sentence: is the cluster well, and if not, what does a person do?
 
-import type { EventView, Status, Trouble } from "./api/types";
+import type { EventView, Status, TroubleView } from "./api/types";
 import { count, duration, list } from "./format";
 
 /**
@@ -21,12 +21,12 @@ const LONG_OUTAGE_MS = 15_000;
 export const verdict = (tone: Tone, headline: string, todo: string): Verdict => ({ tone, headline, todo });
 
 /** Whether the trouble has lasted long enough, and is more than good to know. */
-export function needsPerson({ alarm_since_ms, severity }: Trouble): boolean {
+export function needsPerson({ alarm_since_ms, severity }: TroubleView): boolean {
     return alarm_since_ms !== null && severity !== "info";
 }
 
 /** The troubles that need a person, the most important first. */
-export function alarmsOf(status: Status): Trouble[] {
+export function alarmsOf(status: Status): TroubleView[] {
     const weight = { critical: 0, warning: 1, info: 2 };
     const raised = (status.troubles ?? []).filter(needsPerson);
     return raised.sort(
@@ -39,6 +39,17 @@ export function alarmsOf(status: Status): Trouble[] {
 
 /** Judges the whole cluster. `sinceMs`: when the writes stopped, if they have. */
 export function judge(status: Status, now: number, sinceMs: number | null): Verdict {
+    const urgent = judgeUrgent(status, now, sinceMs);
+    if (status.paused === null) return urgent ?? judgeRest(status, now);
+    const why = `The reason: ${status.paused}. A lost copy is not repaired meanwhile.`;
+    return verdict(
+        urgent?.tone === "bad" ? "bad" : "warn",
+        `${urgent?.headline ?? "Writes work."} Automatic repair is paused.`,
+        `${why} ${urgent?.todo ?? "Resume when you are done."}`,
+    );
+}
+
+function judgeUrgent(status: Status, now: number, sinceMs: number | null): Verdict | null {
     const here = status.answered_by ?? "This node";
     if (status.leader === null) {
         return verdict(
@@ -60,17 +71,10 @@ export function judge(status: Status, now: number, sinceMs: number | null): Verd
             : "Clients notice nothing, and nothing is lost. But the next failure may stop writes.";
         return verdict(urgent ? "bad" : "warn", `Writes work. ${what}`, why);
     }
-    if (status.paused !== null) {
-        return verdict(
-            "warn",
-            "Writes work. Automatic repair is paused.",
-            `The reason: ${status.paused}. A lost copy is not repaired meanwhile. Resume when you are done.`,
-        );
-    }
-    return judgeRest(status, now);
+    return null;
 }
 
-function judgeOutage(status: Status, now: number, sinceMs: number | null, open: Trouble[]): Verdict {
+function judgeOutage(status: Status, now: number, sinceMs: number | null, open: TroubleView[]): Verdict {
     const since = sinceMs === null ? "" : ` for ${duration(Math.max(0, now - sinceMs))}`;
     if (open.length > 0) {
         return verdict(
@@ -153,6 +157,10 @@ function judgeRest(status: Status, now: number): Verdict {
             "Writes work. The cluster is settling.",
             "This takes some seconds. There is nothing to do.",
         );
+    }
+    if (status.store?.last_backup_ms == null) {
+        const todo = "Copies do not bring back deleted data: see the page Backups.";
+        return verdict("unknown", "Writes work. No backup is known.", `${wellText(status)} ${todo}`);
     }
     return verdict("good", "All is well.", wellText(status));
 }

@@ -254,3 +254,13 @@ test("each page shows the cluster's own data, without errors", async (t) => {
     assert.doesNotMatch(JSON.stringify(await read("/v1/status")), /a-secret/);
     assert.deepEqual(problems, []);
 });
+
+test("a standby shows commit times, and its settings without credentials", async (t) => {
+    const { standby } = await settled();
+    const { page } = await open(t, { real: consoleOf(standby), place: "performance?range=minutes" });
+    await page.getByRole("img", { name: /login and commit: now/ }).waitFor();
+    await visit(page, "settings");
+    await page.locator("main", { hasText: /app.secret\s*…\s*work_mem\s*8MB.*ldap ldapserver=…$/s }).waitFor();
+    await page.getByRole("banner").getByRole("button", { name: "Log out" }).click();
+    await page.getByLabel("Token").waitFor();
+});

@@ -125,8 +125,8 @@ test("each alarm in docs/alarms.md has its own advice", () => {
     const ids = read("../../../../docs/alarms.md").match(/(?<=^### )[a-z-]+$/gm);
     const advice = read("../src/advice.ts");
     const missing = ids.filter((id) => !new RegExp(`^ +"?${id}"?: \\{`, "m").test(advice));
-    // Only notifications have the first alarm, and the second gets the general advice.
-    assert.deepEqual(missing, ["no-majority", "other"]);
+    // Only notifications have the first two alarms, and the last gets the general advice.
+    assert.deepEqual(missing, ["no-majority", "test", "other"]);
 });
 
 test("texts from outside are never markup", async (t) => {
@@ -148,7 +148,7 @@ test("the timeline draws a failover in steps, filters, and exports all events", 
     const failover = page.getByRole("article", { name: "Failover from n1 to n2" });
     assert.match(
         await failover.innerText(),
-        /900 ms without a primary[\s\S]*silent\s+613 ms[\s\S]*is open[\s\S]*900 ms/,
+        /900 ms without a primary[\s\S]*silent\s+613 ms[\s\S]*is open(?![\s\S]*900 ms)/,
     );
     await failover.getByRole("button", { name: /epoch \d+ begins/ }).click();
     await failover.getByText("standby, has not renewed a lease for 613 ms").waitFor();
@@ -166,4 +166,32 @@ test("the timeline draws a failover in steps, filters, and exports all events", 
         events.map(({ number }) => number),
         events.map((_, index) => index + 1),
     );
+});
+
+test("an alarm hides no pause, and a dead node is offered nothing", async (t) => {
+    const prepare = ({ cluster }) => (cluster.status.paused = "new disks");
+    const { page } = await open(t, { scenario: "unreachable", prepare });
+    assert.match(await page.locator("h1").innerText(), /needs you. Automatic repair is paused/);
+    await page.getByText("alarms.md#agent-unreachable").waitFor();
+    await visit(page, "nodes");
+    const dead = page.getByRole("article").filter({ hasText: "Does not answer" });
+    assert.doesNotMatch(await dead.innerText(), /Make it the primary|Rebuild|Open its page/);
+    assert.doesNotMatch(await page.locator("main").innerText(), /they differ/);
+});
+
+test("a clean stop is no failover, and other events are not its steps", async (t) => {
+    const prepare = ({ cluster }) => {
+        cluster.event("failover", "epoch 90 begins: n1 has stepped down", { node: "n1" });
+        cluster.event("notification", "something else", {});
+        cluster.event("availability", "n3 is open", { node: "n3" });
+    };
+    const { page } = await open(t, { place: "timeline", prepare });
+    await page.getByText("something else").waitFor();
+    const card = page.getByRole("article", { name: "Handover from n1 to n3" });
+    assert.equal(await card.getByRole("listitem").count(), 2);
+});
+
+test("without backups, not all is well", async (t) => {
+    const { page } = await open(t, { prepare: ({ cluster }) => delete cluster.status.store });
+    assert.equal(await page.locator("h1").innerText(), "Writes work. No backup is known.");
 });

@@ -13,7 +13,9 @@ interface Props {
 
 export function Fields({ draft, known, reason, setReason }: Props) {
     const { fields } = ACTION_TABLE[draft.act];
-    const others = known.nodes.filter((n) => n.name !== known.primary).map((n) => n.name);
+    const others = known.nodes
+        .filter((n) => n.name !== known.primary && n.state !== "unreachable")
+        .map((n) => n.name);
     const isRebuild = draft.act === "rebuild";
     return (
         <>

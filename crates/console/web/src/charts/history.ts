@@ -1,7 +1,7 @@
 // The node's history: loads the series that the charts need, then only what is new.
 
 import { api } from "../api/client";
-import type { History } from "../api/types";
+import type { MetricsHistory } from "../api/types";
 import type { Series } from "./table";
 
 export interface Range {
@@ -9,11 +9,14 @@ export interface Range {
     step: 1 | 15;
     /** The length of the whole range, in milliseconds. */
     lengthMs: number;
+    /** How many intervals become one point of a chart. */
+    group: number;
 }
 
-export const RANGES: Record<"hour" | "day", Range> = {
-    hour: { step: 1, lengthMs: 3_600_000 },
-    day: { step: 15, lengthMs: 86_400_000 },
+export const RANGES: Record<"minutes" | "hour" | "day", Range> = {
+    minutes: { step: 1, lengthMs: 300_000, group: 2 },
+    hour: { step: 1, lengthMs: 3_600_000, group: 10 },
+    day: { step: 15, lengthMs: 86_400_000, group: 10 },
 };
 
 export interface Measured {
@@ -22,9 +25,6 @@ export interface Measured {
     /** The series of each metric. */
     metrics: Record<string, Series[]>;
 }
-
-/** How many values become one point of a chart: 10 s of an hour, 150 s of a day. */
-const GROUP = 10;
 
 /** How many series the API gives in one answer. */
 const MAX_SERIES = 32;
@@ -39,7 +39,7 @@ function labelsOf(series: string): Record<string, string> {
 /** A range of the history that can be brought up to date. */
 export class HistoryReader {
     private names: string[] = [];
-    private known: History | null = null;
+    private known: MetricsHistory | null = null;
 
     constructor(
         private readonly range: Range,
@@ -59,28 +59,28 @@ export class HistoryReader {
         // The latest interval may have been incomplete.
         const page = await this.readPage(Math.floor(this.known ? end - stepMs : end));
         this.known = this.known ? append(this.known, page, this.range.lengthMs / stepMs) : page;
-        return measured(this.known, this.names);
+        return measured(this.known, this.names, this.range.group);
     }
 
-    private async readPage(sinceMs: number): Promise<History> {
-        let series: History["series"] = {};
+    private async readPage(sinceMs: number): Promise<MetricsHistory> {
+        let series: MetricsHistory["series"] = {};
         for (let first = 0; ; first += MAX_SERIES) {
             const query = new URLSearchParams({
                 series: this.names.slice(first, first + MAX_SERIES).join(","),
                 step: String(this.range.step),
                 since: String(sinceMs),
             });
-            const part = await api<History>(`/v1/history?${query}`);
+            const part = await api<MetricsHistory>(`/v1/history?${query}`);
             series = { ...series, ...part.series };
             if (first + MAX_SERIES >= this.names.length) return { ...part, series };
         }
     }
 }
 
-const length = (history: History) =>
+const length = (history: MetricsHistory) =>
     Math.max(0, ...Object.values(history.series).map((values) => values.length));
 
-function append(known: History, page: History, most: number): History {
+function append(known: MetricsHistory, page: MetricsHistory, most: number): MetricsHistory {
     const place = Math.round((page.from_ms - known.from_ms) / known.step_ms);
     const size = length(known);
     // After a long pause, the new values no longer join the old ones.
@@ -99,8 +99,8 @@ function append(known: History, page: History, most: number): History {
  * Averages the values, so that the lines of a chart are calm. The groups begin at multiples of their length:
  * so they stay the same when new values arrive.
  */
-function measured(history: History, names: string[]): Measured {
-    const groupMs = history.step_ms * GROUP;
+function measured(history: MetricsHistory, names: string[], size: number): Measured {
+    const groupMs = history.step_ms * size;
     const first = Math.floor(history.from_ms / groupMs);
     const groupOf = (index: number) =>
         Math.floor((history.from_ms + index * history.step_ms) / groupMs) - first;

@@ -3,7 +3,7 @@
 import { duration } from "../format";
 import type { Verdict } from "../verdict";
 import type { Measured } from "./history";
-import { type Line, answerTimes, commitParts, diskTimes, processorParts } from "./table";
+import { type Line, answerTimes, commitParts, diskTimes, probeTimes, processorParts } from "./table";
 
 /**
  * A commit that takes less than this is never called slow. The same holds for half of it, for a part of a
@@ -56,6 +56,20 @@ export function judgeCommits(measured: Measured): Verdict | null {
         tone: "warn",
         headline: `Commits are slow: ${ms(whole.recent)} instead of ${ms(whole.usual)}.`,
         todo: standby.recent > own.recent ? remoteCause(measured) : localCause(measured),
+    };
+}
+
+/** Judges the primary as this node sees it from outside. `null`: no recent probe has succeeded. */
+export function judgeProbes({ times, metrics }: Measured): Verdict | null {
+    const [probe] = levels(probeTimes(metrics), times);
+    if (!probe) return null;
+    const isSlow = isHigh(probe, FLOOR_S);
+    return {
+        tone: isSlow ? "warn" : "good",
+        headline: `From here, a ${probe.name} take about ${ms(probe.recent)}.`,
+        todo: isSlow
+            ? `They usually take ${ms(probe.usual)}. The primary's page shows where the time goes.`
+            : "That is as usual. There is nothing to do.",
     };
 }
 

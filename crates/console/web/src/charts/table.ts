@@ -47,6 +47,9 @@ const eachOf =
 /** The time until each other node has answered. */
 export const answerTimes = eachOf("trine_probe_peer_seconds", "peer", (peer) => peer);
 
+/** The time of this node's visits to the writer endpoint. Standbys have it too. */
+export const probeTimes = eachOf("trine_probe_database_seconds", "kind", (kind) => `login and ${kind}`);
+
 /** The parts of a commit, first the one in the primary's database. Only the primary has them. */
 export function commitParts(found: Record<string, Series[]>): Line[] {
     const part = (label: string) =>
@@ -112,6 +115,13 @@ export const CHARTS: Chart[] = [
         format: seconds,
         stacked: true,
         lines: commitParts,
+    },
+    {
+        question: "How long does a new client wait?",
+        about: "This node connects to the primary as a client does.",
+        metrics: ["trine_probe_database_seconds"],
+        format: seconds,
+        lines: probeTimes,
     },
     {
         question: "How much work is there?",

@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 
 import { openAction } from "../actions/draft";
 import { api } from "../api/client";
-import type { Drill, DrillReport, DrillStepResult } from "../api/types";
+import type { DrillReport, DrillStatus, DrillStepResult, DrillStepStatus } from "../api/types";
 import { count, duration, moment } from "../format";
 import { now, status } from "../state/cluster";
 import { Headline } from "../ui/parts";
@@ -44,14 +44,14 @@ export function DrillsPage() {
 }
 
 /** The drills, newest first. `null`: they are not loaded yet. */
-function useDrills(): Drill[] | null {
-    const [drills, setDrills] = useState<Drill[] | null>(null);
+function useDrills(): DrillStatus[] | null {
+    const [drills, setDrills] = useState<DrillStatus[] | null>(null);
     const isRunning = drills?.some((drill) => drill.state === "running") ?? false;
     // A drill begins and ends with events.
     const latest = status.value?.last_event;
     useEffect(() => {
         const load = () =>
-            api<Drill[]>("/v1/drills").then(
+            api<DrillStatus[]>("/v1/drills").then(
                 (found) => setDrills([...found].sort((a, b) => b.started_ms - a.started_ms)),
                 () => {},
             );
@@ -66,7 +66,7 @@ function longestPause(report: DrillReport | null): number {
     return Math.max(0, ...(report?.steps ?? []).map((step) => step.pause_s * 1000));
 }
 
-function judgeDrills(drills: Drill[]): Verdict {
+function judgeDrills(drills: DrillStatus[]): Verdict {
     const last = drills[0];
     if (!last) {
         return {
@@ -104,13 +104,13 @@ function judgeDrills(drills: Drill[]): Verdict {
     };
 }
 
-const STATES: Record<Drill["state"], [Tone, string]> = {
+const STATES: Record<DrillStatus["state"], [Tone, string]> = {
     running: ["busy", "Under way"],
     done: ["good", "Passed"],
     failed: ["bad", "Not passed"],
 };
 
-function DrillCard({ drill }: { drill: Drill }) {
+function DrillCard({ drill }: { drill: DrillStatus }) {
     const [tone, state] = STATES[drill.state] ?? ["unknown", drill.state];
     const rows = drill.report?.verified;
     return (
@@ -150,7 +150,7 @@ function DrillCard({ drill }: { drill: Drill }) {
 }
 
 /** What the clients noticed of a step, beside the longest acceptable pause. */
-function Pause({ step, result }: { step: Drill["steps"][number]; result: DrillStepResult | undefined }) {
+function Pause({ step, result }: { step: DrillStepStatus; result: DrillStepResult | undefined }) {
     const repaired = step.ms === null ? "" : `Healthy again after ${duration(step.ms)}.`;
     if (!result) return <p class="quiet number">{repaired}</p>;
     const { pause_s, aim_s } = result;

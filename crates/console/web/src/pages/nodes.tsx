@@ -30,6 +30,8 @@ export function NodesPage() {
     );
 }
 
+const versionsDiffer = (known: Status) => new Set(known.nodes.flatMap((n) => n.agent_version ?? [])).size > 1;
+
 function judgeNodes(known: Status): Verdict {
     const away = known.nodes.filter((n) => ["unreachable", "failed", "stopped", "fenced"].includes(n.state));
     const busy = known.nodes.filter((n) => n.state !== "running" && !away.includes(n));
@@ -50,8 +52,7 @@ function judgeNodes(known: Status): Verdict {
             todo: "The cluster does this by itself. There is nothing to do.",
         };
     }
-    const versions = new Set(known.nodes.map((n) => n.agent_version));
-    if (versions.size > 1) {
+    if (versionsDiffer(known)) {
         return {
             tone: "warn",
             headline: "All nodes run, with different versions of trine.",
@@ -68,7 +69,9 @@ function judgeNodes(known: Status): Verdict {
 function Node({ node, known }: { node: NodeStatus; known: Status }) {
     const [tone, state] = stateOf(node);
     const isPrimary = node.name === known.primary;
-    const differs = new Set(known.nodes.map((n) => n.agent_version)).size > 1;
+    const differs = versionsDiffer(known);
+    const answers = node.state !== "unreachable";
+    const canLead = node.role === "standby" && node.state === "running" && node.priority > 0;
     const { guard_pid, database_pid } = node;
     const { writer, reader, instance = 0 } = node.sessions;
     const rows: [string, ComponentChildren][] = [
@@ -118,25 +121,25 @@ function Node({ node, known }: { node: NodeStatus; known: Status }) {
                 ))}
             </dl>
             <div class="row">
-                {!isPrimary && (
-                    <>
-                        <button
-                            type="button"
-                            class="button"
-                            onClick={() => openAction({ act: "switchover", to: node.name })}
-                        >
-                            Make it the primary …
-                        </button>
-                        <button
-                            type="button"
-                            class="button"
-                            onClick={() => openAction({ act: "rebuild", node: node.name })}
-                        >
-                            Rebuild …
-                        </button>
-                    </>
+                {!isPrimary && canLead && (
+                    <button
+                        type="button"
+                        class="button"
+                        onClick={() => openAction({ act: "switchover", to: node.name })}
+                    >
+                        Make it the primary …
+                    </button>
                 )}
-                {node.name !== known.answered_by && consoleOf(known, node.name) && (
+                {!isPrimary && answers && (
+                    <button
+                        type="button"
+                        class="button"
+                        onClick={() => openAction({ act: "rebuild", node: node.name })}
+                    >
+                        Rebuild …
+                    </button>
+                )}
+                {answers && node.name !== known.answered_by && consoleOf(known, node.name) && (
                     <button type="button" class="button" onClick={() => void visit(node.name)}>
                         Open its page
                     </button>

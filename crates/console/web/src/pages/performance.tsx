@@ -3,7 +3,7 @@
 import { ApiFailure } from "../api/client";
 import type { Measured } from "../charts/history";
 import { type Mark, Plot } from "../charts/plot";
-import { judgeCommits } from "../charts/slow";
+import { judgeCommits, judgeProbes } from "../charts/slow";
 import { CHARTS } from "../charts/table";
 import { type RangeName, useHistory } from "../charts/use-history";
 import { moment } from "../format";
@@ -15,7 +15,8 @@ import { Choice, Headline } from "../ui/parts";
 import type { Verdict } from "../verdict";
 
 export function PerformancePage() {
-    const range: RangeName = place.value.query.get("range") === "day" ? "day" : "hour";
+    const asked = place.value.query.get("range");
+    const range: RangeName = asked === "day" || asked === "minutes" ? asked : "hour";
     const measured = useHistory(range, CHARTS);
     const marks = marksOf(measured);
     const primary = status.value?.primary;
@@ -33,6 +34,7 @@ export function PerformancePage() {
                 <Choice<RangeName>
                     label="Time"
                     options={[
+                        ["minutes", "5 minutes"],
                         ["hour", "1 hour"],
                         ["day", "24 hours"],
                     ]}
@@ -43,7 +45,7 @@ export function PerformancePage() {
                     Measured on {servedBy.value}.{" "}
                     {marks.length > 0 && (
                         <>
-                            The dashed lines are changes of the primary, and alarms:{" "}
+                            The vertical lines are changes of the primary, and alarms:{" "}
                             {marks.slice(-3).map((mark, index) => (
                                 <span key={mark.at}>
                                     {index > 0 && ", "}
@@ -92,7 +94,8 @@ function judge(measured: Measured | ApiFailure | null): Verdict {
     const primary = status.value?.primary;
     const isElsewhere = primary && primary !== servedBy.value;
     return (
-        judgeCommits(measured) ?? {
+        judgeCommits(measured) ??
+        judgeProbes(measured) ?? {
             tone: "unknown",
             headline: isElsewhere ? `Commits happen on ${primary}.` : "Nothing is known about commits yet.",
             todo: isElsewhere ? "Its page shows how long they take." : "Look again in a minute.",

@@ -1,6 +1,6 @@
 // The read replicas and their autoscaling: a section for the page Nodes, and a line for the overview.
 
-import type { Autoscaling, Status } from "../api/types";
+import type { AutoscalingStatus, Status } from "../api/types";
 import { count, duration, list, sentence } from "../format";
 import { hrefOf } from "../state/route";
 import { Note, Section, Table } from "../ui/parts";
@@ -30,7 +30,7 @@ export function judgeReplicas({ replicas = [], autoscaling }: Status): Verdict |
         : null;
 }
 
-function describe({ metric, target, value, min, max, desired }: Autoscaling): string {
+function describe({ metric, target, value, min, max, desired }: AutoscalingStatus): string {
     const amount = (n: number) =>
         metric === "cpu" ? `${Math.round(n)} % CPU` : count(Math.round(n), "connection");
     const average = value === null ? "" : ` The average is ${amount(value)}.`;

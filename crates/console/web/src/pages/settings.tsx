@@ -1,12 +1,12 @@
 // The settings of the cluster and the ways in. Nothing can be changed here.
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 
 import { ApiFailure, api } from "../api/client";
-import type { Findings, Status } from "../api/types";
+import type { DatabaseSettingsView, Findings, Status } from "../api/types";
 import { count, duration, list, moment } from "../format";
 import { now, servedBy, status } from "../state/cluster";
-import { access, logOut, session } from "../state/session";
+import { access, session } from "../state/session";
 import { LoginForm } from "./login";
 import { Command, Facts, Headline, Section } from "../ui/parts";
 import { Shape } from "../ui/shape";
@@ -33,6 +33,7 @@ export function SettingsPage() {
                 </Section>
                 <Access known={known} />
             </div>
+            {access.value === "user" && <DatabaseSettings hasRules={known.engine === "postgres"} />}
         </>
     );
 }
@@ -44,8 +45,8 @@ function judgeFindings(found: Findings | ApiFailure | null): Verdict {
     if (!found) {
         return {
             tone: "unknown",
-            headline: "Nothing here is urgent.",
-            todo: "On a calm day, let every node examine its database for what would hurt in a failover.",
+            headline: "How this cluster is set up.",
+            todo: "Every node can also examine its database for what would hurt in a failover.",
         };
     }
     const warnings = found.findings.filter((finding) => finding.severity === "warning").length;
@@ -65,7 +66,7 @@ function judgeFindings(found: Findings | ApiFailure | null): Verdict {
 
 function Examine({ found, setFound }: { found: unknown; setFound: (found: Findings | ApiFailure) => void }) {
     const [isBusy, setBusy] = useState(false);
-    if (access.value !== "user") return <p class="quiet">Log in to examine the databases.</p>;
+    if (access.value !== "user") return <p class="quiet">Log in to see and examine the databases.</p>;
     const examine = async () => {
         setBusy(true);
         setFound(await api<Findings>("/v1/doctor").catch((failure: ApiFailure) => failure));
@@ -135,6 +136,27 @@ function ClusterFacts({ known }: { known: Status }) {
     );
 }
 
+function DatabaseSettings({ hasRules }: { hasRules: boolean }) {
+    const [found, setFound] = useState<DatabaseSettingsView | ApiFailure | null>(null);
+    useEffect(() => void api<DatabaseSettingsView>("/v1/settings").then(setFound, setFound), []);
+    if (!found) return null;
+    if (found instanceof ApiFailure) return <p>The parameters can't be read. {found.message}</p>;
+    const parameters = Object.entries(found.parameters);
+    const none = <p class="quiet">trine.toml adds none.</p>;
+    return (
+        <div class="columns">
+            <Section title={`Parameters on ${servedBy.value}`}>
+                {parameters.length > 0 ? <Facts rows={parameters} /> : none}
+            </Section>
+            {hasRules && (
+                <Section title="Rules for pg_hba.conf">
+                    {found.hba.length > 0 ? found.hba.map((rule) => <code key={rule}>{rule}</code>) : none}
+                </Section>
+            )}
+        </div>
+    );
+}
+
 function Access({ known }: { known: Status }) {
     const expires = session.value?.expires_ms;
     return (
@@ -153,15 +175,10 @@ function Access({ known }: { known: Status }) {
             <p class="quiet">With users and passwords:</p>
             <Command text="trine endpoints" />
             {access.value === "user" ? (
-                <div class="row">
-                    <button type="button" class="button" onClick={() => void logOut()}>
-                        Log out
-                    </button>
-                    <p class="quiet">
-                        You are logged in to {servedBy.value}
-                        {expires ? ` until ${moment(expires, now.value)}` : ""}.
-                    </p>
-                </div>
+                <p class="quiet">
+                    You are logged in to {servedBy.value}
+                    {expires ? ` until ${moment(expires, now.value)}` : ""}.
+                </p>
             ) : (
                 <>
                     <p>On this machine, everybody may look. Changes need a login.</p>

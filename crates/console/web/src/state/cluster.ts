@@ -3,7 +3,7 @@
 import { batch, computed, signal } from "@preact/signals";
 
 import { api, nodeNow } from "../api/client";
-import type { EventView, Status } from "../api/types";
+import type { EventView, Events, Status } from "../api/types";
 
 /** How many events a page loads at first, and with each further click. */
 export const EVENTS_PER_PAGE = 200;
@@ -59,7 +59,7 @@ export async function readAllEvents(): Promise<EventView[]> {
 
 async function readEvents(after: number, limit: number): Promise<EventView[]> {
     if (limit < 1) return [];
-    return (await api<{ events: EventView[] }>(`/v1/events?after=${after}&limit=${limit}`)).events;
+    return (await api<Events>(`/v1/events?after=${after}&limit=${limit}`)).events;
 }
 
 /** Takes a new status. */

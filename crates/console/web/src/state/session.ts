@@ -3,14 +3,14 @@
 import { signal } from "@preact/signals";
 
 import { ApiFailure, api, whenUnauthorized } from "../api/client";
-import type { Session, Status } from "../api/types";
+import type { SessionView, Status } from "../api/types";
 import { setStatus } from "./cluster";
 
 /** `login`: nothing is shown before a login. `reader`: only changes need a login. */
 export type Access = "starting" | "login" | "reader" | "user";
 
 export const access = signal<Access>("starting");
-export const session = signal<Session | null>(null);
+export const session = signal<SessionView | null>(null);
 /** Why the page asks for a login, if there is a special reason. */
 export const loginReason = signal("");
 
@@ -32,7 +32,7 @@ export function findAccess(): Promise<boolean> {
 
 async function askForAccess(): Promise<boolean> {
     try {
-        session.value = await api<Session>("/v1/session");
+        session.value = await api<SessionView>("/v1/session");
         toldActivityAt = Date.now();
         setStatus(await api<Status>("/v1/status"));
         access.value = session.value.logged_in ? "user" : "reader";
@@ -67,7 +67,7 @@ whenUnauthorized(() => {
 function tellActivity(): void {
     if (access.value !== "user" || Date.now() - toldActivityAt < ACTIVITY_MS) return;
     toldActivityAt = Date.now();
-    api<Session>("/v1/session").then(
+    api<SessionView>("/v1/session").then(
         (found) => {
             session.value = found;
             if (!found.logged_in) void findAccess();

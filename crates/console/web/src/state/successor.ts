@@ -8,7 +8,7 @@
 import { signal } from "@preact/signals";
 
 import { api } from "../api/client";
-import type { Status } from "../api/types";
+import type { LoginLink, Status } from "../api/types";
 import { status } from "./cluster";
 import { goTo, place } from "./route";
 import { access } from "./session";
@@ -51,7 +51,7 @@ export function takeHandover(): Handover | null {
 async function renewCode(node: string): Promise<void> {
     if (access.value !== "user") return;
     try {
-        const { url } = await api<{ url: string }>("/v1/login-link", {
+        const { url } = await api<LoginLink>("/v1/login-link", {
             body: { for: node },
             timeoutMs: 3000,
         });

@@ -4,7 +4,7 @@ import { duration } from "../format";
 import { events, now, servedBy, status } from "../state/cluster";
 import { connection } from "../state/connection";
 import { PAGES, type Page, hrefOf, place } from "../state/route";
-import { access, loginReason } from "../state/session";
+import { access, logOut, loginReason } from "../state/session";
 import { arrivedFrom } from "../state/successor";
 import { judge, outageSince } from "../verdict";
 import { OtherNodes } from "./other-nodes";
@@ -80,6 +80,11 @@ export function Bar() {
                     </>
                 )}
             </p>
+            {access.value === "user" && (
+                <button type="button" class="link" onClick={() => void logOut()}>
+                    Log out
+                </button>
+            )}
         </header>
     );
 }

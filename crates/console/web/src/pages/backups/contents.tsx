@@ -6,12 +6,12 @@ import { bytes, count, list, moment } from "../../format";
 import { now } from "../../state/cluster";
 import { Bars, Section, Table } from "../../ui/parts";
 import { choose, holdsOf } from "./data";
-import type { Backup, Catalog } from "./types";
+import type { BackupCatalog, BackupView } from "../../api/types";
 
 /** How many backups the list shows at first. */
 const ROWS = 10;
 
-export function Sizes({ catalog }: { catalog: Catalog }) {
+export function Sizes({ catalog }: { catalog: BackupCatalog }) {
     const sum = (kind: string) =>
         catalog.backups.reduce(
             (total, backup) => total + (backup.kind === kind ? backup.stored_bytes : 0),
@@ -43,7 +43,7 @@ export function Sizes({ catalog }: { catalog: Catalog }) {
     );
 }
 
-export function BackupTable({ catalog }: { catalog: Catalog }) {
+export function BackupTable({ catalog }: { catalog: BackupCatalog }) {
     const [isLong, setLong] = useState(false);
     const holds = holdsOf(catalog, now.value).map(({ name, backup, expires_ms }) => ({
         backup,
@@ -51,7 +51,7 @@ export function BackupTable({ catalog }: { catalog: Catalog }) {
     }));
     const heldBy = (id: string | null) =>
         list(holds.filter(({ backup }) => backup === id).map(({ text }) => text));
-    const notes = ({ id, verified, has_log }: Backup) =>
+    const notes = ({ id, verified, has_log }: BackupView) =>
         [
             !has_log && "not in the restorable log",
             verified && `verified ${moment(verified.time_ms, now.value)}`,

@@ -3,9 +3,8 @@
 import { useEffect, useState } from "preact/hooks";
 
 import { type ApiFailure, api } from "../../api/client";
-import type { Status } from "../../api/types";
+import type { BackupCatalog, HoldView, Status } from "../../api/types";
 import { changeQuery, place } from "../../state/route";
-import type { Catalog, Hold } from "./types";
 
 /** The pause between two requests. The node answers most of them from its memory. */
 const POLL_MS = 5000;
@@ -49,7 +48,7 @@ export function choose(target: Target): void {
 }
 
 /** The time of a target. `null`: the catalog does not say it. */
-export function timeOf(target: Target, catalog: Catalog): number | null {
+export function timeOf(target: Target, catalog: BackupCatalog): number | null {
     if (!target) return null;
     const [kind, value] = target;
     if (kind === "time") return Number(value);
@@ -59,7 +58,7 @@ export function timeOf(target: Target, catalog: Catalog): number | null {
 }
 
 /** The recovery windows as pairs of times, oldest first. */
-export function windowsOf(catalog: Catalog, { store }: Status): [number, number][] {
+export function windowsOf(catalog: BackupCatalog, { store }: Status): [number, number][] {
     const windows = catalog.restorable.map(({ from, to }): [number, number] => [
         from.time_ms ?? 0,
         to.time_ms ?? 0,
@@ -73,6 +72,6 @@ export function windowsOf(catalog: Catalog, { store }: Status): [number, number]
 }
 
 /** The holds that have not ended. */
-export function holdsOf(catalog: Catalog, now: number): Hold[] {
+export function holdsOf(catalog: BackupCatalog, now: number): HoldView[] {
     return catalog.holds.filter(({ expires_ms }) => expires_ms === null || expires_ms > now);
 }

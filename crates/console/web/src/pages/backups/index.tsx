@@ -3,7 +3,7 @@
 import { useMemo } from "preact/hooks";
 
 import { ApiFailure, nodeNow } from "../../api/client";
-import type { Status } from "../../api/types";
+import type { BackupCatalog, Status } from "../../api/types";
 import { Plot } from "../../charts/plot";
 import { STORE_CHART } from "../../charts/table";
 import { useHistory } from "../../charts/use-history";
@@ -17,7 +17,6 @@ import { BackupTable, Sizes } from "./contents";
 import { usePolled } from "./data";
 import { hasNoStore, judgeBackups } from "./judge";
 import { Restore } from "./restore";
-import type { Catalog } from "./types";
 
 /** How far the page's idea of the node's clock may be wrong. */
 const CLOCK_ERROR_MS = 2000;
@@ -51,7 +50,7 @@ function Backups({ known }: { known: Status }) {
     ].join();
     const atFirst = useMemo(() => news, []);
     const since = useMemo(() => Math.round(nodeNow()) + (news === atFirst ? 0 : CLOCK_ERROR_MS), [news]);
-    const [found] = usePolled<Catalog>(`/v1/backups?since=${since}`);
+    const [found] = usePolled<BackupCatalog>(`/v1/backups?since=${since}`);
     const catalog = found instanceof ApiFailure ? null : found;
     return (
         <>
@@ -118,7 +117,7 @@ function Setup() {
     );
 }
 
-function Shipping({ known: { store }, catalog }: { known: Status; catalog: Catalog | null }) {
+function Shipping({ known: { store }, catalog }: { known: Status; catalog: BackupCatalog | null }) {
     if (!store && !catalog) return null;
     const when = (ms: number | null | undefined) => (ms ? moment(ms, now.value) : "never");
     const verified = catalog?.backups.find(({ id }) => id === catalog.last_verified)?.verified?.time_ms;

@@ -1,16 +1,15 @@
 // The first sentence of the page Backups.
 
 import { ApiFailure } from "../../api/client";
-import type { Status } from "../../api/types";
+import type { BackupCatalog, Status } from "../../api/types";
 import { count, duration, exactTime, sentence } from "../../format";
 import { type Verdict, verdict } from "../../verdict";
 import { windowsOf } from "./data";
-import type { Catalog } from "./types";
 
 /** Whether the node has said that the cluster has no store. */
 export const hasNoStore = (found: unknown) => found instanceof ApiFailure && found.status === 400;
 
-export function judgeBackups(found: Catalog | ApiFailure | null, known: Status): Verdict {
+export function judgeBackups(found: BackupCatalog | ApiFailure | null, known: Status): Verdict {
     if (found === null) return verdict("unknown", "Reading the store.", "This takes a moment.");
     if (hasNoStore(found)) {
         return verdict(

@@ -3,19 +3,18 @@
 import { useEffect, useState } from "preact/hooks";
 
 import { ApiFailure } from "../../api/client";
-import type { Status } from "../../api/types";
+import type { BackupCatalog, RestorePointView, RestorePreview, Status } from "../../api/types";
 import { bytes, count, duration, exactTime, quoted, sentence } from "../../format";
 import { Command, Facts, Note, Section } from "../../ui/parts";
 import { type Target, choose, chosenTarget, timeOf, usePolled, windowsOf } from "./data";
 import { Timeline } from "./timeline";
-import type { Catalog, Point, RestorePreview } from "./types";
 
 /** A time is asked for when it has not moved for this long. A plan reads from the store. */
 const REST_MS = 250;
 /** A state that is this much older than the chosen time is worth a warning. */
 const MUCH_OLDER_MS = 10_000;
 
-export function Restore({ catalog, known }: { catalog: Catalog; known: Status }) {
+export function Restore({ catalog, known }: { catalog: BackupCatalog; known: Status }) {
     const [moving, setMoving] = useState<number | null>(null);
     useEffect(() => {
         if (moving === null) return;
@@ -87,7 +86,7 @@ function TimeField({ time, onChoose }: { time: number | null; onChoose: (time: n
     );
 }
 
-const describe = ({ time_ms, position }: Point) =>
+const describe = ({ time_ms, position }: RestorePointView) =>
     `${time_ms === null ? "" : `${exactTime(time_ms)}, `}position ${position}`;
 
 /** The value of `--to`. */
@@ -102,7 +101,13 @@ function argument(target: Target): string {
 /** A word for the shell. */
 const word = (text: string) => (/^[\w/:.=-]+$/.test(text) ? text : quoted(text));
 
-function Plan({ preview, target, catalog }: { preview: RestorePreview; target: Target; catalog: Catalog }) {
+interface PlanProps {
+    preview: RestorePreview;
+    target: Target;
+    catalog: BackupCatalog;
+}
+
+function Plan({ preview, target, catalog }: PlanProps) {
     const { plan } = preview;
     if (!plan) {
         return (
@@ -160,7 +165,7 @@ function Plan({ preview, target, catalog }: { preview: RestorePreview; target: T
 }
 
 /** One side of a gap. It is chosen by its position: the time of an edge may fall into the gap. */
-function Side({ name, point }: { name: string; point: Point | null }) {
+function Side({ name, point }: { name: string; point: RestorePointView | null }) {
     return (
         point && (
             <div class="row">

@@ -8,7 +8,7 @@ import { now } from "../../state/cluster";
 import { Choice } from "../../ui/parts";
 import { useWidth } from "../../ui/width";
 import { holdsOf } from "./data";
-import type { Catalog } from "./types";
+import type { BackupCatalog } from "../../api/types";
 
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 const RANGES = [
@@ -38,7 +38,7 @@ const LEGEND = [
 ];
 
 interface Props {
-    catalog: Catalog;
+    catalog: BackupCatalog;
     windows: [number, number][];
     /** The chosen time. `null`: the latest state, or a state whose time is unknown. */
     time: number | null;

@@ -2,13 +2,13 @@
 
 import { openAction } from "../../actions/draft";
 import { adviceFor } from "../../advice";
-import type { Trouble } from "../../api/types";
+import type { TroubleView } from "../../api/types";
 import { duration, moment } from "../../format";
 import { now } from "../../state/cluster";
 import { Command, Facts, Prose } from "../../ui/parts";
 import { Shape } from "../../ui/shape";
 
-export function Alarm({ alarm }: { alarm: Trouble }) {
+export function Alarm({ alarm }: { alarm: TroubleView }) {
     const advice = adviceFor(alarm);
     const tone = alarm.severity === "critical" ? "bad" : "warn";
     const failed = alarm.checks.filter((check) => !check.ok).length;
@@ -25,6 +25,9 @@ export function Alarm({ alarm }: { alarm: Trouble }) {
                 </p>
                 <Prose text={advice.todo} />
                 {advice.command && <Command text={advice.command} />}
+                <p class="quiet">
+                    In the manual: <code>/usr/share/doc/trine/docs/alarms.md#{alarm.id.split("/")[0]}</code>
+                </p>
                 <div class="row">
                     {alarm.acknowledged_by === null && (
                         <button

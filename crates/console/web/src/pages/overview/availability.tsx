@@ -3,7 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 
 import { api } from "../../api/client";
-import type { Availability, AvailabilitySummary, Status } from "../../api/types";
+import type { AvailabilityReport, AvailabilitySummary, Status } from "../../api/types";
 import { count, duration, moment, monthName, percent } from "../../format";
 import { now } from "../../state/cluster";
 import { hrefOf } from "../../state/route";
@@ -15,12 +15,13 @@ const REFRESH_MS = 60_000;
 const LONGEST = 4;
 
 export function AvailabilityMonth({ known }: { known: Status }) {
-    const [loaded, setLoaded] = useState<Availability | null>(null);
+    const [loaded, setLoaded] = useState<AvailabilityReport | null>(null);
     const summary = known.availability ?? loaded?.summary;
     const month = summary?.month;
     useEffect(() => {
         if (!month) return;
-        const load = () => api<Availability>(`/v1/availability?month=${month}`).then(setLoaded, () => {});
+        const load = () =>
+            api<AvailabilityReport>(`/v1/availability?month=${month}`).then(setLoaded, () => {});
         void load();
         const timer = setInterval(load, REFRESH_MS);
         return () => clearInterval(timer);
@@ -37,7 +38,7 @@ export function AvailabilityMonth({ known }: { known: Status }) {
                 {count(summary.up_minutes, "minute")} up, {summary.down_minutes.toLocaleString("en")} down,
                 {" "}{summary.unknown_minutes.toLocaleString("en")} unknown
             </p>
-            {loaded && <Days days={loaded.days} outages={loaded.outages} />}
+            {loaded && <Days {...loaded} />}
             {outages.length > 0 && (
                 <ul class="plain">
                     {outages.slice(0, LONGEST).map((outage) => (
@@ -78,30 +79,33 @@ const HEIGHT = 28;
 /**
  * A mark for each day. It grows with the logarithm of the pause, so that a second is visible beside an hour.
  */
-function Days({ days, outages }: Pick<Availability, "days" | "outages">) {
+function Days({ summary, days, outages }: AvailabilityReport) {
     const plannedOn = (date: string) =>
         outages
             .filter((outage) => outage.planned && new Date(outage.from_ms).toISOString().startsWith(date))
             .reduce((sum, outage) => sum + (outage.to_ms - outage.from_ms) / 1000, 0);
-    const marks = days.map((day) => {
-        const failed = Math.max(day.seconds_without_writes, day.down_minutes * 60);
-        const pause = failed + plannedOn(day.date);
+    const [year = 0, month = 0] = summary.month.split("-").map(Number);
+    const marks = Array.from({ length: new Date(year, month, 0).getDate() }, (_, index) => {
+        const date = `${summary.month}-${String(index + 1).padStart(2, "0")}`;
+        const day = days.find((known) => known.date === date);
+        const failed = day ? Math.max(day.seconds_without_writes, day.down_minutes * 60) : 0;
+        const pause = failed + plannedOn(date);
         const height = pause === 0 ? 0 : Math.min(HEIGHT, 6 + Math.log10(1 + pause) * 7);
-        return { ...day, failed, pause, height };
+        return { date, isKnown: day && day.unknown_minutes <= 720, failed, pause, height };
     });
     const paused = marks.filter((mark) => mark.pause > 0).length;
     return (
         <svg
             class="days"
-            viewBox={`0 0 310 ${HEIGHT}`}
+            viewBox={`-1 -1 312 ${HEIGHT + 16}`}
             role="img"
             aria-label={`Writes paused on ${paused} of ${days.length} days`}
         >
-            {marks.map(({ date, failed, pause, height, unknown_minutes }, index) => (
+            {marks.map(({ date, failed, pause, height, isKnown }, index) => (
                 <g key={date} transform={`translate(${index * 10})`}>
                     <title>{`${date}: ${pause === 0 ? "no pause measured" : duration(pause * 1000)}`}</title>
                     <rect
-                        class={pause === 0 && unknown_minutes > 720 ? "day unknown" : "day"}
+                        class={pause === 0 && !isKnown ? "day unknown" : "day"}
                         width={WIDTH}
                         height={HEIGHT}
                         rx="1.5"
@@ -113,6 +117,11 @@ function Days({ days, outages }: Pick<Availability, "days" | "outages">) {
                         height={height}
                         rx="1.5"
                     />
+                    {index % 7 === 0 && (
+                        <text x={WIDTH / 2} y={HEIGHT + 12} text-anchor="middle">
+                            {index + 1}
+                        </text>
+                    )}
                 </g>
             ))}
         </svg>

@@ -17,7 +17,7 @@ export function OverviewPage() {
     const known = status.value;
     if (!known) return null;
     const ofNodes = judge(known, now.value, outageSince(known, events.value));
-    const ofReplicas = ofNodes.tone === "good" && judgeReplicas(known);
+    const ofReplicas = ["good", "unknown"].includes(ofNodes.tone) && judgeReplicas(known);
     const verdict = ofReplicas ? { ...ofReplicas, headline: `Writes work. ${ofReplicas.headline}` } : ofNodes;
     const alarms = alarmsOf(known);
     return (

@@ -39,14 +39,10 @@ function Zone({ node, known, flow }: { node: NodeStatus; known: Status; flow: Fl
     const source = isSource(known, node);
     const [tone, state] = stateOf(node);
     return (
-        <>
+        <div class={flow ? `branch ${flow.isOn ? "" : "cut"}` : undefined}>
             {flow && (
-                <p class={`down ${flow.isOn ? "" : "cut"}`}>
-                    <svg viewBox="0 0 12 28" width="12" height="28" aria-hidden="true">
-                        <path d="M6 0v26" />
-                        {flow.isOn && <path d="M2 21l4 5 4-5" />}
-                    </svg>
-                    <span class="number">{flow.text}</span>
+                <p class="number">
+                    From {known.primary}: {flow.text}
                 </p>
             )}
             <article class={`zone ${source ? "source" : ""}`} aria-label={`Node ${node.name}`}>
@@ -58,7 +54,7 @@ function Zone({ node, known, flow }: { node: NodeStatus; known: Status; flow: Fl
                 </p>
                 <p class="quiet">{node.problem ?? duty(node, known)}</p>
             </article>
-        </>
+        </div>
     );
 }
 

@@ -1,7 +1,7 @@
 // What the cluster is doing now: copies, requests, changes of the primary, and troubles that are no alarms
 // yet.
 
-import type { Status, Trouble } from "../../api/types";
+import type { Status, TroubleView } from "../../api/types";
 import { bytes, duration } from "../../format";
 import { group, isIncident } from "../../incidents";
 import { events, now } from "../../state/cluster";
@@ -14,7 +14,7 @@ import { Waterfall } from "../timeline/waterfall";
 const FRESH_MS = 60_000;
 
 /** What the nodes have found so far. */
-function findings({ checks }: Trouble): string {
+function findings({ checks }: TroubleView): string {
     const good = checks.filter((check) => check.ok).length;
     return checks.length === 0
         ? "The nodes are investigating."

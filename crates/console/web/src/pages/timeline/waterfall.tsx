@@ -20,7 +20,8 @@ export function Waterfall({ incident }: { incident: Incident }) {
     const { title, planned, beganMs, lengthMs, steps, silenceMs } = incident;
     const length = lengthMs ?? Math.max(1, now.value - beganMs);
     const rows: Row[] = steps.map(({ event, atMs }, index) => ({
-        text: event.text,
+        // A node's report may quote the database's log. The details have all of it.
+        text: event.text.replace(/ reports: .*/s, " reports a failure"),
         fromMs: index === 0 ? silenceMs : (steps[index - 1]?.atMs ?? 0),
         toMs: atMs,
         event,
@@ -59,7 +60,7 @@ function WaterfallRow({ row, length }: { row: Row; length: number }) {
             <span class="track" aria-hidden="true">
                 <span style={{ left: share(row.fromMs), width: share(row.toMs - row.fromMs) }} />
             </span>
-            <span class="number">{duration(row.toMs)}</span>
+            <span class="number">{duration(row.toMs - row.fromMs)}</span>
         </>
     );
     return (
@@ -71,6 +72,7 @@ function WaterfallRow({ row, length }: { row: Row; length: number }) {
             ) : (
                 <div>{bar}</div>
             )}
+            {isOpen && row.event?.text !== row.text && <p class="details">{row.event?.text}</p>}
             {isOpen && row.event && <EventDetails event={row.event} />}
         </li>
     );
