@@ -14,7 +14,7 @@ const SHAPES: Record<Tone, JSX.Element> = {
     ),
     warn: <path d="M8 1.6 15 14H1z" />,
     bad: <path d="M8 .6 15.4 8 8 15.4.6 8z" />,
-    unknown: <rect class="hollow" x="3" y="3" width="10" height="10" rx="1.5" />,
+    unknown: <rect x="2" y="6.5" width="12" height="3" rx="1.5" />,
 };
 
 export function Shape({ tone, size = 12 }: { tone: Tone; size?: number }) {
