@@ -18,7 +18,7 @@ on_each() { for n in 1 2 3; do on "$n" "$@" || return; done; }
 repeat() {
     local deadline=$((SECONDS + 120)) said words
     while [ "$SECONDS" -lt "$deadline" ]; do
-        said=$(on 1 "$1" 2>&1 || true)
+        said=$(on 1 "$1" || true)
         for words in "${@:2}"; do grep -qwF "$words" <<<"$said" || { sleep 1; continue 2; }; done
         echo "$said"
         return
@@ -75,7 +75,10 @@ on 1 sudo trine drill --aim 120
 on_each 'sudo readlink "/proc/$(pgrep -x trine -P "$(systemctl show trine -P MainPID)" -a |
     sed -n "s/ .* guard .*//p")/exe" | grep deleted'
 [ "$(agents)" = "$before" ]
-on 1 'sudo systemctl restart trine; sudo test "/proc/$(systemctl show trine -P MainPID)/exe" -ef /bin/trine'
+
+echo '==> Without the rule of the package, needrestart does restart the node, into the new program'
+on 1 'sudo rm /etc/needrestart/conf.d/trine.conf; sudo needrestart -l -r a'
+on 1 'sudo test "/proc/$(systemctl show trine -P MainPID)/exe" -ef /bin/trine'
 healthy
 
 echo '==> A removal stops the node. No step of the package changes the data, or starts the node'
