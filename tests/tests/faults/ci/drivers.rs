@@ -65,7 +65,7 @@ fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
     let ca = format!("{}/the ca.pem", cluster.dir().display());
     fs::copy(cluster.dir().join("ca/ca.pem"), &ca)?;
     let other = format!("{}/other", cluster.dir().display());
-    let nodes = ["--node", "a=127.0.0.1", "--node", "b=127.0.0.2", "--node", "c=127.0.0.3"];
+    let nodes = ["--node=a=127.0.0.1,zone=a", "--node=b=127.0.0.2,zone=b", "--node=c=127.0.0.3,zone=c"];
     run(cluster.command().args(["init", "--cluster", "other", "--out", &other]).args(nodes))?;
     let wrong_ca = format!("{other}/ca/ca.pem");
 
