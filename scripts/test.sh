@@ -22,7 +22,8 @@ cargo build --workspace --bins --tests
 if [ "$tier" != default ]; then
     say "Installing other servers and versions"
     bash scripts/install.sh ci deb machines
-    bash scripts/machines.sh prepare
+    bash scripts/machines.sh prepare &
+    machines=$!
     bash scripts/mysql-for-tests.sh
     for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
@@ -30,6 +31,7 @@ if [ "$tier" != default ]; then
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
     bash scripts/drivers-for-tests.sh
     bash scripts/previous-version.sh --build
+    wait "$machines"
 fi
 # The number of simulated clusters for each kind of database.
 if [ "$tier" = soak ]; then export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}; fi

@@ -4,7 +4,7 @@ set -euxo pipefail
 cd "$(dirname "$0")/../.."
 DOCKER_HOST=unix://$(bash scripts/docker-for-tests.sh)
 export DOCKER_HOST
-work=$(mktemp -d /var/tmp/trine-formats.XXXXXX)
+work=$(mktemp -d "${TRINE_TEST_DIR:-/var/tmp}/trine-formats.XXXXXX")
 name=${work##*/}
 trap 'docker rm -fv "$name"-{3,2,1}; docker rmi "${image:-}" || true; rm -rf "$work"' EXIT
 DIST=$work DPKG_DEB_COMPRESSOR_TYPE=none make package
@@ -32,6 +32,6 @@ for n in 1 2 3; do
     network=container:$name-1
 done
 docker exec "$name-1" timeout 120 sh -c 'until trine status | grep -w healthy; do sleep 1; done'
-docker exec "$name-1" trine drill --primary --yes
+docker exec "$name-1" trine drill --primary --yes --aim 120
 docker stop "$name-3"
 [ "$(docker wait "$name-3")" = 0 ]
