@@ -118,7 +118,7 @@ export const CHARTS: Chart[] = [
     },
     {
         question: "How long does a new client wait?",
-        about: "This node connects to the primary as a client does.",
+        about: "While it is a standby, this node connects to the primary as a client does.",
         metrics: ["trine_probe_database_seconds"],
         format: seconds,
         lines: probeTimes,

@@ -154,7 +154,7 @@ function Plan({ preview, target, catalog }: PlanProps) {
                 }
             />
             <p>
-                To set this cluster itself back, follow <code>docs/backup.md</code>. Its first step changes
+                To set this cluster itself back, follow <code>docs/restore.md</code>. Its first step changes
                 nothing:
             </p>
             <Command
