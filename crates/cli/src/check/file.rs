@@ -9,12 +9,14 @@ use super::report::{Report, Severity};
 use crate::failure::Failure;
 
 const MAX_MISTAKES: usize = 20;
+/// How many bytes are parsed again at most, so that a large file of nonsense is refused quickly.
+const MAX_REPEATED: usize = 256 << 10;
 
 /// The agent's parser stops at the first mistake, so this leaves that line out and asks again. `None`: the
 /// file makes no sense without a wrong line.
 pub(super) fn parse(path: &Path, text: &str, report: &mut Report) -> Option<Config> {
     let mut lines: Vec<&str> = text.split_inclusive('\n').collect();
-    for round in 0..MAX_MISTAKES {
+    for round in 0..=MAX_MISTAKES.min(MAX_REPEATED / text.len().max(1)) {
         let (number, message) = match Config::parse(path, &lines.concat()) {
             Ok(config) => return Some(config),
             Err(ConfigError::Syntax { line, message, .. }) => (line, message),

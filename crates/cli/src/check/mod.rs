@@ -59,5 +59,5 @@ pub(crate) fn check_planned(config: &Config) -> CliResult {
             }
         }
     }
-    if errors.is_empty() { Ok(()) } else { Err(Failure::wrong_use(errors.join("\ntrine: "))) }
+    if errors.is_empty() { Ok(()) } else { Err(Failure::wrong_use(errors.join("\n"))) }
 }
