@@ -225,7 +225,8 @@ pub(super) struct StoreTable {
 pub(super) fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
     let at = error.span().map_or(0, |s| s.start);
     let message = error.message().lines().collect::<Vec<_>>().join(", ");
-    let message = match key_at(text, at) {
+    // A very long key would push the cause out of the message.
+    let message = match key_at(text, at).filter(|key| key.len() < 100) {
         Some(key) if !message.contains(&format!("`{key}`")) => {
             format!("{key}: {}", message.replace("expected i64", &expected_number(&key)))
         }

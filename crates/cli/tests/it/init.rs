@@ -119,7 +119,7 @@ fn nodes_that_make_no_cluster_are_refused_by_name() {
         (&["--node", "n1=10.0.0.1,zone=a", "--node", "n2=10.0.0.2,zone=b"], "2 voters"),
         (&["--node", "n1=10.0.0.1"], "zone"),
         (&["--node", "n1=db1!example,zone=a"], "db1!example"),
-        (&["--node", "N1=10.0.0.1,zone=a"], "N1"),
+        (&["--node", "n!=10.0.0.1,zone=a"], "n!"),
         (&[NODES[0], NODES[1], NODES[2], NODES[3], "--node", "n2=10.0.0.3,zone=c"], "twice"),
         (&[NODES[0], NODES[1], NODES[2], NODES[3], "--node", "n3=10.0.0.2,zone=c"], "10.0.0.2"),
     ];
