@@ -5,7 +5,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 use trine_config::{Config, ConfigError};
 
-use super::report::{Report, Severity};
+use super::report::{CheckSeverity, Report};
 use crate::failure::Failure;
 
 const MAX_MISTAKES: usize = 20;
@@ -28,7 +28,7 @@ pub(super) fn parse(path: &Path, text: &str, report: &mut Report) -> Option<Conf
         if round > 0 && (message.contains("missing field") || message.contains(": needs ")) {
             break;
         }
-        report.add(Severity::Error, Some(number), Failure::wrong_use(message));
+        report.add(CheckSeverity::Error, Some(number), Failure::wrong_use(message));
         match lines.get_mut(number.saturating_sub(1)) {
             Some(line) if line.contains('=') && line.matches('[').count() == line.matches(']').count() => {
                 *line = "\n"

@@ -14,7 +14,7 @@ use crate::args::CheckArgs;
 use crate::failure::{CliResult, Failure};
 use crate::print;
 use parameters::{Cause, refusals};
-use report::{Report, Severity};
+use report::{CheckSeverity, Report};
 
 /// `trine check`.
 pub(crate) async fn check(args: &CheckArgs) -> CliResult {
@@ -22,7 +22,7 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
     match typed::read_text(path) {
         Err(source) => {
             let failure = Failure::from(ConfigError::Read { path: path.clone(), source });
-            report.add(Severity::Error, None, failure.hint("name a node's trine.toml with --config"));
+            report.add(CheckSeverity::Error, None, failure.hint("name a node's trine.toml with --config"));
         }
         Ok(text) => {
             if let Some(config) = file::parse(path, &text, &mut report) {

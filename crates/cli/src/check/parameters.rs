@@ -14,7 +14,7 @@ use trine_engine_core::common::safe_fs;
 use trine_platform::BootClock;
 
 use super::file::line_of;
-use super::report::{Report, Severity};
+use super::report::{CheckSeverity, Report};
 use crate::create::new_secrets;
 use crate::failure::{Failure, error_chain};
 
@@ -54,9 +54,9 @@ pub(super) async fn check(config: &Config, text: &str, report: &mut Report) {
             Cause::NotTried => report.warn(failure.hint("engine.parameters were not tried")),
             Cause::UnknownName if data.join("ibdata1").exists() => {
                 let hint = "the database starts only if an installed plugin has this setting";
-                report.add(Severity::Warning, line, failure.hint(hint));
+                report.add(CheckSeverity::Warning, line, failure.hint(hint));
             }
-            _ => report.add(Severity::Error, line, failure),
+            _ => report.add(CheckSeverity::Error, line, failure),
         }
     }
     if engine.kind == EngineKind::Postgres && !engine.parameters.contains_key("dynamic_library_path") {
@@ -64,7 +64,11 @@ pub(super) async fn check(config: &Config, text: &str, report: &mut Report) {
             let Some(list) = engine.parameters.get(name) else { continue };
             for library in missing_libraries(list, engine.bin_dir.as_deref(), &data) {
                 let failure = Failure::wrong_use(format!("{name}: the library {library} is not installed"));
-                report.add(Severity::Error, line_of(text, name), failure.hint("install it on every node"));
+                report.add(
+                    CheckSeverity::Error,
+                    line_of(text, name),
+                    failure.hint("install it on every node"),
+                );
             }
         }
     }

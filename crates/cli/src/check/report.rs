@@ -10,14 +10,14 @@ use crate::print::{self, Colors};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Severity {
+pub(super) enum CheckSeverity {
     Error,
     Warning,
 }
 
 #[derive(PartialEq, Serialize)]
 struct Problem {
-    severity: Severity,
+    severity: CheckSeverity,
     line: Option<usize>,
     message: String,
     hint: Option<String>,
@@ -29,7 +29,7 @@ struct Problem {
 pub(super) struct Report(Vec<Problem>);
 
 impl Report {
-    pub(super) fn add(&mut self, severity: Severity, line: Option<usize>, failure: Failure) {
+    pub(super) fn add(&mut self, severity: CheckSeverity, line: Option<usize>, failure: Failure) {
         let Failure { exit, message, hint } = failure;
         let problem = Problem { severity, line, message: shorten(&message), hint, exit };
         // Several checks can meet one cause, such as a missing user.
@@ -40,11 +40,11 @@ impl Report {
 
     /// Adds an error of the machine.
     pub(super) fn error(&mut self, failure: impl Into<Failure>) {
-        self.add(Severity::Error, None, Failure { exit: Exit::Failed, ..failure.into() });
+        self.add(CheckSeverity::Error, None, Failure { exit: Exit::Failed, ..failure.into() });
     }
 
     pub(super) fn warn(&mut self, failure: impl Into<Failure>) {
-        self.add(Severity::Warning, None, failure.into());
+        self.add(CheckSeverity::Warning, None, failure.into());
     }
 
     /// Returns the value, or adds the error.
@@ -56,15 +56,15 @@ impl Report {
     pub(super) fn finish(mut self, file: &Path, json: bool) -> CliResult {
         self.0.sort_by_key(|p| (p.severity, p.line.unwrap_or(usize::MAX)));
         let errors: Vec<Exit> =
-            self.0.iter().filter(|p| p.severity == Severity::Error).map(|p| p.exit).collect();
+            self.0.iter().filter(|p| p.severity == CheckSeverity::Error).map(|p| p.exit).collect();
         let (file, colors) = (file.display().to_string(), Colors::stdout());
         if json {
             print::json(&serde_json::json!({ "file": file, "ok": errors.is_empty(), "problems": self.0 }));
         } else {
             for problem in &self.0 {
                 let word = match problem.severity {
-                    Severity::Error => colors.bad("error"),
-                    Severity::Warning => colors.warning("warning"),
+                    CheckSeverity::Error => colors.bad("error"),
+                    CheckSeverity::Warning => colors.warning("warning"),
                 };
                 let place = problem.line.map(|line| format!("{file}:{line}: ")).unwrap_or_default();
                 print::line(format!("{word}: {place}{}", problem.message));
