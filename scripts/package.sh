@@ -111,14 +111,11 @@ build_oci() {
         --config.cmd={agent,--config,/var/lib/trine/trine.toml} --config.volume=/var/lib/trine \
         --config.env=PATH=/usr/sbin:/usr/bin --config.label="org.opencontainers.image.version=$version"
     umoci gc --layout "$layout"
-    # Docker takes the image's name from an annotation or, without containerd's store, from manifest.json.
+    # Docker's own image store reads only manifest.json.
     manifest=$(jq -r '.manifests[0].digest' "$layout/index.json")
     jq --arg tag "trine:$version" 'def blob: "blobs/" + (.digest | sub(":"; "/"));
         [{Config: (.config | blob), RepoTags: [$tag], Layers: (.layers | map(blob))}]' \
         "$layout/blobs/${manifest/://}" >"$layout/manifest.json"
-    jq --arg name "docker.io/library/trine:$version" \
-        '.manifests[0].annotations["io.containerd.image.name"] = $name' "$layout/index.json" >"$work/index"
-    mv "$work/index" "$layout/index.json"
     tar -C "$layout" --owner=root:0 --group=root:0 -cf "$dist/$name.oci.tar" \
         oci-layout index.json manifest.json blobs
 }
