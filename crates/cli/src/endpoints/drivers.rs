@@ -79,9 +79,15 @@ fn postgres(driver: Driver, login: &Login, tls: Tls<'_>) -> String {
         Driver::Jdbc => format!(
             "jdbc:postgresql://{}/{database}?user={user}&password={password}\
              &connectTimeout={CONNECT_SECONDS}&loginTimeout=30&tcpKeepAlive=true&{tls}",
-            list(login, Address::to_string),
+            list(login, unabbreviated),
         ),
     }
+}
+
+/// pgJDBC compares an IPv6 address with the certificate as text, and Java writes all eight groups.
+fn unabbreviated(address: &Address) -> String {
+    let Ok(IpAddr::V6(ip)) = address.host.parse() else { return address.to_string() };
+    format!("[{}]:{}", ip.segments().map(|group| format!("{group:x}")).join(":"), address.port)
 }
 
 fn pymysql(login: &Login, tls: Tls<'_>) -> String {
