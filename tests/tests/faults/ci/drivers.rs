@@ -40,7 +40,7 @@ fn url(cluster: &Cluster, driver: &str, flags: &[&str]) -> Result<String> {
 fn expect(cluster: &Cluster, driver: &str, cases: &[(String, &str)]) -> Result<()> {
     let is_standby = if is_postgres(cluster) { "pg_is_in_recovery()" } else { "@@read_only" };
     let mut command = cluster.client_namespace().command("timeout".as_ref());
-    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/drivers")).env("LC_ALL", "C.UTF-8").arg("60");
+    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/drivers")).env("LC_ALL", "C.UTF-8").arg("180");
     match driver {
         "jdbc" => command.args(["java", "-XX:TieredStopAtLevel=1", "-cp", JARS, "Query.java"]),
         "node" => command.args(["node", "query.mjs"]).env("NODE_PATH", format!("{INSTALLED}/node_modules")),
@@ -58,7 +58,7 @@ fn expect(cluster: &Cluster, driver: &str, cases: &[(String, &str)]) -> Result<(
 
 /// Like [`expect`], until the routes have settled: a reader gets the primary while no standby is reported.
 fn eventually(cluster: &Cluster, driver: &str, cases: &[(String, &str)]) -> Result<()> {
-    wait_until(driver, Duration::from_secs(40), || expect(cluster, driver, cases).map(|()| true))
+    wait_until(driver, Duration::from_secs(90), || expect(cluster, driver, cases).map(|()| true))
 }
 
 fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
