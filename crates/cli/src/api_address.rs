@@ -33,14 +33,15 @@ fn url(text: &str, node: Option<&Config>) -> Option<String> {
         }
     };
     let is_localhost = ["localhost", "127.0.0.1", "::1"].contains(&host.to_string().as_str());
+    let cluster = node.filter(|node| node.members.iter().any(|member| member.address == host));
     // A node listens only on its own address, and its certificate does not name localhost.
     if let Some(node) = node.filter(|node| port.is_none_or(|port| port == node.ports.api))
         && is_localhost
+        && cluster.is_none()
         && matches!(scheme, None | Some("https"))
     {
         return Some(node_api_url(node));
     }
-    let cluster = node.filter(|node| node.members.iter().any(|member| member.address == host));
     let port = port.or(cluster.map(|node| node.ports.api)).unwrap_or(Ports::default().api);
     let scheme = scheme.unwrap_or(if is_localhost || host.is_loopback() { "http" } else { "https" });
     Some(format!("{scheme}://{}", HostPort { host, port }))

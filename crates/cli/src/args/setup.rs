@@ -91,7 +91,7 @@ impl std::str::FromStr for NodeSpec {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, rest) = text.split_once('=').ok_or("use NAME=ADDRESS,zone=ZONE")?;
-        let name = value::node(name)?;
+        let name = name.parse::<NodeName>().map_err(|e| e.to_string())?;
         let mut parts = rest.split(',').map(str::trim);
         let address = parts.next().unwrap_or_default();
         let address =
@@ -133,8 +133,8 @@ mod tests {
         assert_eq!("n1=fd00::1,b".parse::<NodeSpec>().unwrap().zone, "b");
         assert_eq!("n1=[fd00::1],b".parse::<NodeSpec>(), "n1=fd00::1,b".parse());
         assert_eq!("n1=db1.example,b".parse::<NodeSpec>().unwrap().address.to_string(), "db1.example");
-        assert_eq!("N1=10.0.0.1, Zone=a,priority=0,voter=False".parse(), Ok(spec));
-        for wrong in ["n1", "n 1=10.0.0.1,zone=a", "n1=a:1,zone=a", "n1=10.0.0.1", "n1=10.0.0.1,zone=a,x=1"] {
+        assert_eq!("n1=10.0.0.1, Zone=a,priority=0,voter=False".parse(), Ok(spec));
+        for wrong in ["n1", "N1=10.0.0.1,zone=a", "n1=a:1,zone=a", "n1=10.0.0.1", "n1=10.0.0.1,zone=a,x=1"] {
             assert!(wrong.parse::<NodeSpec>().is_err(), "{wrong}");
         }
     }
