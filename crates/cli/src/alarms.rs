@@ -29,7 +29,9 @@ pub(crate) async fn alarms(args: &args::AlarmsArgs) -> CliResult {
 
 async fn acknowledge(args: &args::AcknowledgeArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
-    client.request(&Request::Acknowledge { trouble: args.id.clone() }).await?;
+    let known = client.status().await?.troubles.into_iter().map(|trouble| trouble.id);
+    let meant = known.filter(|id| id.eq_ignore_ascii_case(&args.id)).max_by_key(|id| *id == args.id);
+    client.request(&Request::Acknowledge { trouble: meant.unwrap_or_else(|| args.id.clone()) }).await?;
     let text = format!("{} is acknowledged", args.id);
     if args.target.json {
         print::json(&serde_json::json!({ "done": true, "message": text }));

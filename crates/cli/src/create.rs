@@ -365,6 +365,7 @@ pub(crate) fn last_steps(plan: &ClusterPlan, out: &Path) -> Vec<String> {
     }
     lines.push("  on each: trine check --config DIR/trine.toml".to_owned());
     lines.push("  on each: trine agent --config DIR/trine.toml".to_owned());
+    lines.push("    or, with the package and /var/lib/trine: sudo systemctl enable --now trine".to_owned());
     lines.push(format!(
         "Keep {} in a safe place: with its key, anybody can add nodes to this cluster.",
         out.join("ca").display()

@@ -14,6 +14,8 @@ use trine_store::StoreError;
 /// The result of a command.
 pub(crate) type CliResult<T = ()> = Result<T, Failure>;
 
+pub(crate) const SUDO_HINT: &str = "run the command with sudo";
+
 /// The documented exit codes. 0 is success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -63,7 +65,10 @@ impl Failure {
     pub(crate) fn report(&self) -> ExitCode {
         // A message may quote a database. Its further lines must not look like messages of their own.
         let mut text = format!("trine: {}", self.message.replace("\n  ", "\n").replace('\n', "\n  "));
-        if let Some(hint) = &self.hint {
+        // Libraries hand on some errors only as text.
+        let lacks_rights =
+            self.message.contains("Permission denied") && !rustix::process::geteuid().is_root();
+        for hint in lacks_rights.then_some(SUDO_HINT).into_iter().chain(self.hint.as_deref()) {
             let _ = write!(text, "\n  hint: {hint}");
         }
         crate::print::note(text);
@@ -79,13 +84,7 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
 
 impl From<ConfigError> for Failure {
     fn from(e: ConfigError) -> Self {
-        let failure = Self::wrong_use(error_chain(&e));
-        match e {
-            ConfigError::Read { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => {
-                failure.hint("run the command with sudo")
-            }
-            _ => failure,
-        }
+        Self::wrong_use(error_chain(&e))
     }
 }
 

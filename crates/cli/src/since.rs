@@ -8,7 +8,13 @@ use jiff::{Span, Timestamp, Zoned};
 /// Parses the argument of `--since`.
 pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
     let forms = "use an age (90m, 12h, 30d), a day (2026-12-01) or a day and a time (2026-12-01T14:30)";
-    parse_time(text, &Zoned::now()).unwrap_or_else(|| Err(forms.to_owned()))
+    let now = Zoned::now();
+    let day = match text.trim().to_ascii_lowercase().as_str() {
+        "today" => now.date().to_string(),
+        "yesterday" => now.date().saturating_sub(Span::new().days(1)).to_string(),
+        _ => text.to_owned(),
+    };
+    parse_time(&day, &now).unwrap_or_else(|| Err(forms.to_owned()))
 }
 
 /// Parses a duration. `14:30:05` is a time of day, and no duration.
@@ -121,6 +127,12 @@ fn with_abbreviation(time: DateTime, name: &str, local: &TimeZone) -> Result<Tim
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_day_in_words_begins_at_midnight() {
+        let [earlier, later] = ["Yesterday", "today"].map(|day| parse_since(day).unwrap());
+        assert!(earlier < later && later.to_zoned(TimeZone::system()).time() == Time::midnight());
+    }
 
     fn in_paris(text: &str) -> Option<Result<String, String>> {
         let now = "2026-12-28T18:00[Europe/Paris]".parse().unwrap();

@@ -48,7 +48,7 @@ pub(crate) async fn verify(args: &VerifyArgs) -> CliResult {
             }
             _ if asked.elapsed() > START_TIMEOUT => {
                 return Err(
-                    Failure::failed("the primary did not begin").hint("see its log/agent.log, then retry")
+                    Failure::failed("the primary did not begin").hint("see its agent's log, then retry")
                 );
             }
             _ => {}

@@ -1,7 +1,8 @@
 //! The certificates by which a server is known.
 
 use std::fmt::Display;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,6 +12,9 @@ use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+/// A bundle of all public CAs has less than a tenth of this.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The certificates that all programs on this machine trust, or those of `SSL_CERT_FILE`. This blocks.
 #[must_use]
@@ -24,7 +28,13 @@ pub fn machine_certificates() -> Vec<CertificateDer<'static>> {
 /// The file can't be read, or has no certificate or a malformed one.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let unusable = |why: &dyn Display| io::Error::other(format!("can't use {}: {why}", path.display()));
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let mut pem = Vec::new();
+    let file = File::open(path).map_err(|error| unusable(&error))?;
+    if file.take(MAX_FILE_BYTES + 1).read_to_end(&mut pem).map_err(|e| unusable(&e))? as u64 > MAX_FILE_BYTES
+    {
+        return Err(unusable(&"it has more than 16 MiB"));
+    }
+    let read: Result<_, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let certificates: Vec<CertificateDer<'static>> = read.map_err(|error| unusable(&error))?;
     for certificate in &certificates {
         RootCertStore::empty().add(certificate.clone()).map_err(|error| unusable(&error))?;
@@ -119,6 +129,11 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
     use super::*;
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        assert!(read_certificates(Path::new("/dev/zero")).unwrap_err().to_string().contains("16 MiB"));
+    }
 
     #[test]
     fn a_self_signed_certificate_counts_if_it_is_trusted_valid_and_for_this_server() {

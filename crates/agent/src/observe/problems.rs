@@ -136,7 +136,7 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
         more: 0,
         why: "While it lasts, the node may be unable to serve clients, or to take over in a failover."
             .to_owned(),
-        remedy: "see `trine status`, `trine events` and the node's log/agent.log.".to_owned(),
+        remedy: "see `trine status`, `trine events` and the log of the node's agent.".to_owned(),
     })
 }
 

@@ -247,7 +247,7 @@ fn not_examined(name: &NodeName, why: String, leads: bool) -> ClusterFinding {
         vec![name.clone()],
         vec![why],
         missing,
-        "see `trine status` and the node's log/agent.log, then run `trine doctor` again.",
+        "see `trine status` and the log of the node's agent, then run `trine doctor` again.",
     )
 }
 

@@ -74,7 +74,7 @@ pub(crate) async fn start_drill(
     let message = format!("the drill {id} has begun");
     node.drill_queue.add(DrillJob { number, id, plan, status, cluster, database, actor, reply });
     answer.await.unwrap_or_else(|_| {
-        Err(ApiError::failed("the drill has ended with an internal error: see the node's log/agent.log"))
+        Err(ApiError::failed("the drill has ended with an internal error: see the log of the node's agent"))
     })?;
     Ok(Accepted { request: None, message, estimate: None })
 }
@@ -133,7 +133,7 @@ pub(crate) async fn run_drills(
         let number = job.number;
         if let Err(error) = threads.run(run_drill(node.clone(), job)).await {
             tracing::warn!(%error, "a drill has ended with an internal error");
-            let problem = "an internal error: see the node's log/agent.log".to_owned();
+            let problem = "an internal error: see the log of the node's agent".to_owned();
             node.drills.update(number, |stored| stored.end(Some(problem)));
             node.drills.save_changes(number).await;
         }

@@ -28,7 +28,7 @@ pub(crate) async fn read_state(node: &Node) -> Result<Arc<ClusterState>, ApiErro
 pub(crate) fn joined_state(node: &Node) -> Result<Arc<ClusterState>, ApiError> {
     let state = node.state();
     if state.members.is_empty() {
-        return Err(ApiError::failed("this node has not joined the cluster yet: see its log/agent.log"));
+        return Err(ApiError::failed("this node has not joined the cluster yet: see its agent's log"));
     }
     Ok(state)
 }

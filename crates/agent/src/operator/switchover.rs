@@ -161,6 +161,7 @@ async fn wait_for_standby(node: &Node, target: &NodeName, limit: Duration) -> Re
             seen = node.inspect().await;
         }
     };
-    let late = |_| format!("{target} has not received the primary's whole log within {limit:?}");
-    timeout(limit, all).await.map_err(late)
+    let waited = timeout(limit, all).await;
+    let why = if seen.standbys.contains_key(target) { "" } else { ", because it is not connected" };
+    waited.map_err(|_| format!("{target} has not received the primary's whole log within {limit:?}{why}"))
 }

@@ -34,6 +34,12 @@ impl StoreAddress {
 /// Opens the store that the arguments name.
 pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
     let address = StoreAddress::of(args)?;
+    if let Some(node) = node_config(args)?.filter(|node| node.incarnation > 0 && args.cluster.is_none()) {
+        let earlier = Config { incarnation: node.incarnation - 1, ..node }.incarnation_id();
+        crate::print::note(format!(
+            "for the backups and holds from before the restore in place, add --cluster {earlier}/"
+        ));
+    }
     open_url(&address.url, &address.key_file, address.cluster.as_deref()).await
 }
 

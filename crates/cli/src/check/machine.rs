@@ -31,6 +31,7 @@ pub(super) async fn check(config: &Config, report: &mut Report) {
         report.error(failure.hint("copy the folder from `trine init` there, or correct dir in trine.toml"));
     }
     database(config, report);
+    memory(config, report);
     hooks(config, report);
     names(config, report).await;
     local::port_problems(config, "in every trine.toml, set").into_iter().for_each(|port| report.error(port));
@@ -112,6 +113,18 @@ fn database(config: &Config, report: &mut Report) {
         let message = format!("systemd deletes the database's shared memory when {} logs out", user.name);
         let hint = "set RemoveIPC=no in /etc/systemd/logind.conf, or run the database as a system user";
         report.warn(Failure::failed(message).hint(hint));
+    }
+}
+
+fn memory(config: &Config, report: &mut Report) {
+    let machine = rustix::system::sysinfo();
+    let total = u128::from(machine.totalram) * u128::from(machine.mem_unit);
+    for (name, unit) in [("shared_buffers", 8192), ("innodb_buffer_pool_size", 1)] {
+        let Some(value) = config.engine.parameters.get(name) else { continue };
+        if typed::size(value, unit).is_ok_and(|bytes| u128::from(bytes) > total) {
+            let message = format!("{name} is {value}, but this machine has {} MiB of memory", total >> 20);
+            report.error(Failure::failed(message).hint("lower it in [engine.parameters]"));
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::net::UdpSocket;
 use trine_config::{Config, ConfigError, typed};
 
 use crate::args::CheckArgs;
-use crate::failure::{CliResult, Failure};
+use crate::failure::{CliResult, Failure, SUDO_HINT};
 use crate::print;
 use parameters::{Cause, refusals};
 use report::{CheckSeverity, Report};
@@ -26,6 +26,14 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
         }
         Ok(text) => {
             if let Some(config) = file::parse(path, &text, &mut report) {
+                // As another user than the agent's, most checks would fail for no fault of the node.
+                let secrets = config.dir.join(trine_config::SECRETS_FILE);
+                if let Err(source) = typed::read_text(&secrets)
+                    && source.kind() == std::io::ErrorKind::PermissionDenied
+                {
+                    report.error(Failure::from(ConfigError::Read { path: secrets, source }).hint(SUDO_HINT));
+                    return report.finish(path, args.json);
+                }
                 parameters::check(&config, &text, &mut report).await;
                 machine::check(&config, &mut report).await;
             }

@@ -3,7 +3,7 @@
 mod drivers;
 mod login;
 
-use trine_api::Uris;
+use trine_api::{NodeState, Uris};
 
 use crate::args::{Driver, EndpointsArgs};
 use crate::failure::{CliResult, Failure};
@@ -24,7 +24,11 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
         ));
     }
     match args.driver {
-        Some(driver) => print_for(driver, args, &uris)?,
+        Some(driver) => {
+            let nodes = client.status().await?.nodes.into_iter();
+            let down = nodes.filter(|node| node.state == NodeState::Unreachable).map(|node| node.address);
+            print_for(driver, args, &uris, &down.collect::<Vec<_>>())?;
+        }
         None if args.target.json => print::json(&uris),
         None => print_all(&uris),
     }
@@ -54,8 +58,8 @@ fn one_or_all<'a>(one: &'a String, all: &'a [String]) -> &'a [String] {
     if all.is_empty() { std::slice::from_ref(one) } else { all }
 }
 
-/// Prints nothing but the URL to stdout, for `$(…)`.
-fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris) -> CliResult {
+/// Prints nothing but the URL to stdout, for `$(…)`. `down` has the addresses of unreachable nodes.
+fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris, down: &[String]) -> CliResult {
     let tls = match (uris.tls, &args.ssl_ca) {
         (false, None) => Tls::Off,
         (true, None) => Tls::Encrypted,
@@ -67,6 +71,7 @@ fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris) -> CliResult {
     };
     let mut login = chosen_login(args, uris)?;
     if drivers::takes_one_address(driver, login.protocol) && login.addresses.len() > 1 {
+        login.addresses.sort_by_key(|address| down.contains(&address.host));
         login.addresses.truncate(1);
         print::note(
             "this driver takes only one address: to survive the loss of that node, give --host the \

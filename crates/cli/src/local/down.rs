@@ -11,7 +11,7 @@ use trine_clone::CloneFolder;
 
 use crate::args::DownArgs;
 use crate::create::io_failure;
-use crate::failure::{CliResult, Failure, error_chain};
+use crate::failure::{CliResult, Failure, SUDO_HINT, error_chain};
 use crate::print;
 
 use super::cluster::{ClusterRecord, LocalCluster, LocalNode, canonical_path};
@@ -75,7 +75,7 @@ pub(crate) async fn stop(nodes: &[&LocalNode], timeout: Duration) -> CliResult<V
     let mut orphaned_since: Option<Instant> = None;
     let mut seen: Vec<(Process, Component)> = Vec::new();
     loop {
-        let found = find_processes(nodes, &mut seen);
+        let found = find_processes(nodes, &mut seen)?;
         if seen.is_empty() {
             nodes.iter().for_each(|n| n.remove_pid_file());
             end_containers(nodes)?;
@@ -113,7 +113,7 @@ pub(crate) async fn kill(nodes: &[&LocalNode]) -> CliResult<usize> {
     let mut killed = 0;
     let mut seen: Vec<(Process, Component)> = Vec::new();
     loop {
-        let found = find_processes(nodes, &mut seen);
+        let found = find_processes(nodes, &mut seen)?;
         if seen.is_empty() {
             nodes.iter().for_each(|n| n.remove_pid_file());
             return Ok(killed + end_containers(nodes)?);
@@ -160,11 +160,17 @@ fn end_containers(nodes: &[&LocalNode]) -> CliResult<usize> {
 
 /// Finds the processes of the nodes. `seen` also keeps earlier processes that still hold their files: a
 /// process that is ending has no command line, so it can't be found again.
-fn find_processes(nodes: &[&LocalNode], seen: &mut Vec<(Process, Component)>) -> Vec<(Process, Component)> {
+fn find_processes(
+    nodes: &[&LocalNode],
+    seen: &mut Vec<(Process, Component)>,
+) -> CliResult<Vec<(Process, Component)>> {
     let found: Vec<(Process, Component)> = nodes.iter().flat_map(|n| processes::of_node(&n.dir)).collect();
+    if found.iter().any(|(process, component)| *component == Component::Agent && process.is_protected()) {
+        return Err(Failure::failed("the cluster runs as another user").hint(SUDO_HINT));
+    }
     seen.retain(|(p, _)| p.is_there() && found.iter().all(|(f, _)| f.pid != p.pid));
     seen.extend(found.iter().cloned());
-    found
+    Ok(found)
 }
 
 /// Removes all files that `trine local up` has created, and the folder if it is then empty.

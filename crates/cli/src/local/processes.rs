@@ -136,6 +136,12 @@ impl Process {
         let same = Self::read(self.pid).is_some_and(|now| now.start == self.start);
         same && pidfd_send_signal(&fd, signal).is_ok()
     }
+
+    /// Whether this user may send it no signal.
+    pub(crate) fn is_protected(&self) -> bool {
+        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
+        pid.map(rustix::process::test_kill_process) == Some(Err(rustix::io::Errno::PERM))
+    }
 }
 
 /// The working directories of a volume's database, relative to the node's folder.

@@ -143,3 +143,11 @@ fn huge_input_gets_a_short_message() {
         }
     }
 }
+
+#[test]
+fn a_cache_must_fit_into_the_memory() {
+    let folder = Folder::new();
+    assert_eq!(folder.init("127.0.34.9", &["--set=engine.parameters.shared_buffers=7000GB"]).0, 0);
+    let (code, said) = trine(&["check", "--config", folder.file("trine.toml").to_str().unwrap()]);
+    assert!(code == 1 && said.contains("shared_buffers is 7000GB"), "{said}");
+}
