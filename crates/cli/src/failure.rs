@@ -68,7 +68,7 @@ impl Failure {
         // Libraries hand on some errors only as text.
         let lacks_rights =
             self.message.contains("Permission denied") && !rustix::process::geteuid().is_root();
-        for hint in lacks_rights.then_some(SUDO_HINT).into_iter().chain(self.hint.as_deref()) {
+        if let Some(hint) = self.hint.as_deref().or(lacks_rights.then_some(SUDO_HINT)) {
             let _ = write!(text, "\n  hint: {hint}");
         }
         crate::print::note(text);
@@ -84,7 +84,13 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
 
 impl From<ConfigError> for Failure {
     fn from(e: ConfigError) -> Self {
-        Self::wrong_use(error_chain(&e))
+        let failure = Self::wrong_use(error_chain(&e));
+        match e {
+            ConfigError::Read { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => {
+                failure.hint(SUDO_HINT)
+            }
+            _ => failure,
+        }
     }
 }
 

@@ -198,8 +198,7 @@ mod tests {
         ] {
             assert!(in_paris(text).unwrap().unwrap_err().contains(why), "{text}");
         }
-        for wrong in ["", "yesterday", "30", "1430", "-3d", "25:00:00", "14:30+05", "2026-12-28T14:30+05 UTC"]
-        {
+        for wrong in ["", "lately", "30", "1430", "-3d", "25:00:00", "14:30+05", "2026-12-28T14:30+05 UTC"] {
             assert!(parse_since(wrong).unwrap_err().contains("30d"), "{wrong}");
         }
     }

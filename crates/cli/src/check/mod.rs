@@ -11,7 +11,7 @@ use std::net::UdpSocket;
 use trine_config::{Config, ConfigError, typed};
 
 use crate::args::CheckArgs;
-use crate::failure::{CliResult, Failure, SUDO_HINT};
+use crate::failure::{CliResult, Failure};
 use crate::print;
 use parameters::{Cause, refusals};
 use report::{CheckSeverity, Report};
@@ -22,7 +22,11 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
     match typed::read_text(path) {
         Err(source) => {
             let failure = Failure::from(ConfigError::Read { path: path.clone(), source });
-            report.add(CheckSeverity::Error, None, failure.hint("name a node's trine.toml with --config"));
+            report.add(
+                CheckSeverity::Error,
+                None,
+                failure.add_hint("name a node's trine.toml with --config"),
+            );
         }
         Ok(text) => {
             if let Some(config) = file::parse(path, &text, &mut report) {
@@ -31,7 +35,7 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
                 if let Err(source) = typed::read_text(&secrets)
                     && source.kind() == std::io::ErrorKind::PermissionDenied
                 {
-                    report.error(Failure::from(ConfigError::Read { path: secrets, source }).hint(SUDO_HINT));
+                    report.error(ConfigError::Read { path: secrets, source });
                     return report.finish(path, args.json);
                 }
                 parameters::check(&config, &text, &mut report).await;
