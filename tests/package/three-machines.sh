@@ -59,7 +59,7 @@ while read line; do
 done < <(sed -n 's/^    //p' docs/three-machines.md)
 [ "$typed" -le 12 ]
 on_each 'test "$(stat -c %U:%a /var/lib/trine/secrets.toml)" = root:600'
-on 1 'for c in status check "backup list" agent; do trine $c 2>&1 | grep "with sudo" || exit; done'
+on 1 'for c in status check "backup list" agent; do (! trine $c 2>&1) | grep "with sudo"; done'
 on 1 'ls /usr/share/man/man1/trine{,-status}.1.gz'
 on 1 '. /usr/share/bash-completion/completions/trine; complete -p trine'
 sql 'create table kept as select generate_series(1, 1000) n'
