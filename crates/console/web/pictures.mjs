@@ -19,9 +19,6 @@ const browser = await launch();
 async function take(name, place, text) {
     const { url, token } = consoleOf((await read("/v1/status", standby)).primary);
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, timezoneId: "UTC" });
-    // The program may have been built before the latest change of the console.
-    for (const file of ["app.js", "app.css"])
-        await page.route(`**/assets/${file}`, (route) => route.fulfill({ path: `../dist/${file}` }));
     await page.request.post(`${url()}/v1/login`, { data: { token } });
     await page.goto(`${url()}/#/${place}`);
     await page.locator("main", { hasText: text }).waitFor({ timeout: 2 * PATIENCE_MS });
