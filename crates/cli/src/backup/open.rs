@@ -35,10 +35,14 @@ impl StoreAddress {
 pub(super) async fn open(args: &StoreArgs) -> CliResult<Store> {
     let address = StoreAddress::of(args)?;
     if let Some(node) = node_config(args)?.filter(|node| node.incarnation > 0 && args.cluster.is_none()) {
-        let earlier = Config { incarnation: node.incarnation - 1, ..node }.incarnation_id();
-        crate::print::note(format!(
-            "for the backups and holds from before the restore in place, add --cluster {earlier}/"
-        ));
+        let mut earlier = Descriptor::list(&*address.url.patient_bucket()?).await?;
+        earlier.retain(|other| node.incarnation_of(&other.series).is_some_and(|n| n < node.incarnation));
+        if !earlier.is_empty() {
+            let folders = describe(&earlier);
+            crate::print::note(format!(
+                "for backups from before a restore in place, add --cluster with:{folders}"
+            ));
+        }
     }
     open_url(&address.url, &address.key_file, address.cluster.as_deref()).await
 }

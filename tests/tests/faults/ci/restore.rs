@@ -126,7 +126,8 @@ fn back_and_forth(cluster: &Cluster, _: &TestStore) -> Result<()> {
     add_step(cluster, "x")?;
     check_steps(cluster, "ax")?;
     ensure!(series(cluster)? != old && cluster.writers()? == writer);
-    cluster.trine_ok(&["backup", "list"])?;
+    expect(&cluster.trine(&["backup", "list"])?, 0, &old)?;
+    cluster.trine_ok(&["backup", "list", "--cluster", &old])?;
 
     expect(&restore(&["--to", &right, "--yes", &name])?, 3, &old)?;
     expect(&restore(&["--to", &right, "--yes", &name, "--cluster", &old])?, 0, "restored")?;
