@@ -23,7 +23,7 @@ pub(crate) use backup::{
 };
 pub(crate) use check::CheckArgs;
 pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
-pub(crate) use cluster::ClusterArgs;
+pub(crate) use cluster::{ClusterArgs, OWN_CONFIG, OWN_DIR};
 pub(crate) use database::{ImportArgs, SqlArgs};
 pub(crate) use endpoints::{Driver, EndpointsArgs};
 pub(crate) use local::{

@@ -14,7 +14,7 @@ use trine_protocol::NodeName;
 use trine_store::Keyring;
 use trine_transport::Authority;
 
-use crate::args::{CertArgs, InitArgs, NodeSpec};
+use crate::args::{CertArgs, NodeSpec};
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::{print, settings};
 
@@ -311,47 +311,6 @@ pub(crate) fn list_entries(path: &Path) -> CliResult<Vec<String>> {
     }
     names.sort();
     Ok(names)
-}
-
-/// `trine init`.
-pub(crate) fn init(args: &InitArgs) -> CliResult {
-    let out = std::path::absolute(&args.out).map_err(|e| io_failure("use", &args.out, &e))?;
-    let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
-    let wanted = ClusterSpec {
-        cluster: &args.cluster,
-        engine: &args.engine,
-        nodes: &args.nodes,
-        overrides: &overrides,
-        file: args.config.as_deref(),
-    };
-    let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
-    let plan = ClusterPlan::new(&wanted, dir_of)?;
-    plan.check_unused(&out)?;
-    plan.configs().take(1).try_for_each(crate::check::check_planned)?;
-    plan.write(&out)?;
-    print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));
-    for config in plan.configs() {
-        let here = out.join(config.node.as_str());
-        print::line(format!("  {} for {}", here.display(), config.me.address));
-    }
-    print::line("\nNext:");
-    if args.node_dir.is_some() {
-        for config in plan.configs() {
-            let here = out.join(config.node.as_str());
-            print::line(format!(
-                "  copy {}/ to {} on {}",
-                here.display(),
-                config.dir.display(),
-                config.me.address
-            ));
-        }
-    } else {
-        print::line(
-            "  copy each folder to the same path on its machine (or use --node-dir), and keep the file modes",
-        );
-    }
-    last_steps(&plan, &out).into_iter().for_each(print::line);
-    Ok(())
 }
 
 /// What a person does when each folder is on its machine.

@@ -20,6 +20,7 @@ mod events;
 mod failure;
 mod help;
 mod import;
+mod init;
 mod local;
 mod local_time;
 mod log;
@@ -79,12 +80,12 @@ fn run(command: CliCommand) -> CliResult {
             }
             match args.config.as_deref() {
                 _ if args.replica.replica => replica::run(&args),
-                path if !args.instance.solo => daemon::agent(path.unwrap_or(place::OWN_CONFIG.as_ref())),
+                path if !args.instance.solo => daemon::agent(path.unwrap_or(args::OWN_CONFIG.as_ref())),
                 settings => solo::run(&args.instance, settings),
             }
         }
         CliCommand::CloneFiles(args) => daemon::clone_files(&args),
-        CliCommand::Init(args) => create::init(&args),
+        CliCommand::Init(args) => init::init(&args),
         CliCommand::Cert(args) => create::cert(&args),
         CliCommand::Completions { shell } => help::completions(shell),
         CliCommand::Man { out } => help::man(&out),

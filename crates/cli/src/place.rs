@@ -6,13 +6,9 @@ use trine_config::{CONFIG_FILE, Config};
 use trine_solo::SoloFolder;
 
 use crate::api_address;
+use crate::args::{OWN_CONFIG, OWN_DIR};
 use crate::failure::{CliResult, Failure};
 use crate::local::LocalCluster;
-
-/// The folder of this machine's node.
-pub(crate) const OWN_DIR: &str = "/var/lib/trine";
-/// The configuration of this machine's node.
-pub(crate) const OWN_CONFIG: &str = "/var/lib/trine/trine.toml";
 
 /// The files that a command is about.
 pub(crate) enum Place {

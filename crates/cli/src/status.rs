@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// `trine status`.
 pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
     let is_own = !args.target.names_files() && args.target.addresses().is_empty();
-    let dir = args.target.dir.as_deref().or(is_own.then_some(crate::place::OWN_DIR.as_ref()));
+    let dir = args.target.dir.as_deref().or(is_own.then_some(crate::args::OWN_DIR.as_ref()));
     if let Some(dir) = dir.filter(|dir| crate::replica::is_alone_in(dir)) {
         if args.watch {
             return Err(Failure::wrong_use("--watch is for a cluster, not for the folder of a replica"));

@@ -9,7 +9,7 @@ use clap::Args;
     Exit codes: 0 no errors, 1 the machine is not ready, 2 the file is wrong.")]
 pub(crate) struct CheckArgs {
     /// The node's configuration, or an edited copy of it
-    #[arg(long, value_name = "FILE", default_value = crate::place::OWN_CONFIG)]
+    #[arg(long, value_name = "FILE", default_value = super::cluster::OWN_CONFIG)]
     pub(crate) config: PathBuf,
     /// Print one JSON object
     #[arg(long)]

@@ -4,6 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+/// The folder of this machine's node.
+pub(crate) const OWN_DIR: &str = "/var/lib/trine";
+/// The configuration of this machine's node.
+pub(crate) const OWN_CONFIG: &str = "/var/lib/trine/trine.toml";
+
 /// Which cluster.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ClusterArgs {

@@ -69,7 +69,7 @@ pub(crate) struct AgentArgs {
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
     /// The seed node's configuration
-    #[arg(long, value_name = "FILE", default_value = crate::place::OWN_CONFIG)]
+    #[arg(long, value_name = "FILE", default_value = super::cluster::OWN_CONFIG)]
     pub(crate) config: PathBuf,
     /// The data directory. Shut its database down cleanly first
     #[arg(long, value_name = "DIR")]

@@ -36,7 +36,7 @@ pub(crate) struct SoloArgs {
     #[arg(long, value_name = "FILE", requires = "from_store")]
     pub(crate) key_file: Option<PathBuf>,
     /// The instance's folder
-    #[arg(long, default_value = crate::place::OWN_DIR, requires = "from_store")]
+    #[arg(long, default_value = super::cluster::OWN_DIR, requires = "from_store")]
     pub(crate) dir: PathBuf,
     /// The database's name in the store. With --solo, instances with the same name replace each other, and
     /// the default is main

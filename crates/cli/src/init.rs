@@ -1,0 +1,46 @@
+//! `trine init`: checks the settings of a new cluster, and creates the folders of its nodes.
+
+use crate::args::{InitArgs, NodeSpec};
+use crate::create::{ClusterPlan, ClusterSpec, io_failure, last_steps};
+use crate::failure::CliResult;
+use crate::{print, settings};
+
+pub(crate) fn init(args: &InitArgs) -> CliResult {
+    let out = std::path::absolute(&args.out).map_err(|e| io_failure("use", &args.out, &e))?;
+    let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
+    let wanted = ClusterSpec {
+        cluster: &args.cluster,
+        engine: &args.engine,
+        nodes: &args.nodes,
+        overrides: &overrides,
+        file: args.config.as_deref(),
+    };
+    let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
+    let plan = ClusterPlan::new(&wanted, dir_of)?;
+    plan.check_unused(&out)?;
+    plan.configs().take(1).try_for_each(crate::check::check_planned)?;
+    plan.write(&out)?;
+    print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));
+    for config in plan.configs() {
+        let here = out.join(config.node.as_str());
+        print::line(format!("  {} for {}", here.display(), config.me.address));
+    }
+    print::line("\nNext:");
+    if args.node_dir.is_some() {
+        for config in plan.configs() {
+            let here = out.join(config.node.as_str());
+            print::line(format!(
+                "  copy {}/ to {} on {}",
+                here.display(),
+                config.dir.display(),
+                config.me.address
+            ));
+        }
+    } else {
+        print::line(
+            "  copy each folder to the same path on its machine (or use --node-dir), and keep the file modes",
+        );
+    }
+    last_steps(&plan, &out).into_iter().for_each(print::line);
+    Ok(())
+}
