@@ -32,10 +32,10 @@ use crate::errors::AgentError;
 use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
-    Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
-    LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry,
-    Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics, Ticks, Trimming,
-    Verifying,
+    Availability, ClusterView, Configuring, Connections, DrillQueue, DrillStore, EventLog, Fencing,
+    Investigation, LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState,
+    ReplicaRegistry, Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
+    Ticks, Trimming, Verifying,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -47,6 +47,7 @@ use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
 use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
+use crate::rollout::{run_loader, run_rollout, with_stored_specification};
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
 use servers::{Listeners, serve};
@@ -161,6 +162,8 @@ pub async fn start(
 ) -> Result<(), AgentError> {
     let Machine { clock, network, disk, engine, relays, api, client_ports, peer_port, .. } = machine;
     let Machine { heartbeat, host_root, claim, .. } = machine;
+    let (config, specification) = with_stored_specification(config, &*disk)?;
+    let configuring = Configuring::of(engine.clone());
     let identity = identity(&config)?;
     // Everything that can fail because of a wrong configuration comes before the database is touched.
     let notifier = Notifier::new(config.notification_targets(&secrets)?, clock.clone(), network.clone());
@@ -247,8 +250,10 @@ pub async fn start(
         task_metrics: TaskMetrics::new(&metrics, &config),
         metrics,
         metrics_history: SeriesHistory::default(),
-        secrets,
-        config,
+        secrets: watch::Sender::new(Arc::new(secrets)),
+        name: config.node.clone(),
+        rollout: watch::Sender::default(),
+        configs: watch::Sender::new(Arc::new(config)),
     });
     node.inspect().await;
 
@@ -286,6 +291,8 @@ pub async fn start(
     task("reaching", Box::pin(run_reachability_checks(node.clone())));
     task("reporting", Box::pin(run_reporter(node.clone())));
     task("controller", Box::pin(run_controller(node.clone())));
+    task("loading", Box::pin(run_loader(node.clone(), configuring, disk.clone(), specification)));
+    task("rollout", Box::pin(run_rollout(node.clone())));
     task("alarms", Box::pin(run_trouble_monitor(node.clone())));
     task("routes", Box::pin(run_router(node.clone())));
     task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
@@ -296,11 +303,11 @@ pub async fn start(
     if let Some(claim) = node.claim.clone() {
         task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));
     }
-    let clone = CloneFolder::of_node(&node.config.dir);
+    let clone = CloneFolder::of_node(&node.config().dir);
     if clone.exists() {
         task("clone", Box::pin(never_ends(run_clone_monitor(node.clone(), clone))));
     }
-    let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config)));
+    let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config())));
     task("metrics", Box::pin(run_metrics(node.clone(), Measuring::of(engine.clone()), api, host, status)));
     start_lease_tasks(&node, &disk, &heartbeat, &mut tasks);
     tracing::info!(node = %node.me(), version = env!("CARGO_PKG_VERSION"), "the agent runs");

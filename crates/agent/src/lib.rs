@@ -50,6 +50,7 @@ mod preflight;
 mod reconciler;
 mod replicas;
 mod restart;
+mod rollout;
 mod shutdown;
 mod store;
 #[cfg(test)]

@@ -101,6 +101,14 @@ impl Client {
         self.get_any("/v1/status", QUICK_RESPONSE_TIMEOUT, |s: &Status| s.leader.is_some()).await
     }
 
+    /// Says how far the rollout is, and whether `revision` was rolled back.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn rollout(&self, revision: u64) -> Result<crate::RolloutStatus, ClientError> {
+        self.get_any(&format!("/v1/rollout?revision={revision}"), QUICK_RESPONSE_TIMEOUT, |_| true).await
+    }
+
     /// Returns the events with a number greater than `after`, oldest first. With `wait`, waits a while if
     /// there are none.
     ///

@@ -32,6 +32,14 @@ pub trait Control: NodeHealth {
     /// [`ApiError`]: the disk can't be read.
     async fn events(&self, after: u64, since_ms: u64, limit: usize) -> Result<Vec<EventView>, ApiError>;
 
+    /// Says how far the rollout is, and whether `revision` was rolled back. Asks consensus.
+    ///
+    /// # Errors
+    /// [`ApiError`]: too few voters answer.
+    async fn rollout(&self, _revision: u64) -> Result<crate::RolloutStatus, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Waits for an event with a number greater than `after`. The future may be dropped at any time.
     async fn new_events(&self, after: u64);
 

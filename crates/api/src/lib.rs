@@ -49,6 +49,7 @@ pub use json::replicas::{
     AutoscalingStatus, ReplicaInstructions, ReplicaReport, ReplicaState, ReplicaStatus, ReplicaToken,
 };
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
+pub use json::rollout::RolloutStatus;
 pub use json::settings::{DatabaseSettingsView, SettingsView};
 pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,

@@ -17,6 +17,9 @@ pub(crate) struct Reader;
 /// A caller who may see secrets and change the cluster: see [`ServerState::require_token`].
 pub(crate) struct Operator;
 
+/// A caller who may change settings, members, secrets and versions.
+pub(crate) type Admin = Operator;
+
 /// A caller who may report as a read replica: see [`ServerState::require_replica_token`].
 pub(crate) struct ReplicaCaller;
 

@@ -32,6 +32,7 @@ mod replica;
 mod replica_link;
 mod replica_status;
 mod requests;
+mod rollout;
 mod settings;
 mod since;
 mod solo;

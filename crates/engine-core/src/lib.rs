@@ -26,6 +26,7 @@ mod peers;
 mod replica;
 mod replication_stopped;
 mod sealed;
+mod settings;
 pub mod transaction_number;
 mod verification;
 mod versions;
@@ -41,7 +42,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
-pub use trine_protocol::{CopyState, SyncSetting};
+pub use trine_protocol::{CopyState, PendingRestart, SyncSetting};
 use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
@@ -59,6 +60,7 @@ pub use peers::{PeerConnector, PeerRequest};
 pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
 pub use replication_stopped::ReplicationStopped;
 pub use sealed::Sealed;
+pub use settings::DatabaseSettings;
 pub use verification::{Difference, Remedy, Verification};
 pub use versions::Versions;
 pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
@@ -120,6 +122,23 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::Config`] names the setting that the database does not accept.
     async fn validate_settings(&self) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Checks other settings, and changes nothing. Returns the changed parameters that need a restart.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`] names the setting that the database does not accept.
+    async fn judge_settings(&self, _settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+        Ok(BTreeSet::new())
+    }
+
+    /// Uses these settings for every later start, and reloads a running database. Returns the restart that
+    /// the running database still needs for them. Costs little if it is repeated with the same settings.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`]: the database rejects a setting. After other errors, the agent tries again.
+    async fn reconfigure(&self, _settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        Ok(None)
     }
 
     /// Takes over or cleans up what an earlier agent has left. Called once when the agent starts, before any

@@ -8,7 +8,10 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, FeatureLevel, NodeName, Position, SyncRule, TroubleCheck, TroubleEvent, TroubleSeverity};
+use crate::{
+    Epoch, FeatureLevel, NodeName, Position, RolloutStep, SpecificationEdit, SyncRule, TroubleCheck,
+    TroubleEvent, TroubleSeverity,
+};
 
 /// The facts behind a decision: names and values, for people to read.
 pub type Evidence = BTreeMap<String, String>;
@@ -286,6 +289,17 @@ pub enum Change {
         /// The number of the last event about which the target knows everything.
         up_to: u64,
     },
+    /// Makes a new revision of the specification.
+    Revise(SpecificationEdit),
+    /// Takes a step towards the specification: see [`ClusterState::new_step`](crate::ClusterState::new_step).
+    Roll {
+        /// The epoch in which the step was chosen.
+        epoch: Epoch,
+        /// The number of edits and steps before this one.
+        after: u64,
+        /// The step.
+        step: RolloutStep,
+    },
 }
 
 impl Change {
@@ -321,6 +335,7 @@ impl Change {
             | Self::EndTrouble { .. }
             | Self::AcknowledgeTrouble { .. }
             | Self::RecordDelivery { .. } => FeatureLevel::TROUBLES,
+            Self::Revise(_) | Self::Roll { .. } => FeatureLevel::SPECIFICATION,
         }
     }
 }
@@ -372,6 +387,13 @@ pub struct ClusterSettings {
     /// The time without a replication stream after which a standby is removed from the sync rule, in
     /// milliseconds.
     pub grace_ms: u64,
+}
+
+impl ClusterSettings {
+    /// Returns the settings that change only with an epoch.
+    pub(crate) fn timing(&self) -> (u64, u64, u64) {
+        (self.lease_ms, self.heartbeat_ms, self.suspect_ms)
+    }
 }
 
 impl Default for ClusterSettings {

@@ -30,8 +30,11 @@ impl FeatureLevel {
     /// leave no events of their own.
     pub const TROUBLES: Self = Self(2);
 
+    /// The state has the cluster specification: settings, members and tokens can change.
+    pub const SPECIFICATION: Self = Self(3);
+
     /// The newest level that this version knows.
-    pub const NEWEST: Self = Self::TROUBLES;
+    pub const NEWEST: Self = Self::SPECIFICATION;
 
     /// Returns `true` if this version knows the level.
     #[must_use]

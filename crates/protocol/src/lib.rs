@@ -15,7 +15,9 @@ mod leader_step;
 mod lease;
 mod proposals;
 mod report;
+mod rollout;
 mod session_kill;
+mod specification;
 mod stall;
 mod state;
 mod survivor;
@@ -37,7 +39,11 @@ pub use ids::{BadNodeName, Epoch, NodeName, Position};
 pub use leader_step::{LeaderProgress, LeaderStep, leader_step};
 pub use lease::Lease;
 pub use report::{CopyState, DatabaseState, NodeReport, Repair, Seal};
+pub use rollout::{NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, next_step};
 pub use session_kill::{KillOutcome, KillRequest};
+pub use specification::{
+    NodeSpecification, Records, RestartTurn, Revision, Specification, SpecificationEdit, Values,
+};
 pub use state::{ApplyOutcome, ClusterState, EpochState, Leadership, RequestRecord, Trouble};
 pub use sync::SyncRule;
 pub use time::Moment;

@@ -111,6 +111,12 @@ impl Voter {
         self.knows_promise = true;
     }
 
+    /// Assumes that the voter has granted a lease of this length just before it `started`. For a voter that
+    /// has lost its disk, and learns from consensus that the lease is longer than its file says.
+    pub fn assume_lease(&mut self, started: Moment, lease: Duration) {
+        self.unknown_until = self.unknown_until.max(started + lease_for_voter(lease));
+    }
+
     /// Answers the request of the primary of `epoch` to renew its lease.
     pub fn renew(&mut self, epoch: Epoch, now: Moment, lease: Duration) -> Grant {
         if !self.knows_promise {

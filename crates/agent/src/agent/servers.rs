@@ -63,7 +63,7 @@ pub(super) fn serve(
     closing: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<(), AgentError> {
-    let config = &node.config;
+    let config = &node.config();
     let limits = config.endpoint.limits();
     for (kind, port, routes, known_as) in [
         (EndpointKind::Writer, listeners.writer, &node.routes.writer, &node.writer),
@@ -94,7 +94,7 @@ pub(super) fn serve(
         port.serve("health", tasks, |listener| health.run(listener, api_threads.clone(), closing.clone()));
     }
     let settings = trine_api::ServerConfig {
-        token: node.secrets.api_token.clone(),
+        token: node.secrets().api_token.clone(),
         tls,
         cluster: config.cluster.clone(),
         cluster_id: config.cluster_id.clone(),

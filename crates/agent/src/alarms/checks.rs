@@ -28,7 +28,8 @@ pub(crate) struct CheckRequest {
 
 /// Lets all nodes make their checks at once, and returns the results. Failed checks come first.
 pub(super) async fn check_from_all_nodes(node: &Node, request: &CheckRequest) -> Vec<TroubleCheck> {
-    let asked = node.config.members.iter().map(|member| async move {
+    let config = node.config();
+    let asked = config.members.iter().map(|member| async move {
         let name = &member.name;
         let answer: Result<Vec<TroubleCheck>, _> = if name == node.me() {
             Ok(own_checks(node, request).await)
@@ -51,7 +52,8 @@ pub(super) async fn check_from_all_nodes(node: &Node, request: &CheckRequest) ->
 pub(crate) async fn own_checks(node: &Node, request: &CheckRequest) -> Vec<TroubleCheck> {
     let _turn = node.investigation.one_at_a_time.lock().await;
     let database = request.about.clone().or_else(|| node.state().primary().cloned());
-    let agents = join_all(node.config.other_members().map(|member| check_agent(node, &member.name)));
+    let config = node.config();
+    let agents = join_all(config.other_members().map(|member| check_agent(node, &member.name)));
     let (agents, database) = tokio::join!(agents, check_database(node, database));
     let own = [check_disk(node), Some(check_writer_endpoint(node)), database];
     own.into_iter().flatten().chain(agents).collect()
@@ -68,7 +70,8 @@ async fn check_agent(node: &Node, other: &NodeName) -> TroubleCheck {
 }
 
 async fn check_database(node: &Node, whose: Option<NodeName>) -> Option<TroubleCheck> {
-    let member = node.config.member(&whose?)?;
+    let config = node.config();
+    let member = config.member(&whose?)?;
     let (ok, text) = if member.name == *node.me() {
         let process = node.inspection.borrow().process;
         let text = match process {

@@ -39,7 +39,7 @@ impl Greeting {
 
 /// This node's greeting.
 pub(crate) fn own_greeting(node: &Node) -> Greeting {
-    Greeting { incarnation: node.config.incarnation, is_created: !node.state().members.is_empty() }
+    Greeting { incarnation: node.config().incarnation, is_created: !node.state().members.is_empty() }
 }
 
 /// Compares the incarnations of the nodes that refuse calls with this node's.
@@ -52,7 +52,7 @@ pub(super) struct IncarnationCheck {
 impl IncarnationCheck {
     /// Restarts the agent if a restore has replaced its cluster. Returns the difference, for people.
     pub(super) async fn compare(&mut self, node: &Node, other: &NodeName) -> Option<String> {
-        let own = node.config.incarnation;
+        let own = node.config().incarnation;
         let theirs = node.peers.greet::<Greeting>(other).await.ok().filter(|g| g.incarnation != own)?;
         let incarnation = theirs.incarnation;
         let text = if theirs.replaces(own) {
@@ -79,7 +79,7 @@ impl IncarnationCheck {
 /// Requests the restart that joins `incarnation`, if the node's folders can be moved. Returns a text for
 /// people.
 fn join(node: &Node, incarnation: u64) -> String {
-    if let Err(SwitchError::MountPoint(path)) = IncarnationSwitch::check(&node.config) {
+    if let Err(SwitchError::MountPoint(path)) = IncarnationSwitch::check(&node.config()) {
         return format!(
             "the cluster was restored in place, but {} can't move the mount point {} aside. Stop its agent, \
              unmount this folder for good, and run `trine restore --in-place --join {incarnation}` there",
@@ -94,11 +94,12 @@ fn join(node: &Node, incarnation: u64) -> String {
 /// Waits until a majority of the voters has this node's incarnation. Only such nodes answer a call.
 pub(crate) async fn wait_for_majority(node: &Node) {
     tracing::info!(
-        incarnation = node.config.incarnation,
+        incarnation = node.config().incarnation,
         "the restored cluster begins when a majority of the voters has joined it"
     );
     loop {
-        let answers = node.config.voters().map(|voter| async {
+        let config = node.config();
+        let answers = config.voters().map(|voter| async {
             voter.name == *node.me()
                 || node
                     .peers

@@ -21,7 +21,7 @@ pub(crate) fn own_member_list(config: &Config) -> MemberList {
 
 /// Compares this node's list with the list `theirs` of the node `with`, and remembers the difference.
 pub(crate) fn compare_member_list(node: &Node, with: &NodeName, theirs: &MemberList) {
-    let now = describe_difference(node.me(), &own_member_list(&node.config), with, theirs);
+    let now = describe_difference(node.me(), &own_member_list(&node.config()), with, theirs);
     let mut known = node.member_list_differences.lock().unwrap_or_else(PoisonError::into_inner);
     let before = match &now {
         Some(text) => known.insert(with.clone(), text.clone()),
@@ -61,7 +61,7 @@ fn describe_difference(
 pub(crate) fn config_findings(node: &Node) -> Vec<Finding> {
     let known = node.member_list_differences.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let lists = known.into_values().collect();
-    let settings = settings_differences(&node.config, &node.state());
+    let settings = settings_differences(&node.config(), &node.state());
     let finding = |what: &str, places: Vec<String>, why: &str, remedy: &str| {
         (!places.is_empty()).then(|| Finding {
             severity: Severity::Warning,
@@ -125,7 +125,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn settings_unlike_the_clusters_are_reported() {
         let t = TestNode::new("n1").await;
-        let (config, mut state) = (&t.node.config, (*t.node.state()).clone());
+        let (config, mut state) = (&t.node.config(), (*t.node.state()).clone());
         assert_eq!(settings_differences(config, &state), Vec::<String>::new());
         state.settings.lease_ms = 7000;
         state.settings.acks = 2;

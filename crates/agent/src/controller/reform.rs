@@ -106,7 +106,7 @@ pub(crate) async fn complete_reform(node: Arc<Node>, disk: Arc<dyn Disk>, pendin
 pub(crate) async fn run_peer_checks(node: Arc<Node>) {
     let mut incarnations = IncarnationCheck::default();
     loop {
-        for member in node.config.other_members() {
+        for member in node.config().other_members() {
             let began = node.clock.now();
             let answer: Result<u64, _> =
                 node.peers.call(&member.name, "cluster/generation", &(), POLL_INTERVAL).await;
@@ -127,7 +127,7 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
                 continue;
             };
             second_group::compare_group(&node, &member.name).await;
-            let list = member_lists::own_member_list(&node.config);
+            let list = member_lists::own_member_list(&node.config());
             if let Ok(other) = node.peers.call(&member.name, "cluster/members", &list, POLL_INTERVAL).await {
                 member_lists::compare_member_list(&node, &member.name, &other);
             }
@@ -155,7 +155,7 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
 async fn readmit(node: &Node) {
     let state = node.state();
     let without_vote = state.members.get(node.me()).is_some_and(|m| !m.voter);
-    if without_vote && node.config.me.voter {
+    if without_vote && node.config().me.voter {
         let _ = node.propose(Change::Readmit { node: node.me().clone() }).await;
     }
 }

@@ -25,14 +25,14 @@ pub(crate) fn vote_problems(node: &Node) -> Vec<(NodeName, String)> {
         );
         all.push((name.clone(), text));
     }
-    for name in node.config.members.iter().map(|m| &m.name).filter(is_stranger) {
+    for name in node.config().members.iter().map(|m| &m.name).filter(is_stranger) {
         let text = format!(
             "{name} is not a member, because a cluster keeps the members of its creation: remove it from \
              [[members]]"
         );
         all.push((name.clone(), text));
     }
-    for name in state.next_voters().filter(|name| !node.config.member(name).is_some_and(|m| m.voter)) {
+    for name in state.next_voters().filter(|name| !node.config().member(name).is_some_and(|m| m.voter)) {
         let text =
             format!("{name} is a voter, but not in trine.toml: put it back into [[members]] as a voter");
         all.push((name.clone(), text));

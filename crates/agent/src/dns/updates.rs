@@ -47,7 +47,7 @@ pub(super) async fn run_updates_on(
 /// While this node leads consensus, writes the names of each epoch once its primary is open, and again when a
 /// node with a host name gets another address.
 async fn run_updates(NodeNames { node, resolver }: &NodeNames, updater: &DnsUpdater) {
-    let has_host_names = node.config.members.iter().any(|member| member.address.ip().is_none());
+    let has_host_names = node.config().members.iter().any(|member| member.address.ip().is_none());
     let (mut states, mut leaders) = (node.consensus.state(), node.consensus.leader());
     let mut written = None;
     let mut pause = FIRST_PAUSE;

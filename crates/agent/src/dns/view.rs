@@ -53,7 +53,7 @@ pub(super) fn view(node: &Node, resolver: &Resolver) -> DnsView {
             is_reader: readers.contains(&target(node, &m.name)),
         })
     };
-    let nodes: Vec<DnsNode> = node.config.members.iter().filter_map(describe).collect();
+    let nodes: Vec<DnsNode> = node.config().members.iter().filter_map(describe).collect();
     DnsView {
         is_current: cluster_view.is_current(node.clock.now()) && !nodes.is_empty(),
         epoch: state.epoch,

@@ -80,7 +80,7 @@ impl Dialer for NodeDialer {
     }
 
     fn rsa_key_file(&self) -> Option<PathBuf> {
-        self.node.config.rsa_key_file()
+        self.node.config().rsa_key_file()
     }
 
     fn weight(&self, target: &Target) -> f64 {
@@ -89,7 +89,7 @@ impl Dialer for NodeDialer {
             Target::Local => node.me(),
             Target::Remote(name) => name,
             Target::Replica(name) => {
-                let (now, max_lag) = (node.clock.now(), node.config.endpoint.reader_max_lag);
+                let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
                 return node.replicas.registered().get(name).map_or(0.0, |r| r.status(now, max_lag).weight);
             }
         };

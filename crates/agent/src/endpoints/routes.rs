@@ -90,14 +90,14 @@ fn reader_route(node: &Node) -> Route {
         };
         if full_report.readable {
             let target = target(node, name);
-            if exceeds_max_lag(node.config.endpoint.reader_max_lag, full_report.status.lag_seconds) {
+            if exceeds_max_lag(node.config().endpoint.reader_max_lag, full_report.status.lag_seconds) {
                 late.push(target.clone());
             }
             targets.push(target);
         }
     }
     if targets.len() == late.len()
-        && node.config.endpoint.reader_uses_primary
+        && node.config().endpoint.reader_uses_primary
         && state.is_open()
         && node.serving.admits_clients()
         && let Some(primary) = state.primary()
@@ -105,9 +105,9 @@ fn reader_route(node: &Node) -> Route {
         targets.push(target(node, primary));
     }
     if targets.is_empty() {
-        let why = match &node.config.volume {
+        let why = match &node.config().volume {
             None => "no standby can serve reads now",
-            Some(_) if node.config.endpoint.reader_uses_primary => "no primary is open for reads",
+            Some(_) if node.config().endpoint.reader_uses_primary => "no primary is open for reads",
             Some(_) => "the standbys of a volume run no database, and endpoint.reader_uses_primary is false",
         };
         return Route::hold(state.epoch, why);

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
-use trine_protocol::{Moment, NodeName, NodeProblem, NodeReport};
+use trine_protocol::{
+    ClusterState, Moment, NextStep, NodeName, NodeProblem, NodeReport, RolloutReport, next_step,
+};
 
 /// The age from which a report no longer counts. A node without a newer report counts as silent.
 pub(super) const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
@@ -24,6 +26,9 @@ pub(crate) struct FullReport {
     /// Whether the node still applies its log, and can seal or follow only after that.
     #[serde(default)]
     pub(crate) is_applying: bool,
+    /// How far the node is with the specification.
+    #[serde(default)]
+    pub(crate) rollout: RolloutReport,
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<NodeProblem>,
@@ -58,6 +63,11 @@ impl ClusterView {
     /// Whether the reports of this view still count.
     pub(crate) fn is_recent(&self, now: Moment) -> bool {
         self.at.is_some_and(|at| now.since(at) < MAX_REPORT_AGE)
+    }
+
+    /// The next step of the rollout, according to these reports.
+    pub(crate) fn next_step(&self, state: &ClusterState) -> NextStep {
+        next_step(state, &self.reports.iter().map(|(name, r)| (name, (&r.report, &r.rollout))).collect())
     }
 
     /// The latest report of a node, if it still counts.

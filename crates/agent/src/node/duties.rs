@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use trine_engine_core::{
-    CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup, Finding, FollowOutcome,
-    Inspection, LogHolder, LogRoom, Measurements, OffsetUnit, PeerRequest, ProcessState, Progress,
-    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    CommitTimes, CopyId, DatabaseSettings, Engine, EngineError, EpochHistory, FetchedBackup, Finding,
+    FollowOutcome, Inspection, LogHolder, LogRoom, Measurements, OffsetUnit, PeerRequest, PendingRestart,
+    ProcessState, Progress, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions,
+    WriterProbe,
 };
 use trine_platform::BoxStream;
 use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
@@ -145,4 +146,10 @@ duty! {
     /// Removes old log. Only the task that knows who needs the log has it.
     Trimming:
     async fn trim_log(holders: Vec<LogHolder>) -> Option<LogRoom>;
+}
+
+duty! {
+    /// Changes the settings of the database. Only the task that loads the specification has it.
+    Configuring:
+    async fn reconfigure(settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError>;
 }

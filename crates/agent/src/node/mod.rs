@@ -40,7 +40,7 @@ use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::Clock;
 use trine_protocol::{
     Actor, ApplyOutcome, Change, ClusterState, Command, Condition, Epoch, EventKind, Evidence, FeatureLevel,
-    Goal, Moment, NodeName, Position, Repair, goal,
+    Goal, Moment, NodeName, Position, Repair, RolloutReport, goal,
 };
 use trine_transport::{CallError, Peers};
 
@@ -51,7 +51,9 @@ pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
-pub(crate) use duties::{Connections, Fencing, Measuring, Observation, Replication, Trimming, Verifying};
+pub(crate) use duties::{
+    Configuring, Connections, Fencing, Measuring, Observation, Replication, Trimming, Verifying,
+};
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
 pub(crate) use log_witness::LogWitness;
@@ -76,8 +78,12 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The shared state of one node's tasks.
 pub(crate) struct Node {
-    pub(crate) config: Config,
-    pub(crate) secrets: Secrets,
+    pub(crate) name: NodeName,
+    /// The node's file, with the specification laid over it.
+    pub(crate) configs: watch::Sender<Arc<Config>>,
+    /// How far this node is with the specification.
+    pub(crate) rollout: watch::Sender<RolloutReport>,
+    pub(crate) secrets: watch::Sender<Arc<Secrets>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The timer of the periodic tasks.
     pub(crate) ticks: Ticks,
@@ -194,6 +200,8 @@ pub(crate) struct ReconcilerState {
     pub(crate) rebuilds_for: Option<u64>,
     /// The epoch in which the database refuses writes, because it has opened without a standby.
     pub(crate) read_only: Option<Epoch>,
+    /// Set by the rollout: the standby is to restart. The reconciler resets it when the database has stopped.
+    pub(crate) restart_ordered: bool,
     /// How many times in a row the database has failed to start on its copy.
     pub(crate) start_failures: u32,
     /// When this node last worked on a new copy from the store.
@@ -208,20 +216,30 @@ pub(crate) struct ReconcilerState {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("name", &self.config.node).finish_non_exhaustive()
+        f.debug_struct("Node").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 impl Node {
     /// This node's name.
     pub(crate) fn me(&self) -> &NodeName {
-        &self.config.node
+        &self.name
+    }
+
+    /// The configuration in force. It changes, so a task must not keep it.
+    pub(crate) fn config(&self) -> Arc<Config> {
+        self.configs.borrow().clone()
+    }
+
+    /// The secrets in force. They change, too.
+    pub(crate) fn secrets(&self) -> Arc<Secrets> {
+        self.secrets.borrow().clone()
     }
 
     /// The database of another node, at the IP address that this node has now.
     pub(crate) async fn upstream(&self, node: &NodeName) -> Result<Upstream, CallError> {
         let ip = self.peers.ip_address(node).await?;
-        Ok(Upstream { node: node.clone(), address: SocketAddr::new(ip, self.config.ports.database) })
+        Ok(Upstream { node: node.clone(), address: SocketAddr::new(ip, self.config().ports.database) })
     }
 
     /// The furthest positions that nodes have reported.

@@ -38,12 +38,13 @@ impl Node {
     /// The console of a node that is lost does not answer, so this is another node's console. The address is
     /// the same whichever node sends the notification.
     pub(crate) fn console_url(&self, about: Option<&NodeName>) -> Option<String> {
-        let member = self.config.members.iter().find(|member| about != Some(&member.name))?;
+        let config = self.config();
+        let member = config.members.iter().find(|member| about != Some(&member.name))?;
         Some(self.console_of(member))
     }
 
     fn console_of(&self, member: &MemberConfig) -> String {
-        format!("{}/", trine_api::api_url(member.socket_address(self.config.ports.api)))
+        format!("{}/", trine_api::api_url(member.socket_address(self.config().ports.api)))
     }
 
     /// Returns a critical notification of this node itself, about the whole cluster and the present moment.
@@ -55,8 +56,8 @@ impl Node {
         text: impl Into<String>,
     ) -> Notification {
         Notification {
-            cluster_id: self.config.incarnation_id(),
-            cluster: self.config.cluster.clone(),
+            cluster_id: self.config().incarnation_id(),
+            cluster: self.config().cluster.clone(),
             origin: Origin::Node(self.me().to_string()),
             kind,
             subject: subject.into(),
@@ -67,7 +68,7 @@ impl Node {
             at_ms: self.clock.wall_ms(),
             since_ms: None,
             acknowledged_by: None,
-            link: Some(self.console_of(&self.config.me)),
+            link: Some(self.console_of(&self.config().me)),
         }
     }
 }

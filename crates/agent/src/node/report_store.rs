@@ -61,6 +61,16 @@ impl ReportStore {
         reports.iter().map(to_received).collect()
     }
 
+    /// The reports of the nodes that have missed none.
+    pub(crate) fn fresh(&self) -> ClusterView {
+        let (now, reports) = (self.clock.now(), self.reports.lock().unwrap_or_else(PoisonError::into_inner));
+        let fresh = reports.iter().filter(|(_, (_, at))| now.since(*at) < 2 * MAX_REPORT_GAP);
+        ClusterView {
+            reports: fresh.map(|(n, (r, _))| (n.clone(), r.clone())).collect(),
+            ..Default::default()
+        }
+    }
+
     /// The nodes that still apply their log.
     pub(crate) fn applying(&self) -> BTreeSet<NodeName> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);

@@ -169,7 +169,7 @@ async fn watch_delays(node: &Node, deliverer: &Deliverer) {
 
 /// Calls the heartbeat URL while clients can write.
 async fn call_heartbeat_url(node: &Node) {
-    let Some(url) = &node.config.heartbeat_url else { return };
+    let Some(url) = &node.config().heartbeat_url else { return };
     loop {
         wait_writable(node, true).await;
         tokio::select! {

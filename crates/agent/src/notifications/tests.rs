@@ -217,9 +217,9 @@ async fn a_receiver_that_accepts_nothing_is_a_problem_and_after_a_day_an_event()
 #[tokio::test(start_paused = true)]
 async fn the_heartbeat_url_is_called_while_clients_can_write() {
     let receiver = Arc::<FakeReceiver>::default();
-    let mut t = node_with(&receiver, "n1").await;
+    let t = node_with(&receiver, "n1").await;
     let url = HttpUrl::parse(FakeReceiver::URL).unwrap();
-    Arc::get_mut(&mut t.node).unwrap().config.heartbeat_url = Some(url);
+    t.node.configs.send_modify(|config| Arc::make_mut(config).heartbeat_url = Some(url));
     let calls = || receiver.received().iter().filter(|request| request.is_null()).count();
     let _agent = run(&t);
     t.consensus.set_leader(Some("n1"));

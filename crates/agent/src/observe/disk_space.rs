@@ -23,9 +23,9 @@ const RECOVERED_FREE: FreeSpace = FreeSpace { free: 2 * MIN_FREE.free, files: 2 
 pub(crate) async fn run_disk_space_monitor(node: Arc<Node>, disk: Arc<dyn Disk>) {
     loop {
         node.ticks.wait(CHECK_INTERVAL).await;
-        let (data, there) = (node.config.data_dir(), disk.clone());
+        let (data, there) = (node.config().data_dir(), disk.clone());
         // The data directory of a volume is a mount point. Its data is in the folder above.
-        let others = if node.config.volume.is_none() { vec![data] } else { Vec::new() };
+        let others = if node.config().volume.is_none() { vec![data] } else { Vec::new() };
         let Some(room) = disk.blocking().run(move || there.free_space(&others)).await else { continue };
         let before = node.low_disk_space.borrow().is_some();
         let short = is_low(room, before);

@@ -73,8 +73,8 @@ pub(super) fn ready_level(node: &Node, state: &ClusterState) -> FeatureLevel {
 /// more of them, even if some events are missing everywhere.
 async fn fetch_missing_events(node: &Node, group: u64, first: u64) -> bool {
     // A node without other members has nobody to wait for.
-    let mut has_answered = node.config.other_members().next().is_none();
-    for member in node.config.other_members() {
+    let mut has_answered = node.config().other_members().next().is_none();
+    for member in node.config().other_members() {
         loop {
             let after = node.events.last();
             if after + 1 >= first {

@@ -39,7 +39,7 @@ impl FlowControl {
             end: seen.standbys.values().filter_map(|standby| standby.flushed).max().unwrap_or(0),
             applied: successors.filter_map(|(name, s)| Some((name.clone(), s.replayed?))).collect(),
         };
-        let delay = self.update(sample, node.config.sync.max_backlog);
+        let delay = self.update(sample, node.config().sync.max_backlog);
         // An inspection without an answer says nothing of the standbys.
         if seen.role.is_some()
             && delay != seen.flow_delay

@@ -42,13 +42,14 @@ fn holders(node: &Node, offsets: &mut BTreeMap<NodeName, u64>) -> Vec<LogHolder>
     }
     let state = node.state();
     let rules = state.rules_in_force();
-    let nodes = node.config.other_members().map(|member| LogHolder {
+    let config = node.config();
+    let nodes = config.other_members().map(|member| LogHolder {
         name: member.name.to_string(),
         has: offsets.get(&member.name).copied().unwrap_or(0),
         can_be_rebuilt: state.is_open()
             && !rules.iter().flat_map(|rule| rule.nodes()).any(|n| *n == member.name),
     });
-    let store = node.config.store.as_ref().map(|_| LogHolder {
+    let store = node.config().store.as_ref().map(|_| LogHolder {
         name: "the store".to_owned(),
         has: node.store.order.borrow().as_ref().and_then(|order| order.stored).unwrap_or(0),
         can_be_rebuilt: false,

@@ -42,7 +42,8 @@ fn is_not_streaming(node: &Node) -> bool {
 }
 
 async fn find_reachable_nodes(node: &Node) -> BTreeSet<NodeName> {
-    let asked = node.config.other_members().map(|member| async move {
+    let config = node.config();
+    let asked = config.other_members().map(|member| async move {
         let other = node.upstream(&member.name).await.ok()?;
         let reached =
             matches!(timeout(CONNECT_TIMEOUT, node.engine.check_reachable(&other)).await, Ok(Ok(())));

@@ -197,9 +197,10 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     // The only alarms of a standby are about its replay.
     let is_replay_stuck = seen.role == Some(Role::Standby) && seen.alarm.is_some();
     let problems = all_problems(node, &seen, &reconciler);
-    let autoscaling = node.config.autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
+    let autoscaling = node.config().autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
     let is_applying = is_applying(node, &seen, &reconciler);
-    FullReport { report, status, readable, is_replay_stuck, is_applying, problems, autoscaling }
+    let rollout = node.rollout.borrow().clone();
+    FullReport { report, status, rollout, readable, is_replay_stuck, is_applying, problems, autoscaling }
 }
 
 fn standbys(seen: &Inspection, epoch: Epoch) -> BTreeMap<trine_protocol::NodeName, Position> {
@@ -235,7 +236,7 @@ pub(crate) fn is_readable(node: &Node) -> bool {
 
 /// The standbys of a volume run no database, so readers are led to the primary.
 fn has_readable_standbys(node: &Node) -> bool {
-    node.config.volume.is_none()
+    node.config().volume.is_none()
 }
 
 /// How long ago the database was last seen streaming. `None`: not since the start of the agent or the last
@@ -273,7 +274,7 @@ fn may_serve_reads(
 }
 
 fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: &NodeReport) -> NodeStatus {
-    let member = &node.config.me;
+    let member = &node.config().me;
     let role = match report.database {
         DatabaseState::Primary { .. } => NodeRole::Primary,
         DatabaseState::Following { .. } | DatabaseState::Sealed => NodeRole::Standby,
@@ -295,8 +296,8 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         agent_pid: Some(std::process::id()),
         guard_pid: seen.guard_pid,
         database_pid: seen.database_pid,
-        database_port: node.config.ports.database,
-        data_dir: node.config.data_dir().display().to_string(),
+        database_port: node.config().ports.database,
+        data_dir: node.config().data_dir().display().to_string(),
         data_epoch: report.position.map(|p| p.epoch.0),
         position: report.position.map(|p| node.engine.offset_unit().format(p)),
         lag_bytes: None,
@@ -325,7 +326,7 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
 }
 
 fn store_status(node: &Node) -> Option<StoreStatus> {
-    let url = node.config.store.as_ref()?.url.to_string();
+    let url = node.config().store.as_ref()?.url.to_string();
     node.store
         .shipping
         .borrow()

@@ -44,12 +44,16 @@ impl Control for NodeControl {
         Ok(found.map_err(|e| ApiError::failed(e.to_string()))?.iter().map(event_view).collect())
     }
 
+    async fn rollout(&self, revision: u64) -> Result<trine_api::RolloutStatus, ApiError> {
+        super::rollout::progress(&self.0, revision).await
+    }
+
     async fn new_events(&self, after: u64) {
         let _ = self.0.consensus.state().wait_for(|s| s.last_event > after).await;
     }
 
     async fn uris(&self) -> Result<Uris, ApiError> {
-        let config = &self.0.config;
+        let config = &self.0.config();
         let state = self.0.state();
         let mut members: Vec<&MemberConfig> = config.members.iter().collect();
         // The shortest path comes first: the primary's own endpoint for writers, the standbys' endpoints for
@@ -62,7 +66,7 @@ impl Control for NodeControl {
         members.reverse();
         let reader = at(config.ports.reader, &members);
         let instance = at(config.ports.instance, &config.members.iter().collect::<Vec<_>>());
-        let password = &self.0.secrets.app_password;
+        let password = &self.0.secrets().app_password;
         let tls = config.endpoint.tls != ClientTls::Off;
         if let Some(volume) = &config.volume {
             let uris = |of: &[HostPort]| volume.database.uris(of, "app", password);
@@ -194,7 +198,7 @@ impl Control for NodeControl {
     }
 
     fn are_metrics_public(&self) -> bool {
-        self.0.config.metrics.public
+        self.0.config().metrics.public
     }
 
     fn history(&self, series: &[String], step_s: u64, since_ms: u64) -> Result<MetricsHistory, ApiError> {
@@ -204,7 +208,7 @@ impl Control for NodeControl {
     }
 
     fn database_settings(&self) -> DatabaseSettingsView {
-        DatabaseSettingsView::new(&self.0.config.engine.parameters, &self.0.config.engine.hba)
+        DatabaseSettingsView::new(&self.0.config().engine.parameters, &self.0.config().engine.hba)
     }
 
     fn history_series(&self) -> Vec<String> {

@@ -50,8 +50,8 @@ pub(crate) async fn accept(
             "the cluster has a primary that takes writes: there is no need to accept data loss",
         ));
     }
-    let voters = node.config.voters().filter(|voter| present.contains_key(&voter.name)).count();
-    let is_majority = 2 * voters > node.config.voters().count();
+    let voters = node.config().voters().filter(|voter| present.contains_key(&voter.name)).count();
+    let is_majority = 2 * voters > node.config().voters().count();
     let mut reasons = Vec::new();
     if !is_majority {
         let read = read_positions(node, &mut present, to.as_ref(), consent != Consent::Nothing).await?;

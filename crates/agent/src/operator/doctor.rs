@@ -75,13 +75,13 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
         Err(_) => (Vec::new(), Some("its database does not answer".to_owned())),
     };
     found.extend(disk.unwrap_or_default());
-    let folder = node.config.dir.join("kept");
+    let folder = node.config().dir.join("kept");
     let kept = trine_platform::Blocking::Threads.run(move || kept_entries(&folder));
     found.extend(timeout(DISK_TIMEOUT, kept).await.ok().and_then(Result::ok).and_then(rewound_data));
     found.extend(shared_certificate(node));
     found.extend(super::notifications::overdue_finding(node));
-    let (address, identity) = (&node.config.me.address, node.peers.identity());
-    found.extend(missing_addresses(node.me(), &node.config.certified_addresses(), identity.addresses()));
+    let (address, identity) = (&node.config().me.address, node.peers.identity());
+    found.extend(missing_addresses(node.me(), &node.config().certified_addresses(), identity.addresses()));
     if let Ok(ip) = node.peers.ip_address(node.me()).await {
         found.extend(foreign_address(address, ip));
     }
@@ -103,7 +103,8 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
 
 /// Examines all nodes.
 pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiError> {
-    let asked = node.config.members.iter().map(|member| async {
+    let config = node.config();
+    let asked = config.members.iter().map(|member| async {
         let name = &member.name;
         let result =
             if name == node.me() { Ok(own_findings(node).await) } else { request_findings(node, name).await };
@@ -111,12 +112,12 @@ pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiErr
     });
     let results = futures::future::join_all(asked).await;
     let primary = node.state().primary().cloned();
-    let mut found = merge_findings(results, primary.as_ref(), node.config.volume.is_some());
+    let mut found = merge_findings(results, primary.as_ref(), node.config().volume.is_some());
     if found.examined.is_empty() {
         let lines: Vec<String> = found.findings.iter().map(finding_line).collect();
         return Err(ApiError::failed(format!("no node's database could be examined:\n{}", lines.join("\n"))));
     }
-    found.findings.extend(missing_precautions(&node.config));
+    found.findings.extend(missing_precautions(&node.config()));
     Ok(found)
 }
 
@@ -312,10 +313,10 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
 
 /// A finding about a node that was created by an older version and has only one certificate.
 fn shared_certificate(node: &Node) -> Option<Finding> {
-    node.config.shares_certificate().then(|| Finding {
+    node.config().shares_certificate().then(|| Finding {
         severity: trine_engine_core::Severity::Warning,
         what: "the database uses the agent's own certificate".to_owned(),
-        places: vec![node.config.node_key().display().to_string()],
+        places: vec![node.config().node_key().display().to_string()],
         more: 0,
         why: "Anybody who controls the database's user can act as this node.".to_owned(),
         remedy: "create new certificates with `trine cert`, copy them to tls/, and restart the agent."
@@ -363,13 +364,13 @@ fn foreign_address(host: &HostAddress, ip: IpAddr) -> Option<Finding> {
 
 /// Findings about unsuitable file systems, and about file systems with little free space.
 async fn disk_space(node: &Node) -> Vec<Finding> {
-    let mut folders = vec![node.config.dir.clone()];
+    let mut folders = vec![node.config().dir.clone()];
     // The data directory of a volume is a mount point. Its data is in the folder above.
-    if node.config.volume.is_none() {
-        folders.push(node.config.data_dir());
+    if node.config().volume.is_none() {
+        folders.push(node.config().data_dir());
     }
     // A cluster on loopback addresses is a trial on one machine. Its data may be in memory on purpose.
-    let is_trial = node.config.me.address.is_loopback();
+    let is_trial = node.config().me.address.is_loopback();
     trine_platform::Blocking::Threads.run(move || check_disks(folders, is_trial)).await
 }
 
@@ -557,8 +558,8 @@ mod tests {
     async fn a_certificate_that_the_agent_and_the_database_share_is_reported() {
         let t = crate::testing::TestNode::new("n1").await;
         let found = shared_certificate(&t.node).unwrap();
-        assert_eq!(found.places, [t.node.config.node_key().display().to_string()]);
-        let own = t.node.config.database_cert();
+        assert_eq!(found.places, [t.node.config().node_key().display().to_string()]);
+        let own = t.node.config().database_cert();
         std::fs::create_dir_all(own.parent().unwrap()).unwrap();
         std::fs::write(own, "").unwrap();
         assert_eq!(shared_certificate(&t.node), None);

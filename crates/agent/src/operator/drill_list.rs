@@ -21,7 +21,8 @@ pub(crate) async fn all_drills(node: &Node) -> Vec<DrillStatus> {
     let mut others = node.other_drills.lock().await;
     let is_recent = others.as_ref().is_some_and(|(at, _)| node.clock.now().since(*at) < MAX_AGE);
     if !is_recent {
-        let asked = node.config.other_members().map(|member| async move {
+        let config = node.config();
+        let asked = config.other_members().map(|member| async move {
             let answer = node.peers.call(&member.name, "drill/list", &(), RESPONSE_TIMEOUT).await;
             answer.unwrap_or_else(|error| {
                 tracing::debug!(node = %member.name, %error, "no answer about drills");

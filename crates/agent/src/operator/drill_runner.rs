@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// # Errors
 /// Drills do not support this kind of database, or the endpoints refuse clients without TLS.
 pub(crate) fn drill_database(node: &Node) -> Result<Arc<dyn DrillDatabase>, ApiError> {
-    let (config, password) = (&node.config, &node.secrets.app_password);
+    let (config, password) = (&node.config(), &node.secrets().app_password);
     let engine = config.engine.kind.as_str();
     let Some(protocol) = DrillProtocol::of(engine) else {
         return Err(ApiError::wrong_use(format!(

@@ -36,7 +36,7 @@ fn health(node: &Node) -> HealthView {
     let epoch = node.state().epoch;
     let is_primary = || primary_permit(node, epoch).is_some();
     HealthView {
-        zone: node.config.me.zone.clone(),
+        zone: node.config().me.zone.clone(),
         is_alive: has_pulse(node),
         database_runs,
         role: match seen.role {

@@ -22,7 +22,7 @@ pub(super) fn node(node: &Node) -> Value {
     let replication = |(name, standby): (&NodeName, &StandbyStatus)| {
         json!({
             "application_name": name,
-            "client_addr": node.config.member(name).map(|member| member.address.to_string()),
+            "client_addr": node.config().member(name).map(|member| member.address.to_string()),
             "state": if standby.streaming { "streaming" } else { "catchup" },
             "sync_state": if is_sync(name) { "quorum" } else { "async" },
         })
@@ -44,7 +44,7 @@ pub(super) fn node(node: &Node) -> Value {
         "pause": state.paused.is_some().then_some(true),
         "dcs_last_seen": heard.map(|ago| node.clock.wall().saturating_sub(ago).as_secs()),
         "database_system_identifier": seen.identity.map(String::from),
-        "patroni": { "version": VERSION, "scope": node.config.cluster, "name": node.me() },
+        "patroni": { "version": VERSION, "scope": node.config().cluster, "name": node.me() },
     }))
 }
 
@@ -63,18 +63,17 @@ pub(super) fn cluster(node: &Node) -> Value {
     let status = status(node);
     let member = |of: &NodeStatus| {
         let leads = status.primary.as_ref() == Some(&of.name);
-        let url = node
-            .config
-            .member(&of.name)
-            .filter(|_| node.config.ports.health != 0)
-            .map(|member| format!("http://{}/patroni", member.socket_address(node.config.ports.health)));
+        let url =
+            node.config().member(&of.name).filter(|_| node.config().ports.health != 0).map(|member| {
+                format!("http://{}/patroni", member.socket_address(node.config().ports.health))
+            });
         without_unknown(json!({
             "name": of.name,
             "role": if leads { "leader" } else if of.sync { "sync_standby" } else { "replica" },
             "state": member_state(of.state, leads),
             "api_url": url,
             "host": of.address,
-            "port": node.config.ports.instance,
+            "port": node.config().ports.instance,
             "timeline": of.data_epoch,
             "lag": (!leads).then(|| of.lag_bytes.map_or(json!("unknown"), Value::from)),
         }))

@@ -92,6 +92,12 @@ pub(crate) async fn submit(
     propose(node, actor, state.new_request(request)).await.map(|number| accepted(Some(number)))
 }
 
+/// Requests a switchover for the rollout. It is refused if the epoch of `state` has ended meanwhile.
+pub(crate) async fn switch_over(node: &Node, state: &ClusterState) -> Result<(), ApiError> {
+    prepare_switchover(node, state, None).await?;
+    propose(node, None, state.new_request(OperatorRequest::Switchover { to: None })).await.map(drop)
+}
+
 /// Ends the request that is under way.
 pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted, ApiError> {
     let state = read_state(node).await?;

@@ -30,13 +30,13 @@ pub(crate) fn status(node: &Node) -> Status {
     let end = state.primary().and_then(|p| cluster_view.reports.get(p)).and_then(|a| a.report.position);
     let votes = vote_problems(node);
     let mut nodes = Vec::new();
-    for member in &node.config.members {
+    for member in &node.config().members {
         let mut shown = match cluster_view.recent_report(now, &member.name) {
             Some(full_report) => full_report.status.clone(),
             None => unreachable_node(node, member),
         };
         // A node that is not in this node's file has no row of its own.
-        let is_here = |about| node.config.member(about).unwrap_or(&node.config.me).name == member.name;
+        let is_here = |about| node.config().member(about).unwrap_or(&node.config().me).name == member.name;
         let of_votes = votes.iter().filter(|(about, _)| is_here(about)).map(|(_, text)| text.clone());
         for differs in member_list_difference(node, &member.name).into_iter().chain(of_votes) {
             let problem = shown.problem.map(|problem| format!("{problem}; ")).unwrap_or_default();
@@ -68,7 +68,7 @@ pub(crate) fn status(node: &Node) -> Status {
             shown.problem = Some(format!("{problem}{differs} (`trine doctor` says what to do)"));
         }
     }
-    let config = &node.config;
+    let config = &node.config();
     let hosts = |port: u16| -> Vec<String> {
         config.members.iter().map(|m| m.socket_address(port).to_string()).collect()
     };
@@ -186,7 +186,7 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         agent_pid: None,
         guard_pid: None,
         database_pid: None,
-        database_port: node.config.ports.database,
+        database_port: node.config().ports.database,
         data_dir: String::new(),
         data_epoch: None,
         position: None,

@@ -14,7 +14,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds to an estimate whether the store has log after `position`, or a later incarnation of the cluster.
 pub(super) async fn compare_with_store(node: &Node, position: Position, estimate: &mut LossEstimate) {
-    if node.config.store.is_none() {
+    if node.config().store.is_none() {
         return;
     }
     let is_own = estimate.node == *node.me();
@@ -126,7 +126,12 @@ async fn end_beyond(node: &Node, position: Position) -> Option<Option<Position>>
 async fn later_series(node: &Node) -> Option<Option<String>> {
     let all = async { wait_for_store(node).await?.all_series().await.ok() };
     let all = tokio::time::timeout(STORE_TIMEOUT, all).await.ok()??;
-    Some(node.config.later_series(node.config.incarnation, &all).last().map(|newest| newest.series.clone()))
+    Some(
+        node.config()
+            .later_series(node.config().incarnation, &all)
+            .last()
+            .map(|newest| newest.series.clone()),
+    )
 }
 
 /// Waits until the node has opened its store.

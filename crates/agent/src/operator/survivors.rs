@@ -40,7 +40,8 @@ pub(super) struct MissingPositions {
 /// Asks all nodes. Earlier reports of other nodes are ignored, because a node that does not answer can't
 /// lead.
 pub(super) async fn reachable_positions(node: &Node) -> Survivors {
-    let asked = node.config.other_members().map(|member| async {
+    let config = node.config();
+    let asked = config.other_members().map(|member| async {
         let response: Result<Option<Position>, _> =
             node.peers.call(&member.name, "node/position", &(), RESPONSE_TIMEOUT).await;
         Some((member.name.clone(), response.ok()?))

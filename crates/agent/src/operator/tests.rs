@@ -202,7 +202,7 @@ async fn a_scrape_has_every_metric_and_asks_nobody() {
         let routes = t.node.routes.writer.subscribe();
         let _ = endpoint.set(Endpoint::new(kind, wire, limits, dialer, routes, clock, None));
     }
-    let host = HostReader::new(Path::new("/"), vec![("data", t.node.config.dir.clone())]);
+    let host = HostReader::new(Path::new("/"), vec![("data", t.node.config().dir.clone())]);
     tokio::spawn(run_metrics(t.node.clone(), t.measuring(), RelayThreads::inline(), Some(host), status));
     let control = NodeControl(t.node.clone());
     let scrape = || control.metrics("text/plain").text;
@@ -224,7 +224,7 @@ async fn a_scrape_has_every_metric_and_asks_nobody() {
         assert!(text.contains(figure), "{figure}");
     }
     assert!(text.len() < 200_000, "{} bytes", text.len());
-    std::fs::remove_dir_all(&t.node.config.dir).unwrap();
+    std::fs::remove_dir_all(&t.node.config().dir).unwrap();
     for _ in 0..100 {
         assert!(scrape().contains("trine_filesystem_free_bytes{"));
     }

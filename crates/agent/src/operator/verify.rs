@@ -127,7 +127,7 @@ pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
         }
         // An operator is waiting for the result, so there is no speed limit. An automatic comparison must
         // leave the disks to the database.
-        let mut pace = match &node.config.volume {
+        let mut pace = match &node.config().volume {
             _ if asked => None,
             Some(volume) if engine.is_verification_due().await => Some(volume.verify_rate),
             None if is_due(&node, &engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
@@ -180,7 +180,7 @@ async fn recheck(node: &Node, engine: &Verifying, suspects: &mut Vec<String>) {
 }
 
 async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) -> bool {
-    let Some(every) = node.config.engine.verify_every else { return false };
+    let Some(every) = node.config().engine.verify_every else { return false };
     let now = node.clock.now();
     let differ = !known_problems(node).is_empty();
     schedule.start_quick_check(now)
@@ -259,7 +259,8 @@ async fn verify(
 /// Names the members whose copies were not compared. A standby that has just come back may not receive the
 /// log yet.
 fn not_compared(node: &Node, seen: &Verification) -> Option<String> {
-    let members = node.config.members.iter().map(|m| &m.name);
+    let config = node.config();
+    let members = config.members.iter().map(|m| &m.name);
     let missing: Vec<String> =
         members.filter(|name| !seen.compared.contains(name)).map(ToString::to_string).collect();
     let is_done = !seen.compared.is_empty() && !missing.is_empty();

@@ -58,7 +58,7 @@ impl NodeService {
 impl Service for NodeService {
     async fn call(&self, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
         let node = &self.node;
-        if node.config.member(from).is_none() {
+        if node.config().member(from).is_none() {
             return Err(CallRefused::Failed(format!("{from} is not a member of this cluster")));
         }
         match method {
@@ -94,7 +94,7 @@ impl Service for NodeService {
 
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream) {
         if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
-            if self.node.config.member(&from).is_some() {
+            if self.node.config().member(&from).is_some() {
                 self.node.connections.serve(&from, ask, stream).await;
             }
             return;
@@ -128,7 +128,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         }
         "cluster/members" => {
             compare_member_list(node, from, &parse(&body)?);
-            response_body(&own_member_list(&node.config))
+            response_body(&own_member_list(&node.config()))
         }
         "cluster/group" => response_body(&own_group(node)),
         "cluster/generation" => response_body(&node.state().generation),

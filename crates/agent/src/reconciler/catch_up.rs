@@ -47,7 +47,7 @@ pub(super) async fn catch_up(
         return Err(CatchUpError::NotFurther);
     }
     let (folder, RestorePlan { log, .. }) = BackupFolder::fetch_with_fallback(node, catalog, plan).await?;
-    let old = node.config.dir.join(format!("before-failover-{}", node.clock.wall_ms()));
+    let old = node.config().dir.join(format!("before-failover-{}", node.clock.wall_ms()));
     let fetched =
         FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: Some(old.clone()) };
     let cut_off = engine.cut_off().await;

@@ -11,7 +11,7 @@ use crate::node::Node;
 
 /// Proposes the new cluster until it exists, then removes the marker file.
 pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
-    if node.config.incarnation != 0 {
+    if node.config().incarnation != 0 {
         wait_for_majority(&node).await;
     }
     let mut states = node.consensus.state();
@@ -28,7 +28,7 @@ pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
             () = tokio::time::sleep(Duration::from_millis(500)) => {}
         }
     }
-    let marker = node.config.seed_marker();
+    let marker = node.config().seed_marker();
     let path = marker.clone();
     match disk.blocking().run(move || std::fs::remove_file(path)).await {
         Ok(()) => tracing::info!("the cluster is created"),
@@ -41,7 +41,7 @@ pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
 }
 
 fn create_cluster_change(node: &Node) -> Change {
-    let config = &node.config;
+    let config = &node.config();
     let member = |m: &trine_config::MemberConfig| Member {
         zone: m.zone.clone(),
         address: m.address.to_string(),

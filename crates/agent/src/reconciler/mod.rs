@@ -33,13 +33,16 @@ pub(crate) use lead::step_down;
 /// The pause after a failed run, if a new try costs little.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// How long a standby may take to stop for a restart.
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+
 /// How long consensus may take to answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before the next run while another node has to act first.
 const RETRY_SOON_DELAY: Duration = Duration::from_millis(40);
 
-const START_FAILED: &str = "can't start the database";
+pub(crate) const START_FAILED: &str = "can't start the database";
 
 /// The result of a run.
 enum Outcome {
@@ -90,6 +93,10 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
         }
         survivor::forget_results(&node);
         let goal = node.goal();
+        if node.reconciler.borrow().restart_ordered {
+            stop_for_restart(&node, &goal, &mut changes).await;
+            continue;
+        }
         let outcome = tokio::select! {
             outcome = reconcile(&node, &engine, &goal) => outcome,
             () = changes.wait_other_goal(&node, &goal) => {
@@ -131,6 +138,21 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             None => changes.wait_any().await,
         }
     }
+}
+
+/// Stops a standby for the rollout. The next run starts it. An election does not wait for a clean stop.
+async fn stop_for_restart(node: &Node, goal: &Goal, changes: &mut ChangeWatcher) {
+    if matches!(goal, Goal::Follow { .. }) && node.serving.epoch().is_none() {
+        node.update_reconciler(|r| (r.following, r.work) = (None, Some("restarting the database")));
+        tokio::select! {
+            _ = tokio::time::timeout(STOP_TIMEOUT, node.fencing.stop()) => {}
+            () = changes.wait_other_goal(node, goal) => {}
+        }
+        node.fencing.kill();
+        crate::lease::wait_stopped(node).await;
+        node.inspect().await;
+    }
+    node.update_reconciler(|r| r.restart_ordered = false);
 }
 
 /// Asks consensus for the epoch that this node may have promised, if its disk contains no promise. The disk

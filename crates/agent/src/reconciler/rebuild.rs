@@ -72,7 +72,7 @@ pub(super) async fn rebuild(
         // A volume learns the size of a new copy only by trying, and then makes room.
         Some(Err(ReconcileError::CostlyStep { source, .. }))
             if source.is_no_space()
-                && node.config.volume.is_none()
+                && node.config().volume.is_none()
                 && rebuild_request(&node.state(), node.me()).is_some() =>
         {
             end_request(node, Err(error_chain(&source))).await;

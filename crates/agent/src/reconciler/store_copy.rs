@@ -75,7 +75,7 @@ pub(super) async fn try_store_copy(
     primary: &NodeName,
     history: &EpochHistory,
 ) -> Option<BackupId> {
-    let interval = node.store.source.as_ref().and(node.config.store.as_ref())?.interval;
+    let interval = node.store.source.as_ref().and(node.config().store.as_ref())?.interval;
     let tried = node.reconciler.borrow().store_copy_at;
     if tried.is_some_and(|at| node.clock.now().since(at) < RETRY_AFTER) || !wait_redundant(node).await {
         return None;

@@ -208,7 +208,7 @@ async fn only_the_seed_creates_the_first_copy_and_only_if_consensus_answers() {
 #[tokio::test(start_paused = true)]
 async fn the_seed_creates_the_cluster_once_and_then_removes_its_marker() {
     let t = TestNode::new("n1").await;
-    let marker = t.node.config.seed_marker();
+    let marker = t.node.config().seed_marker();
     std::fs::write(&marker, "").unwrap();
     t.consensus.edit(|state| *state = trine_protocol::ClusterState::default());
     let task = tokio::spawn(create(t.node.clone(), t.disk.clone()));

@@ -11,14 +11,14 @@ use crate::node::{Node, Registration};
 
 /// Measures once a second. Returns at once if the autoscaling is not configured.
 pub(super) async fn observe(node: &Node) {
-    let Some(config) = &node.config.autoscaling else { return };
+    let Some(config) = &node.config().autoscaling else { return };
     let (metric, mut meter) = (config.policy.metric, CpuMeter::default());
     loop {
         node.ticks.wait(INTERVAL).await;
         if metric == ScalingMetric::Cpu {
             node.replicas.cpu_percent.send_replace(meter.percent());
         }
-        let (now, max_lag) = (node.clock.now(), node.config.endpoint.reader_max_lag);
+        let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
         let mut reporting: Vec<Registration> = node.replicas.registered().values().cloned().collect();
         reporting.retain(|r| !r.is_silent(now));
         let statuses: Vec<ReplicaStatus> = reporting.iter().map(|r| r.status(now, max_lag)).collect();

@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the tasks for the read replicas on `threads`, apart from the tasks with real-time priority. Never
 /// returns.
 pub(crate) async fn run_replicas(node: Arc<Node>, threads: RelayThreads) {
-    if node.config.store.is_none() {
+    if node.config().store.is_none() {
         return std::future::pending().await;
     }
     loop {
@@ -50,13 +50,13 @@ pub(crate) async fn run_replicas(node: Arc<Node>, threads: RelayThreads) {
 
 /// The replicas that report to this node, by name.
 pub(crate) fn replica_statuses(node: &Node) -> Vec<ReplicaStatus> {
-    let (now, max_lag) = (node.clock.now(), node.config.endpoint.reader_max_lag);
+    let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
     node.replicas.registered().values().map(|registration| registration.status(now, max_lag)).collect()
 }
 
 /// The state of the autoscaling. `None`: it is not configured.
 pub(crate) fn autoscaling_status(node: &Node, cluster_view: &ClusterView) -> Option<AutoscalingStatus> {
-    let policy = node.config.autoscaling.as_ref()?.policy;
+    let policy = node.config().autoscaling.as_ref()?.policy;
     // Only the node that runs the hooks knows their errors.
     let mut problems = cluster_view.reports.values().flat_map(|report| &report.problems);
     let problem = problems.find(|p| p.kind == ProblemKind::Autoscaling).map(|p| p.text.clone());

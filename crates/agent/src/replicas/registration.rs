@@ -34,12 +34,12 @@ pub(crate) async fn answer_report(
     let log_end = sample.map(|(end, _)| end).filter(|end| primary_permit(node, end.epoch).is_some());
     // A node that no longer leads may have chosen this replica long ago.
     let drain = node.consensus.is_leader() && node.replicas.autoscaler(|a| a.must_drain(&name)) == Some(true);
-    Ok(ReplicaInstructions { drain, api: node.config.api_urls(), log_end })
+    Ok(ReplicaInstructions { drain, api: node.config().api_urls(), log_end })
 }
 
 /// Registers a replica, or renews its registration.
 fn register(node: &Node, report: ReplicaReport) -> Result<(), ApiError> {
-    let (config, state, now) = (&node.config, node.state(), node.clock.now());
+    let (config, state, now) = (&node.config(), node.state(), node.clock.now());
     let report = printable(report);
     let name = report.name.clone();
     if config.store.is_none() {

@@ -28,7 +28,7 @@ const TOKEN_START_BYTES: usize = 12;
 
 /// Does one action after the other. Returns at once if the autoscaling is not configured.
 pub(super) async fn scale(node: &Node) {
-    let Some(config) = &node.config.autoscaling else { return };
+    let Some(config) = &node.config().autoscaling else { return };
     let mut leader = node.consensus.leader();
     let (mut leader_since, mut last_event): (Moment, u64) = (node.clock.now(), 0);
     loop {
@@ -135,8 +135,8 @@ async fn run_hook(
     hook: &ScalingHook,
     name: &NodeName,
 ) -> Result<(), ProgramError> {
-    let config = &node.config;
-    let token = trine_api::replica_token(&node.secrets.api_token, &config.cluster_id);
+    let config = &node.config();
+    let token = trine_api::replica_token(&node.secrets().api_token, &config.cluster_id);
     let own: [(&str, OsString); 7] = [
         ("TRINE_REPLICA", name.as_str().into()),
         ("TRINE_CLUSTER", config.cluster.as_str().into()),

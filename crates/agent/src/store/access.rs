@@ -23,7 +23,7 @@ const MAX_FAILURES: u32 = 5;
 
 /// Runs until it is dropped.
 pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
-    let (config, state) = (&cx.node.config, &cx.node.store);
+    let (config, state) = (&cx.node.config(), &cx.node.store);
     let mut settings = PrimarySettings {
         hba: config.engine.hba.clone(),
         requires_tls: config.endpoint.tls == ClientTls::Require,

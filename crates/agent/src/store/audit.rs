@@ -57,7 +57,8 @@ pub(super) async fn look(node: &Arc<Node>) -> Result<Option<Audit>, StoreError> 
     let (auditor, last) = &mut *state.audit.lock().await;
     let own = state.shipping.borrow().as_ref().map(|now| now.order.clone());
     let Some(order) = own.or_else(|| state.order.borrow().clone()) else { return Ok(None) };
-    let Some((config, source)) = node.config.store.as_ref().zip(state.source.as_ref()) else {
+    let config = node.config();
+    let Some((config, source)) = config.store.as_ref().zip(state.source.as_ref()) else {
         return Ok(None);
     };
     let tell = |started_ms| {

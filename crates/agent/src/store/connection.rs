@@ -141,17 +141,20 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
 async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, BucketFeatures), StoreError> {
     let url = cx.config.url.clone();
     let bucket = Blocking::Threads.run(move || url.bucket()).await?;
-    let (record, used) = (cx.node.config.dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
+    let (record, used) =
+        (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
     let node = cx.node.clone();
-    let was_used = Blocking::Threads.run(move || used_series(&node.config)).await.as_deref() == Some(series);
+    let was_used =
+        Blocking::Threads.run(move || used_series(&node.config())).await.as_deref() == Some(series);
     if was_used {
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
         Store::open(bucket.clone(), series, keys.clone()).await?;
     }
-    let volume = cx.node.config.volume.as_ref();
+    let config = cx.node.config();
+    let volume = config.volume.as_ref();
     let new = NewSeries {
         series: series.to_owned(),
-        cluster: cx.node.config.cluster.clone(),
+        cluster: cx.node.config().cluster.clone(),
         engine: cx.node.engine.kind().to_owned(),
         preset: volume.and_then(|volume| volume.preset.clone()),
         is_customized: volume.is_some_and(VolumeSection::is_customized),

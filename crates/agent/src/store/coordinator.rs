@@ -68,7 +68,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     else {
         return;
     };
-    let standbys = node.config.other_members().map(|member| member.name.clone()).collect();
+    let standbys = node.config().other_members().map(|member| member.name.clone()).collect();
     let patience = cx.config.interval.max(ANSWER_WITHIN) * PATIENCE_INTERVALS;
     let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
     let mut order = first_order(node, (&history).into(), takeover.shipper().clone());
@@ -76,7 +76,8 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     if order.marks == Marks::default() {
         // This agent has started since the old primary's last order. Another one may have watched its end.
         let ask = |to| node.peers.call::<_, Marks>(to, "store/marks", &order.history, CALL_TIMEOUT);
-        let calls: Vec<_> = node.config.other_members().map(|member| ask(&member.name)).collect();
+        let config = node.config();
+        let calls: Vec<_> = config.other_members().map(|member| ask(&member.name)).collect();
         join_all(calls).await.iter().flatten().for_each(|marks| order.marks.extend(marks));
     }
     node.store.shipping.send_replace(Some(Shipping::new(order, mark, node.clock.now())));
@@ -225,8 +226,9 @@ async fn send_to_all(node: &Node, order: &ShipOrder) -> Answers {
         let answer = node.peers.call(to, "store/ship", order, limit).await;
         (to.clone(), answer.unwrap_or_else(|error| Err(error.to_string())))
     };
+    let config = node.config();
     let mut calls = Vec::new();
-    for member in &node.config.members {
+    for member in &config.members {
         calls.push(send(&member.name));
     }
     join_all(calls).await.into_iter().collect()

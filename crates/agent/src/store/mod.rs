@@ -65,10 +65,10 @@ struct Context {
 
 /// Runs the tasks for the store on `threads`, apart from the tasks with real-time priority. Never returns.
 pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
-    let Some((config, source)) = node.config.store.clone().zip(node.store.source.clone()) else {
+    let Some((config, source)) = node.config().store.clone().zip(node.store.source.clone()) else {
         return std::future::pending().await;
     };
-    let dir = node.config.dir.clone();
+    let dir = node.config().dir.clone();
     let _ = threads
         .run(async { Blocking::Threads.run(move || BackupFolder::remove_abandoned(&dir)).await })
         .await;

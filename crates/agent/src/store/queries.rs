@@ -57,14 +57,14 @@ pub(crate) async fn preview_restore(node: &Node, query: RestoreQuery) -> Result<
 }
 
 /// The settings of the store, or the refusal for a cluster without one.
-pub(super) fn store_config(node: &Node) -> Result<&StoreConfig, ApiError> {
+pub(super) fn store_config(node: &Node) -> Result<StoreConfig, ApiError> {
     let missing =
         || ApiError::wrong_use("this cluster has no store: set store.url in trine.toml on every node");
-    node.config.store.as_ref().ok_or_else(missing)
+    node.config().store.clone().ok_or_else(missing)
 }
 
 async fn content(node: &Node, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
-    let config = store_config(node)?;
+    let config = &store_config(node)?;
     // An earlier reading says nothing about a store that is away now.
     if let Some(problem) = node.store.problems.borrow().get(&StoreTask::Connection) {
         return Err(ApiError::failed(problem.clone()));
@@ -76,7 +76,7 @@ async fn content(node: &Node, since_ms: u64) -> Result<Arc<StoreContent>, ApiErr
         read_ms: node.clock.wall_ms(),
         url: config.url.to_string(),
         key_file: config.key_file.display().to_string(),
-        config_file: node.config.file.display().to_string(),
+        config_file: node.config().file.display().to_string(),
         list: BackupList { cluster, series, ..BackupList::default() },
     };
     let read = async move {

@@ -36,7 +36,8 @@ pub(crate) async fn accept_order(
     order: ShipOrder,
 ) -> Result<ShipAnswer, String> {
     let state = &node.store;
-    let config = node.config.store.as_ref().ok_or_else(|| NO_STORE.to_owned())?;
+    let config = node.config();
+    let config = config.store.as_ref().ok_or_else(|| NO_STORE.to_owned())?;
     let cluster = node.state();
     if order.log.epoch != cluster.epoch || cluster.primary() != Some(from) {
         return Err(format!("{from} is not known as the primary of epoch {}", order.log.epoch));

@@ -84,7 +84,7 @@ pub(super) async fn verify_backups(cx: &Context) {
 }
 
 async fn remove_abandoned(cx: &Context) {
-    let folder = VerifyFolder::path_of(&cx.node.config);
+    let folder = VerifyFolder::path_of(&cx.node.config());
     Blocking::Threads.run(move || VerifyFolder::remove_abandoned(&folder)).await;
 }
 
@@ -135,7 +135,7 @@ async fn run_command(cx: &Context, store: &Store) -> Result<(), VerifyError> {
     // This path leads to the running program, even if an upgrade has replaced its file.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("trine").args(["backup", "verify", "--deep", "--automatic", "--config"]);
-    command.arg(&cx.node.config.file).arg(format!("--cluster={}/", store.descriptor().series));
+    command.arg(&cx.node.config().file).arg(format!("--cluster={}/", store.descriptor().series));
     let output =
         command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(VerifyError::Start)?;
     if output.status.success() {

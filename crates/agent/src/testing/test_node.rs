@@ -117,13 +117,15 @@ impl TestNode {
             task_metrics: TaskMetrics::new(&metrics, &config),
             metrics,
             metrics_history: SeriesHistory::default(),
-            secrets: Secrets {
+            secrets: watch::Sender::new(Arc::new(Secrets {
                 api_token: "test-token".to_owned(),
                 superuser_password: "not used".to_owned(),
                 app_password: "not used".to_owned(),
                 notify: std::collections::BTreeMap::new(),
-            },
-            config,
+            })),
+            name: config.node.clone(),
+            rollout: watch::Sender::default(),
+            configs: watch::Sender::new(Arc::new(config)),
         });
         node.inspect().await;
         Self { node, engine, consensus, disk, _folder: folder }

@@ -10,6 +10,7 @@ pub(crate) mod notifications;
 pub(crate) mod preview;
 pub(crate) mod replicas;
 pub(crate) mod requests;
+pub(crate) mod rollout;
 pub(crate) mod settings;
 pub(crate) mod status;
 pub(crate) mod store;

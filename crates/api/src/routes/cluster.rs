@@ -12,7 +12,9 @@ use crate::answers::{Reply, respond};
 use crate::inputs::Params;
 use crate::permission::{Operator, Reader};
 use crate::server_state::ServerState;
-use crate::{ApiError, AvailabilityReport, DatabaseSettingsView, Events, Findings, Month, Status, Uris};
+use crate::{
+    ApiError, AvailabilityReport, DatabaseSettingsView, Events, Findings, Month, RolloutStatus, Status, Uris,
+};
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
 const MAX_EVENT_WAIT: Duration = Duration::from_secs(15);
@@ -37,6 +39,22 @@ pub(super) struct EventsQuery {
 
 pub(super) async fn status(_: Reader, State(s): State<Arc<ServerState>>) -> Reply<Status> {
     respond(s.control.status()).await
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RolloutQuery {
+    /// The revision that the caller waits for.
+    #[serde(default)]
+    revision: u64,
+}
+
+pub(super) async fn rollout(
+    _: Reader,
+    State(s): State<Arc<ServerState>>,
+    Params(query): Params<RolloutQuery>,
+) -> Reply<RolloutStatus> {
+    respond(s.control.rollout(query.revision)).await
 }
 
 pub(super) async fn events(

@@ -49,6 +49,7 @@ fn routes() -> Routes {
         .route("/v1/history", get(metrics::history, "getHistory", "Earlier values of this node's metrics"))
         .route("/v1/history/series", get(metrics::history_series, "listSeries", "The series with a history"))
         .route("/v1/status", get(cluster::status, "getStatus", "The cluster, its nodes and its alarms"))
+        .route("/v1/rollout", get(cluster::rollout, "getRollout", "How far a change has come"))
         .route("/v1/events", get(cluster::events, "listEvents", "The cluster's decisions, oldest first"))
         .route("/v1/availability", get(cluster::availability, "getAvailability", "A month's availability"))
         .route("/v1/stream", get(stream::stream, "stream", "The status and the events as they happen"))

@@ -36,7 +36,7 @@ impl ClusterState {
         if let Err(why) = self.check_level(command) {
             return ApplyOutcome::Refused(why);
         }
-        let changed = self.change(&command.by, &command.change);
+        let changed = self.change(command);
         if changed.is_ok() && matches!(command.change, Change::Create { .. } | Change::Reform { .. }) {
             self.group = command.at_ms;
         }
@@ -65,8 +65,9 @@ impl ClusterState {
     }
 
     /// Makes a change: calls the function for its kind.
-    fn change(&mut self, by: &NodeName, change: &Change) -> ChangeResult {
-        match change {
+    fn change(&mut self, command: &Command) -> ChangeResult {
+        let by = &command.by;
+        match &command.change {
             Change::Create { cluster, cluster_id, engine, settings, members, seed } => {
                 self.create(cluster, cluster_id, engine, settings, members, seed)
             }
@@ -102,6 +103,8 @@ impl ClusterState {
             Change::EndTrouble { id, since_ms, lasted_ms } => self.end_trouble(id, *since_ms, *lasted_ms),
             Change::AcknowledgeTrouble { id, since_ms, by } => self.acknowledge_trouble(id, *since_ms, by),
             Change::RecordDelivery { target, up_to } => self.record_delivery(target, *up_to),
+            Change::Revise(edit) => self.revise(command, edit),
+            Change::Roll { epoch, after, step } => self.roll(command, *epoch, *after, step),
         }
     }
 
@@ -244,6 +247,7 @@ impl ClusterState {
         let proven = Some(position).filter(|p| !loss_accepted && *p != Position::default());
         self.guarded_until = proven.map(|p| self.guarded_until.map_or(p, |least| least.min(p)));
         self.begun = true;
+        self.adopt_timing();
         self.electorate = self.next_voters().cloned().collect();
         self.epoch_state = EpochState::Led(Leadership {
             primary: primary.clone(),

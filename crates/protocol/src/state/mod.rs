@@ -6,6 +6,7 @@
 mod apply;
 mod events;
 mod requests;
+mod specification;
 mod trouble_record;
 mod troubles;
 
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Change, ClusterSettings, Event, Member, OperatorRequest};
-use crate::{Epoch, FeatureLevel, NodeName, Position, SyncRule};
+use crate::{Epoch, FeatureLevel, NodeName, Position, Specification, SyncRule};
 
 pub use apply::ApplyOutcome;
 pub use trouble_record::Trouble;
@@ -43,6 +44,9 @@ pub struct ClusterState {
     pub level: FeatureLevel,
     /// The cluster's settings.
     pub settings: ClusterSettings,
+    /// What people want the cluster to be.
+    #[serde(default, skip_serializing_if = "Specification::is_unused")]
+    pub specification: Specification,
     /// The cluster's nodes.
     pub members: BTreeMap<NodeName, Member>,
     /// The nodes that were voters when the present epoch got its primary. These nodes grant the lease of the

@@ -68,10 +68,10 @@ async fn id_of(threads: &RelayThreads) -> ThreadId {
 /// The threads are real, so this test does not run on paused time.
 #[tokio::test]
 async fn one_relay_thread_accepts_all_connections_and_another_one_those_of_nodes() {
-    let mut t = TestNode::new("n1").await;
+    let t = TestNode::new("n1").await;
     // The API then needs no certificate.
-    Arc::get_mut(&mut t.node).unwrap().config.listen = Ipv4Addr::LOCALHOST.into();
-    let config = &t.node.config;
+    t.node.configs.send_modify(|config| Arc::make_mut(config).listen = Ipv4Addr::LOCALHOST.into());
+    let config = &t.node.config();
     let authority = Authority::create(&config.cluster_id).unwrap();
     let (cert, key) = authority.issue(&config.node, &[]).unwrap();
     let identity = Identity::load(&authority.to_pem().0, &cert, &key, &config.cluster_id).unwrap();

@@ -91,13 +91,14 @@ impl MonthCollector {
     pub(crate) async fn update(&mut self, node: &Node) {
         let month = self.month().minutes();
         let until = month.end.min(present_minute(node).saturating_add(1));
-        let asked = node.config.members.iter().map(|member| {
+        let config = node.config();
+        let asked = config.members.iter().map(|member| {
             let next = self.next.get(&member.name).copied().unwrap_or(month.start);
             let from = next.saturating_sub(UNSETTLED_MINUTES).max(month.start);
             fetch(node, &member.name, MinutesRequest { from, until })
         });
         let answers = join_all(asked).await;
-        for (member, pages) in node.config.members.iter().zip(answers) {
+        for (member, pages) in node.config().members.iter().zip(answers) {
             for page in pages {
                 page.minutes.iter().for_each(|(minute, record)| self.record.merge(*minute, record));
                 self.next.insert(member.name.clone(), page.next);

@@ -114,7 +114,7 @@ impl Prober {
             *failures = (!self.is_served).then_some(ProbeFailures { since, error });
         });
         // This node's own endpoint is the last resort: the next probe begins with another one again.
-        let own = self.node.config.members.len().saturating_sub(1);
+        let own = self.node.config().members.len().saturating_sub(1);
         self.first = answer.map(|(place, _)| place).filter(|place| *place < own).unwrap_or(0);
         let ended_ms = began_ms.saturating_add(u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX));
         // A probe that meets a change of the primary counts at least one second. Otherwise, every second
@@ -127,8 +127,8 @@ impl Prober {
     }
 
     /// The nodes in the order in which this node uses their endpoints: itself last.
-    fn endpoints(&self) -> Vec<&MemberConfig> {
-        let mut members: Vec<&MemberConfig> = self.node.config.members.iter().collect();
+    fn endpoints(&self) -> Vec<MemberConfig> {
+        let mut members = self.node.config().members.clone();
         let own = members.iter().position(|member| member.name == *self.node.me());
         let next = own.map_or(0, |own| own + 1) % members.len().max(1);
         members.rotate_left(next);
@@ -142,7 +142,7 @@ impl Prober {
         connected: &AtomicBool,
         first_error: &OnceLock<String>,
     ) -> Option<(usize, ProbeAnswer)> {
-        let mut endpoints: Vec<(usize, &MemberConfig)> = self.endpoints().into_iter().enumerate().collect();
+        let mut endpoints: Vec<(usize, MemberConfig)> = self.endpoints().into_iter().enumerate().collect();
         let own = endpoints.len().saturating_sub(1);
         if let Some(others) = endpoints.get_mut(..own) {
             others.rotate_left(self.first);
@@ -151,7 +151,10 @@ impl Prober {
         loop {
             match waiting.next() {
                 Some((place, member)) => {
-                    asked.push(async move { (place, member, self.ask(member, connected).await) });
+                    asked.push(async move {
+                        let answer = self.ask(&member, connected).await;
+                        (place, member, answer)
+                    });
                 }
                 None if asked.is_empty() => return None,
                 None => {}
@@ -173,7 +176,7 @@ impl Prober {
         member: &MemberConfig,
         connected: &AtomicBool,
     ) -> Result<ProbeAnswer, Box<dyn Error + Send + Sync>> {
-        let config = &self.node.config;
+        let config = &self.node.config();
         let mut stream = self.resolver.connect(&member.socket_address(config.ports.writer)).await?;
         if self.is_proxy().await {
             stream.write_all(PROXY_HEADER).await?;
@@ -187,7 +190,7 @@ impl Prober {
 
     /// Whether the endpoints take this node for a proxy, because of its address.
     async fn is_proxy(&self) -> bool {
-        let (proxies, own) = (&self.node.config.endpoint.proxies, &self.node.config.me.address);
+        let (proxies, own) = (&self.node.config().endpoint.proxies, &self.node.config().me.address);
         if proxies.is_empty() {
             return false;
         }

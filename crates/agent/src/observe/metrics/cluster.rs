@@ -38,7 +38,7 @@ fn update_cluster(node: &Node, status: &Status, measured: &Measurements) {
         status.agent_version.clone(),
         status.engine.clone(),
         measured.version.clone().unwrap_or_default(),
-        node.config.me.zone.clone(),
+        node.config().me.zone.clone(),
     ];
     metrics.info.replace([(words, 1.0)]);
     metrics.nodes.set([], status.nodes.len() as f64);
@@ -88,7 +88,7 @@ fn update_store(node: &Node, status: &Status) {
 
 fn update_replicas(node: &Node, status: &Status) {
     use ReplicaState::{Draining, Serving, Stale, Starting};
-    if node.config.store.is_none() {
+    if node.config().store.is_none() {
         return;
     }
     let (metrics, autoscaling) = (&node.metrics, status.autoscaling.as_ref());

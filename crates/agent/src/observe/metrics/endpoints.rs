@@ -12,7 +12,7 @@ pub(super) fn update(node: &Node) {
         metrics.sessions.set([name], now.open as f64);
         metrics.sessions_held.set([name], now.held as f64);
         metrics.sessions_starting.set([name], now.starting as f64);
-        metrics.sessions_max.set([name], node.config.endpoint.max_connections as f64);
+        metrics.sessions_max.set([name], node.config().endpoint.max_connections as f64);
         for (result, total) in [
             ("accepted", now.accepted),
             ("refused", now.refused),

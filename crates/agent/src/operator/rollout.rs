@@ -1,0 +1,38 @@
+//! Makes revisions of the specification for people, and shows how far their rollout is.
+
+use trine_api::{ApiError, RolloutStatus};
+use trine_protocol::{Actor, Change, ClusterState, NextStep, SpecificationEdit};
+
+use super::request::{check_change, propose, read_state};
+use crate::node::Node;
+
+/// Proposes an edit that was checked against `state`, and returns the new revision.
+pub(crate) async fn revise(
+    node: &Node,
+    actor: Option<Actor>,
+    state: &ClusterState,
+    edit: SpecificationEdit,
+) -> Result<u64, ApiError> {
+    let after = state.specification.revision;
+    let change = Change::Revise(SpecificationEdit { after, ..edit });
+    check_change(node, state, change.clone()).map_err(ApiError::failed)?;
+    propose(node, actor, change).await.map(|_| after + 1)
+}
+
+/// The rollout, for somebody who waits for `revision`.
+pub(crate) async fn progress(node: &Node, revision: u64) -> Result<RolloutStatus, ApiError> {
+    let state = read_state(node).await?;
+    let rolled_back = state.specification.rollback_of(revision).map(|entry| entry.summary.clone());
+    Ok(RolloutStatus { rolled_back, ..status(node, &state) })
+}
+
+pub(super) fn status(node: &Node, state: &ClusterState) -> RolloutStatus {
+    let (view, now) = (node.cluster_view.borrow(), node.clock.now());
+    let away = state.members.keys().filter(|name| view.recent_report(now, name).is_none());
+    RolloutStatus {
+        revision: state.specification.revision,
+        step: Some(view.next_step(state)).filter(|next| *next != NextStep::Done).map(|next| next.to_string()),
+        away: away.cloned().collect(),
+        rolled_back: None,
+    }
+}

@@ -1,0 +1,148 @@
+//! Loads this node's part of the specification, reports what is left, and restarts when it is this node's
+//! turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_config::{Config, SPECIFICATION_FILE};
+use trine_engine_core::{DatabaseSettings, EngineError};
+use trine_platform::{Disk, error_chain};
+use trine_protocol::{ClusterState, Epoch, NodeSpecification, PendingRestart, RolloutReport};
+
+use crate::errors::AgentError;
+use crate::node::{Configuring, Node};
+use crate::reconciler::START_FAILED;
+
+/// The pause between two looks while something is left to do.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why a revision is not loaded.
+pub(super) enum LoadError {
+    /// The node can't run it.
+    Rejected(String),
+    /// Another try may succeed.
+    Failed(String),
+}
+
+/// Lays the specification that the node has last loaded over its file.
+pub(crate) fn with_stored_specification(
+    config: Config,
+    disk: &dyn Disk,
+) -> Result<(Config, NodeSpecification), AgentError> {
+    let Some(text) = disk.read(SPECIFICATION_FILE)? else {
+        return Ok((config, NodeSpecification::default()));
+    };
+    let stored = serde_json::from_slice(&text)
+        .map_err(|e| AgentError::Corrupt { name: SPECIFICATION_FILE, why: e.to_string() })?;
+    Ok((config.with_specification(&stored)?, stored))
+}
+
+struct Loader {
+    node: Arc<Node>,
+    engine: Configuring,
+    disk: Arc<dyn Disk>,
+    /// The configuration with which the agent has started.
+    started_with: Arc<Config>,
+    /// What is on the disk, and in the node's configuration.
+    stored: NodeSpecification,
+    /// The last turn in which the database has restarted.
+    used_turn: u64,
+}
+
+/// Never returns.
+pub(crate) async fn run_loader(
+    node: Arc<Node>,
+    engine: Configuring,
+    disk: Arc<dyn Disk>,
+    stored: NodeSpecification,
+) {
+    let (mut states, started_with) = (node.consensus.state(), node.config());
+    let mut loader = Loader { node: node.clone(), engine, disk, started_with, stored, used_turn: 0 };
+    loop {
+        let state = states.borrow_and_update().clone();
+        let wanted = state.specification_for(node.me());
+        let mut is_busy = false;
+        // After a start, the state may be older than what this node has already loaded.
+        if !state.specification.is_unused() && wanted.version >= loader.stored.version {
+            let report = loader.look(&state, wanted).await;
+            is_busy = report.as_ref().is_none_or(|r| r.restart.is_some() || r.rejected.is_some())
+                || state.specification.ahead.contains_key(node.me());
+            if report.is_some_and(|report| node.rollout.send_replace(report.clone()) != report) {
+                node.report_now.notify_one();
+            }
+        }
+        tokio::select! {
+            () = sleep(INTERVAL), if is_busy => {}
+            _ = states.changed() => {}
+        }
+    }
+}
+
+impl Loader {
+    /// `None`: nothing can be said yet.
+    async fn look(&mut self, state: &ClusterState, wanted: NodeSpecification) -> Option<RolloutReport> {
+        let epoch = if state.is_open() { state.epoch } else { Epoch::ZERO };
+        let mut report = RolloutReport { revision: wanted.revision, epoch, ..RolloutReport::default() };
+        let loaded = self.load(wanted).await;
+        match self.start_failure(state).map_or(loaded, Err) {
+            Ok(restart) => report.restart = restart,
+            Err(LoadError::Rejected(why)) => report.rejected = Some(why),
+            Err(LoadError::Failed(why)) => {
+                tracing::info!(why, "the specification is not loaded yet");
+                return None;
+            }
+        }
+        if let Some(turn) = state.specification.turn.as_ref().filter(|turn| turn.node == *self.node.me()) {
+            // A failover may have made this node the primary since it got the turn.
+            let may_restart = state.primary() != Some(self.node.me()) || !state.has_successor();
+            match &report.restart {
+                Some(PendingRestart::Database(_)) if may_restart && self.used_turn != turn.number => {
+                    self.used_turn = turn.number;
+                    self.node.update_reconciler(|r| r.restart_ordered = true);
+                    let _ = self.node.reconciler.subscribe().wait_for(|r| !r.restart_ordered).await;
+                    return None;
+                }
+                _ => report.turn = turn.number,
+            }
+        }
+        Some(report)
+    }
+
+    async fn load(&mut self, wanted: NodeSpecification) -> Result<Option<PendingRestart>, LoadError> {
+        let stored = &self.stored;
+        if (&wanted.values, &wanted.members) != (&stored.values, &stored.members) {
+            let config = self.started_with.with_specification(&wanted);
+            let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;
+            // An agent could not even start with some of the values that its engine rejects.
+            if let Err(rejected @ LoadError::Rejected(_)) = self.reconfigure(&config).await {
+                return Err(rejected);
+            }
+            let (disk, text) = (self.disk.clone(), serde_json::json!(wanted).to_string());
+            let write = move || disk.write(SPECIFICATION_FILE, text.as_bytes());
+            self.disk.blocking().run(write).await.map_err(|e| LoadError::Failed(error_chain(&e)))?;
+            self.node.configs.send_replace(Arc::new(config));
+            self.stored = wanted;
+        }
+        let config = self.node.config();
+        let of_database = self.reconfigure(&config).await?;
+        let keys = self.started_with.keys_needing_agent_restart(&config);
+        Ok(if keys.is_empty() { of_database } else { Some(PendingRestart::Agent(keys.join(", "))) })
+    }
+
+    async fn reconfigure(&self, config: &Config) -> Result<Option<PendingRestart>, LoadError> {
+        let settings =
+            DatabaseSettings { parameters: config.engine.parameters.clone(), hba: config.engine.hba.clone() };
+        self.engine.reconfigure(&settings).await.map_err(|error| match error {
+            EngineError::Config { .. } => LoadError::Rejected(error.chain()),
+            _ => LoadError::Failed(error.chain()),
+        })
+    }
+
+    /// A database that does not start with untried values rejects them.
+    fn start_failure(&self, state: &ClusterState) -> Option<LoadError> {
+        let problem = self.node.reconciler.borrow().problem.clone()?;
+        let is_untried = state.specification.ahead.contains_key(self.node.me());
+        (is_untried && problem.starts_with(START_FAILED)).then_some(LoadError::Rejected(problem))
+    }
+}

@@ -1,0 +1,7 @@
+//! Brings the cluster to its specification: the leader takes the steps, and each node loads its part.
+
+mod loader;
+mod runner;
+
+pub(crate) use loader::{run_loader, with_stored_specification};
+pub(crate) use runner::run_rollout;

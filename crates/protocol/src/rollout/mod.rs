@@ -1,0 +1,214 @@
+//! The rollout: names the next step from the present state towards the specification.
+//!
+//! [`next_step`] has no memory, so any node can go on after any crash.
+//!
+//! # Invariants
+//! - New values reach one node after the other, standbys first. A node gets them only when the nodes before
+//!   it run with them.
+//! - At most one node has the permission to restart, and it keeps it until it is back.
+//! - A standby restarts only while commits and the lease can do without it.
+
+mod step;
+
+use std::collections::BTreeMap;
+
+pub use step::{NextStep, PendingRestart, RolloutReport, RolloutStep};
+
+use crate::report::is_streaming;
+use crate::{ClusterState, DatabaseState, Leadership, NodeName, NodeReport};
+
+/// The recent reports of the nodes. A node that is not here counts as away.
+pub type RolloutReports<'a> = BTreeMap<&'a NodeName, (&'a NodeReport, &'a RolloutReport)>;
+
+/// `Ok`: this part of the rollout has nothing to do.
+type Part = Result<(), NextStep>;
+
+/// Returns what has to happen next.
+#[must_use]
+pub fn next_step(state: &ClusterState, reports: &RolloutReports<'_>) -> NextStep {
+    if state.specification.is_unused() {
+        return NextStep::Done;
+    }
+    let parts = || {
+        // This needs no primary: in a cluster of one, the rejected value keeps the primary from starting.
+        roll_back(state, reports)?;
+        let led = state.leadership().filter(|led| state.is_open() && led.successor.is_none());
+        let led = led.ok_or_else(|| NextStep::Wait("the primary changes".to_owned()))?;
+        let rollout = Rollout { state, led, reports };
+        rollout.turn()?;
+        rollout.nodes()?;
+        rollout.rules()?;
+        rollout.stragglers()
+    };
+    parts().err().unwrap_or(NextStep::Done)
+}
+
+fn roll_back(state: &ClusterState, reports: &RolloutReports<'_>) -> Part {
+    for (node, revision) in &state.specification.ahead {
+        let report = reports.get(node).map(|(_, report)| report).filter(|r| r.revision == *revision);
+        if let Some(because) = report.and_then(|r| r.rejected.clone()) {
+            return take(RolloutStep::RollBack { node: node.clone(), because });
+        }
+    }
+    Ok(())
+}
+
+fn take(step: RolloutStep) -> Part {
+    Err(NextStep::Take(step))
+}
+
+fn wait(why: String) -> Part {
+    Err(NextStep::Wait(why))
+}
+
+/// A cluster with an open primary.
+struct Rollout<'a> {
+    state: &'a ClusterState,
+    led: &'a Leadership,
+    reports: &'a RolloutReports<'a>,
+}
+
+impl Rollout<'_> {
+    /// Waits for the node that restarts. Once its values are reverted, it only holds up other restarts.
+    fn turn(&self) -> Part {
+        let wanted = &self.state.specification;
+        let Some(turn) = &wanted.turn else { return Ok(()) };
+        let node = &turn.node;
+        let has_restarted = self.reports.get(node).is_some_and(|(_, report)| report.turn == turn.number);
+        if (has_restarted && self.works(node)) || !self.state.members.contains_key(node) {
+            return take(RolloutStep::EndTurn { node: node.clone() });
+        }
+        if turn.revision > wanted.settled { self.no_turn() } else { Ok(()) }
+    }
+
+    fn no_turn(&self) -> Part {
+        let turn = self.state.specification.turn.as_ref();
+        turn.map_or(Ok(()), |turn| wait(format!("{} restarts, and is not back yet", turn.node)))
+    }
+
+    /// Brings each working node to the newest revision. The others get it when it is settled.
+    fn nodes(&self) -> Part {
+        let (wanted, primary) = (&self.state.specification, &self.led.primary);
+        let mut nodes: Vec<_> =
+            self.state.members.keys().filter(|n| *n == primary || self.works(n)).collect();
+        nodes.sort_by_key(|node| (*node == primary, !wanted.ahead.contains_key(*node)));
+        for node in nodes {
+            if wanted.revision_for(node) != wanted.revision {
+                return take(RolloutStep::Reload { node: node.clone() });
+            }
+            let is_current =
+                |r: &&RolloutReport| r.revision == wanted.revision && r.epoch == self.state.epoch;
+            let Some(report) = self.reports.get(node).map(|(_, report)| *report).filter(is_current) else {
+                return wait(format!("{node} reloads"));
+            };
+            match &report.restart {
+                // With values that it rejects, the node would not come back.
+                _ if report.rejected.is_some() => {}
+                Some(PendingRestart::Database(because)) if node == primary => self.end_epoch(because)?,
+                Some(PendingRestart::Agent(because)) if node == primary && self.state.has_successor() => {
+                    self.end_epoch(because)?;
+                }
+                Some(PendingRestart::Database(because) | PendingRestart::Agent(because)) => {
+                    self.can_spare(node)?;
+                    return take(RolloutStep::Restart { node: node.clone(), because: because.clone() });
+                }
+                Some(PendingRestart::Later(_)) | None => {}
+            }
+        }
+        if wanted.settled == wanted.revision { Ok(()) } else { take(RolloutStep::Settle) }
+    }
+
+    /// Brings the settings of the rules into force.
+    fn rules(&self) -> Part {
+        let (now, Some(wanted)) = (&self.state.settings, &self.state.specification.settings) else {
+            return Ok(());
+        };
+        let (acks, durability, grace_ms) = (wanted.acks, wanted.durability, wanted.grace_ms);
+        if (acks, durability, grace_ms) != (now.acks, now.durability, now.grace_ms) {
+            let standbys =
+                self.state.next_voters().filter(|n| **n != self.led.primary && self.works(n)).count();
+            if acks > now.acks.max(standbys) {
+                return wait(format!("sync.acks = {acks} needs as many standbys, and {standbys} stream"));
+            }
+            return take(RolloutStep::AdoptSync { acks, durability, grace_ms });
+        }
+        if wanted.timing() != now.timing() {
+            self.end_epoch("the new timing")?;
+        }
+        let has_standbys = self.led.rule.standbys.iter().filter(|node| self.works(node)).count() >= acks;
+        if has_standbys && self.led.rule.acks != acks {
+            return wait("the sync rule changes".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Names what keeps a settled revision from being complete.
+    fn stragglers(&self) -> Part {
+        for (node, (_, report)) in self.reports.iter().filter(|(n, _)| self.state.members.contains_key(**n)) {
+            match (&report.rejected, &report.restart) {
+                (Some(why), _) => return wait(format!("{node} rejects the specification: {why}")),
+                (None, Some(PendingRestart::Later(why))) => return wait(format!("{node}: {why}")),
+                (None, Some(_)) => return wait(format!("{node} has to restart, and does not stream yet")),
+                (None, None) if report.revision != self.state.specification.revision => {
+                    return wait(format!("{node} reloads"));
+                }
+                (None, None) => {}
+            }
+        }
+        self.no_turn()
+    }
+
+    /// Ends the epoch. This restarts the primary's database.
+    fn end_epoch(&self, because: &str) -> Part {
+        let (primary, because) = (self.led.primary.clone(), because.to_owned());
+        self.can_spare(&primary)?;
+        if self.state.has_successor() {
+            return Err(NextStep::SwitchOver(because));
+        }
+        take(RolloutStep::RenewEpoch { primary, because })
+    }
+
+    /// Waits until the cluster can commit without a node. A cluster of one voter can't do without that voter
+    /// at any time, so it does not wait.
+    fn can_spare(&self, node: &NodeName) -> Part {
+        self.no_turn()?;
+        if self.state.paused.is_some() {
+            return wait("the cluster is paused: run `trine resume`".to_owned());
+        }
+        if let Some((number, _)) = &self.state.request {
+            return wait(format!("request {number} is under way"));
+        }
+        if !self.led.pending.is_empty() {
+            return wait("the sync rule changes".to_owned());
+        }
+        let stays = |other: &&NodeName| *other != node && self.works(other);
+        let has_copies = self.led.rule.nodes().filter(stays).count() > self.state.settings.acks;
+        let has_votes = self.state.voters().filter(stays).count() >= self.state.majority();
+        if (has_copies && has_votes) || self.state.voters().eq([node]) {
+            return Ok(());
+        }
+        let remedy = match self.state.voters().find(|other| !self.works(other)) {
+            Some(other) => format!("{other} has to stream first"),
+            None => format!("commits need it while sync.acks is {}", self.state.settings.acks),
+        };
+        wait(format!("{node} can't be spared: {remedy}"))
+    }
+
+    /// Whether a node leads, or streams according to both ends.
+    fn works(&self, node: &NodeName) -> bool {
+        let (epoch, report) = (self.state.epoch, |node| self.reports.get(node).map(|(report, _)| *report));
+        let Some(primary) = report(&self.led.primary) else { return false };
+        if *node == self.led.primary {
+            return primary.database == DatabaseState::Primary { epoch };
+        }
+        primary.standbys.contains_key(node) && report(node).is_some_and(|r| is_streaming(r, epoch))
+    }
+}
+
+impl ClusterState {
+    /// Returns `true` if another node than the primary may lead.
+    #[must_use]
+    pub fn has_successor(&self) -> bool {
+        self.members.iter().any(|(name, m)| m.voter && m.priority > 0 && Some(name) != self.primary())
+    }
+}
