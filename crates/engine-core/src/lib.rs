@@ -32,7 +32,7 @@ mod verification;
 mod versions;
 mod writer_probe;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -139,6 +139,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::Config`]: the database rejects a setting. After other errors, the agent tries again.
     async fn reconfigure(&self, _settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
         Ok(None)
+    }
+
+    /// The values that somebody has set in this node's database itself, with `ALTER SYSTEM`, `SET GLOBAL` or
+    /// `SET PERSIST`, by their names.
+    ///
+    /// # Errors
+    /// The database does not answer, or its files can't be read.
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        Ok(BTreeMap::new())
     }
 
     /// Takes over or cleans up what an earlier agent has left. Called once when the agent starts, before any
