@@ -1,6 +1,7 @@
 //! The API client. It asks several nodes and returns the first good answer.
 
 mod error;
+mod members;
 mod sender;
 
 use std::path::Path;
@@ -254,7 +255,7 @@ impl Client {
         self.post_once("/v1/write-alone", Bytes::new()).await
     }
 
-    async fn post_once(&self, path: &str, body: Bytes) -> Result<Accepted, ClientError> {
+    async fn post_once<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, ClientError> {
         let mut tried = Vec::new();
         let mut refused = None;
         for server in &self.servers {

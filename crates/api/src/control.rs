@@ -105,6 +105,18 @@ pub trait Control: NodeHealth {
         Err(ApiError::wrong_use("this node has no store"))
     }
 
+    /// Changes the members, or says what the change would do. Asks consensus.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why the change can't be made.
+    async fn change_members(
+        &self,
+        _request: crate::MembersRequest,
+        _actor: Actor,
+    ) -> Result<crate::MembersAnswer, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Registers a read replica, or renews its registration. Only for callers with the replica token.
     ///
     /// # Errors

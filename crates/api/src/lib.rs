@@ -42,6 +42,7 @@ pub use json::drill_report::{DrillReport, DrillStepResult, VerifiedRows};
 pub use json::drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
 pub use json::events::{EventView, Events};
 pub use json::findings::{ClusterFinding, FindingSeverity, Findings};
+pub use json::members::{MemberChange, MembersAnswer, MembersRequest};
 pub use json::metrics::{MetricsHistory, MetricsText};
 pub use json::notifications::{NotificationTest, TargetAnswer};
 pub use json::preview::{Preview, PreviewCheck};

@@ -5,6 +5,7 @@ pub(crate) mod drill_report;
 pub(crate) mod drill_status;
 pub(crate) mod events;
 pub(crate) mod findings;
+pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod notifications;
 pub(crate) mod preview;

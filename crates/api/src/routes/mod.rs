@@ -5,6 +5,7 @@ mod cluster;
 mod drills;
 mod files;
 mod login;
+mod members;
 mod metrics;
 mod notifications;
 mod replicas;
@@ -58,6 +59,7 @@ fn routes() -> Routes {
         .route("/v1/doctor", get(cluster::doctor, "examine", "Look for what would hurt in a failover"))
         .route("/v1/request", post(requests::request, "request", "Ask for a switchover or another change"))
         .route("/v1/preview", post(requests::preview, "preview", "What a request would do"))
+        .route("/v1/members", post(members::change, "changeMembers", "Add, remove or replace nodes"))
         .route("/v1/cancel", post(requests::cancel, "cancel", "End the request under way"))
         .route("/v1/write-alone", post(requests::write_alone, "writeAlone", "Let a survivor commit alone"))
         .route("/v1/drills", get(drills::drills, "listDrills", "The latest drills of all nodes"))
