@@ -29,7 +29,7 @@ mod stream;
 mod tls;
 mod unread_answers;
 
-pub use access::replica_token;
+pub use access::{TOKEN_PREFIX, TokenRecord, replica_token};
 pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
@@ -57,6 +57,7 @@ pub use json::status::{
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,
 };
 pub use json::store::{BackupRequest, BackupStatus, StoreStatus};
+pub use json::tokens::{ChangedToken, TokenList, TokenRequest, TokenRole, TokenView};
 pub use json::troubles::TroubleView;
 pub use json::uris::Uris;
 pub use request_monitor::{RequestMonitor, RequestProgress};

@@ -4,6 +4,7 @@ mod failed_logins;
 mod origin;
 mod session;
 mod signer;
+mod token_record;
 mod used_ids;
 
 use std::net::IpAddr;
@@ -25,6 +26,7 @@ pub(crate) use origin::is_cross_site;
 use session::MAX_CLOCK_SKEW;
 pub(crate) use session::Session;
 use signer::Signer;
+pub use token_record::{TOKEN_PREFIX, TokenRecord};
 use used_ids::UsedIds;
 
 /// How long a login code can be used.

@@ -15,5 +15,6 @@ pub(crate) mod rollout;
 pub(crate) mod settings;
 pub(crate) mod status;
 pub(crate) mod store;
+pub(crate) mod tokens;
 pub(crate) mod troubles;
 pub(crate) mod uris;
