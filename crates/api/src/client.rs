@@ -3,6 +3,7 @@
 mod error;
 mod members;
 mod sender;
+mod tokens;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -212,7 +213,7 @@ impl Client {
                 Err(ClientError::NoResponse { tried: one }) => tried.extend(one),
                 // Another node may reach more of the cluster, or run a newer version that supports this
                 // request.
-                Err(ClientError::Refused(r)) if r.code != ErrorCode::Unauthorized => refused = Some(r),
+                Err(ClientError::Refused(r)) => refused = Some(r),
                 done => return done,
             }
         }
@@ -270,6 +271,10 @@ impl Client {
                     Err(ClientError::Refused(r)) if status == StatusCode::SERVICE_UNAVAILABLE => {
                         refused = Some(r)
                     }
+                    // A node that was away may not know the token yet.
+                    Err(ClientError::Refused(r)) if status == StatusCode::UNAUTHORIZED => {
+                        refused = refused.or(Some(r))
+                    }
                     done => return done,
                 },
             }
@@ -295,15 +300,19 @@ impl Client {
         limit: Duration,
     ) -> Result<T, ClientError> {
         let mut tried = Vec::new();
+        let mut refused = None;
         for server in &self.servers {
             match self.sender.send(server, Method::POST, path, body.clone(), limit).await {
                 SendOutcome::NotSent(reason) | SendOutcome::NoResponse(reason) => {
                     tried.push(format!("{}: {reason}", server.url));
                 }
+                SendOutcome::Response(status @ StatusCode::UNAUTHORIZED, body) => {
+                    refused = parse_response::<T>(server, status, &body).err()
+                }
                 SendOutcome::Response(status, body) => return parse_response(server, status, &body),
             }
         }
-        Err(ClientError::NoResponse { tried })
+        Err(refused.unwrap_or(ClientError::NoResponse { tried }))
     }
 
     /// Returns the first good answer. Asks the next server after an error, and also after
@@ -316,7 +325,7 @@ impl Client {
         let mut waiting = self.servers.iter();
         let mut requests = JoinSet::new();
         let mut tried = Vec::new();
-        let mut fallback = None;
+        let (mut fallback, mut refused) = (None, None);
         loop {
             let next = waiting.next();
             if let Some(server) = next {
@@ -326,7 +335,10 @@ impl Client {
             let wait = if waiting.len() > 0 { NEXT_SERVER_DELAY } else { deadline + CONNECT_TIMEOUT };
             let answer = match timeout(wait, requests.join_next()).await {
                 Ok(Some(Ok(answer))) => answer,
-                Ok(None) if next.is_none() => return fallback.ok_or(ClientError::NoResponse { tried }),
+                Ok(None) if next.is_none() => {
+                    return fallback
+                        .ok_or(refused.map_or(ClientError::NoResponse { tried }, ClientError::Refused));
+                }
                 _ => continue,
             };
             match answer {
@@ -336,6 +348,7 @@ impl Client {
                 Err(ClientError::Refused(r)) if matches!(r.code, ErrorCode::Failed | ErrorCode::Unknown) => {
                     tried.push(r.message);
                 }
+                Err(ClientError::Refused(r)) if r.code == ErrorCode::Unauthorized => refused = Some(r),
                 Err(e) => return Err(e),
             }
         }

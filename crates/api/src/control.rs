@@ -177,6 +177,31 @@ pub trait Control: NodeHealth {
         MetricsText { content_type: "text/plain; version=0.0.4", text: String::new() }
     }
 
+    /// The cluster's own token, as it is now. `None`: that of the server's settings.
+    fn cluster_token(&self) -> Option<String> {
+        None
+    }
+
+    /// The named tokens that this node knows, also the expired ones.
+    fn named_tokens(&self) -> Vec<crate::TokenRecord> {
+        Vec::new()
+    }
+
+    /// Creates or revokes a named token. Waits for consensus, and for the other nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the request is not valid, or too few voters answer.
+    async fn change_token(
+        &self,
+        _request: crate::TokenRequest,
+        _actor: Actor,
+    ) -> Result<crate::ChangedToken, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Records an event for something that `actor` has done without a decision of consensus.
+    fn record_deed(&self, _actor: Actor, _text: String) {}
+
     /// Whether everybody who reaches the port may read the metrics.
     fn are_metrics_public(&self) -> bool {
         false

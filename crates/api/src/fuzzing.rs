@@ -13,15 +13,18 @@ use trine_protocol::{Actor, NodeName};
 use crate::{
     Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
     Findings, HealthServer, HealthView, MetricsHistory, MetricsText, Month, NodeHealth, NotificationTest,
-    PatroniDocument, Preview, Request, RestorePreview, RestoreQuery, ServerConfig, Status, Uris,
+    PatroniDocument, Preview, Request, RestorePreview, RestoreQuery, ServerConfig, Status, TokenRecord,
+    TokenRole, TokenView, Uris,
 };
 
 const TOKEN: &str = "token";
+const VIEWER_TOKEN: &str = "trine_viewer";
 
 /// An agent that panics if a caller without the right permission reaches it.
 struct PermissionCheck {
     /// Whether the input contains the token.
     has_token: bool,
+    has_viewer_token: bool,
     is_local: bool,
 }
 
@@ -31,8 +34,12 @@ impl PermissionCheck {
         Err(ApiError::failed("it was asked for"))
     }
 
+    fn require_viewer<T>(&self) -> Result<T, ApiError> {
+        if self.has_viewer_token { Err(ApiError::failed("it was asked for")) } else { self.require_token() }
+    }
+
     fn require_read_access(&self) {
-        assert!(self.has_token || self.is_local, "nothing is shown to a stranger");
+        assert!(self.has_token || self.has_viewer_token || self.is_local, "nothing is shown to a stranger");
     }
 }
 
@@ -69,7 +76,7 @@ impl Control for PermissionCheck {
     }
 
     async fn examine(&self) -> Result<Findings, ApiError> {
-        self.require_token()
+        self.require_viewer()
     }
 
     async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError> {
@@ -78,11 +85,11 @@ impl Control for PermissionCheck {
     }
 
     async fn backups(&self, _since_ms: u64) -> Result<BackupCatalog, ApiError> {
-        self.require_token()
+        self.require_viewer()
     }
 
     async fn preview_restore(&self, _target: RestoreQuery) -> Result<RestorePreview, ApiError> {
-        self.require_token()
+        self.require_viewer()
     }
 
     async fn preview(&self, _request: Request) -> Result<Preview, ApiError> {
@@ -100,6 +107,12 @@ impl Control for PermissionCheck {
 
     async fn request(&self, _request: Request, _actor: Actor) -> Result<Accepted, ApiError> {
         self.require_token()
+    }
+
+    fn named_tokens(&self) -> Vec<TokenRecord> {
+        let view =
+            TokenView { name: "v".to_owned(), role: TokenRole::Viewer, created_ms: 0, expires_ms: None };
+        vec![TokenRecord::new(view, VIEWER_TOKEN)]
     }
 
     fn metrics(&self, _accept: &str) -> MetricsText {
@@ -134,21 +147,22 @@ fn config(node: NodeName) -> ServerConfig {
 /// What the routes of a server share whose agent has nothing to say.
 #[cfg(test)]
 pub(crate) fn server_state() -> Arc<crate::server_state::ServerState> {
-    let control = Arc::new(PermissionCheck { has_token: true, is_local: true });
+    let control = Arc::new(PermissionCheck { has_token: true, has_viewer_token: true, is_local: true });
     Arc::new(crate::server_state::ServerState::new(control, &config("n1".parse().unwrap())))
 }
 
 /// Sends the bytes to both ports: once from this machine, and once from another machine.
 pub fn api(bytes: &[u8]) {
-    let has_token = bytes.windows(TOKEN.len()).any(|part| part == TOKEN.as_bytes());
+    let [has_token, has_viewer_token] =
+        [TOKEN, VIEWER_TOKEN].map(|token| bytes.windows(token.len()).any(|part| part == token.as_bytes()));
     let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
     let Ok(node) = "n1".parse::<NodeName>() else { return };
     for address in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(10, 0, 0, 9)] {
         let is_local = address.is_loopback();
-        let api = Arc::new(PermissionCheck { has_token, is_local });
+        let api = Arc::new(PermissionCheck { has_token, has_viewer_token, is_local });
         let api = ApiServer::new(api, config(node.clone()));
         // The health port knows no token.
-        let health = Arc::new(PermissionCheck { has_token: false, is_local });
+        let health = Arc::new(PermissionCheck { has_token: false, has_viewer_token: false, is_local });
         let health = HealthServer::new(health, IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)));
         for server in [api.http, health.http] {
             let pending = Arc::new(PendingConnections::default().add(IpAddr::V4(address), 1));

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use trine_protocol::{Actor, ActorRole};
 
 use crate::ApiError;
+use crate::access::Holder;
 use crate::answers::error_response;
 use crate::http_server::Caller;
 
@@ -28,8 +29,7 @@ pub(crate) struct Params<T>(pub(crate) T);
 /// The JSON in the body. An empty body counts as `{}`.
 pub(crate) struct JsonBody<T>(pub(crate) T);
 
-/// The person behind a request that may change the cluster. The name comes from the client; control
-/// characters are removed.
+/// The person behind a request that may change the cluster. See [`Actor::name`].
 pub(crate) struct Acting(pub(crate) Actor);
 
 impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
@@ -67,7 +67,14 @@ impl<S: Sync> FromRequestParts<S> for Acting {
         let said = parts.headers.get(ACTOR_HEADER).map_or(&b""[..], HeaderValue::as_bytes);
         let text = String::from_utf8_lossy(said);
         let name: String = text.chars().filter(|c| !c.is_control()).take(MAX_USER_NAME_LENGTH).collect();
-        let name = if name.trim().is_empty() { "an operator".to_owned() } else { name };
+        let name = match (parts.extensions.get::<Holder>().and_then(Holder::name), name.trim()) {
+            (Some(token), "") => format!("token {token}"),
+            (Some(token), said) => format!("token {token} ({said})"),
+            (None, "") => "an operator".to_owned(),
+            // What a client says must not pass for a verified name.
+            (None, said) if said.starts_with("token ") => format!("user {said}"),
+            (None, _) => name,
+        };
         Ok(Self(Actor { name, role: ActorRole::Operator, from }))
     }
 }

@@ -1,5 +1,4 @@
-//! Who may use a route. A handler takes a [`Reader`], an [`Operator`] or a [`ReplicaCaller`] as its first
-//! argument.
+//! Who may use a route. A handler takes one of these types as its first argument.
 //! For any other caller, the handler does not run, and the request's body is not read.
 
 use std::sync::Arc;
@@ -8,17 +7,21 @@ use axum::extract::{Extension, FromRequestParts};
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 
+use crate::TokenRole;
 use crate::http_server::Caller;
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, require_role};
 
 /// A caller who may read the state of the cluster: see [`ServerState::require_read_access`].
 pub(crate) struct Reader;
 
-/// A caller who may see secrets and change the cluster: see [`ServerState::require_token`].
+/// A caller with any token. Unlike a [`Reader`], a caller on this machine needs one, too.
+pub(crate) struct Viewer;
+
+/// A caller with at least [`TokenRole::Operator`].
 pub(crate) struct Operator;
 
-/// A caller who may change settings, members, secrets and versions.
-pub(crate) type Admin = Operator;
+/// A caller with [`TokenRole::Admin`].
+pub(crate) struct Admin;
 
 /// A caller who may report as a read replica: see [`ServerState::require_replica_token`].
 pub(crate) struct ReplicaCaller;
@@ -32,12 +35,27 @@ impl FromRequestParts<Arc<ServerState>> for Reader {
     }
 }
 
+impl FromRequestParts<Arc<ServerState>> for Viewer {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
+        admit(parts, state, TokenRole::Viewer).await.map(|()| Self)
+    }
+}
+
 impl FromRequestParts<Arc<ServerState>> for Operator {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
-        let caller = caller(parts, state).await?;
-        state.require_token(&caller, &parts.headers).map_or(Ok(Self), Err)
+        admit(parts, state, TokenRole::Operator).await.map(|()| Self)
+    }
+}
+
+impl FromRequestParts<Arc<ServerState>> for Admin {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
+        admit(parts, state, TokenRole::Admin).await.map(|()| Self)
     }
 }
 
@@ -48,6 +66,17 @@ impl FromRequestParts<Arc<ServerState>> for ReplicaCaller {
         let caller = caller(parts, state).await?;
         state.require_replica_token(&caller, &parts.headers).map_or(Ok(Self), Err)
     }
+}
+
+/// Leaves the token's holder in the request, for the handler's later arguments.
+async fn admit(parts: &mut Parts, state: &Arc<ServerState>, needed: TokenRole) -> Result<(), Response> {
+    let caller = caller(parts, state).await?;
+    let Some(holder) = state.authenticate(&caller, &parts.headers) else {
+        return Err(state.refuse_stranger(&parts.headers));
+    };
+    let refusal = require_role(&holder, needed);
+    parts.extensions.insert(holder);
+    refusal.map_or(Ok(()), Err)
 }
 
 async fn caller(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Caller, Response> {

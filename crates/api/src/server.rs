@@ -1,6 +1,6 @@
 //! The API server of one node.
 //!
-//! Callers on this machine may read the status and the events. Everything else needs the token or a session
+//! Callers on this machine may read the status and the events. Everything else needs a token or a session
 //! of the console, except health checks. The size and the time of requests are limited.
 
 use std::io;

@@ -7,7 +7,7 @@ use trine_protocol::NodeName;
 
 /// The settings of the API server.
 pub struct ServerConfig {
-    /// The token that allows changes to the cluster. All nodes have the same token.
+    /// The cluster's own token, an admin. [`Control::cluster_token`](crate::Control::cluster_token) wins.
     pub token: String,
     /// The TLS settings for HTTPS. `None`: plain HTTP, which is only for loopback addresses.
     pub tls: Option<Arc<rustls::ServerConfig>>,

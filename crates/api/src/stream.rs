@@ -24,8 +24,8 @@ use serde::Serialize;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use crate::access::Session;
 use crate::answers::refusal_response;
+use crate::http_server::Caller;
 use crate::openapi::{Described, Operation};
 use crate::permission::Reader;
 use crate::server_state::ServerState;
@@ -94,11 +94,12 @@ impl Described for EventStream {
     }
 }
 
-/// Answers with a stream that ends when the reader leaves, or when the reader's session ends.
+/// Answers with a stream that ends when the reader leaves, or when the reader's session or token ends.
 pub(crate) async fn stream(
     _: Reader,
     State(s): State<Arc<ServerState>>,
     Extension(streams): Extension<Arc<Streams>>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> EventStream {
     let last_event = match s.control.status().await {
@@ -106,16 +107,21 @@ pub(crate) async fn stream(
         Err(refusal) => return EventStream(refusal_response(&refusal)),
     };
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
-    let session = s.access.session(&headers);
-    EventStream(match start(s, streams, session, seen.map_or(last_event, |seen: u64| seen.min(last_event))) {
-        Some(body) => {
-            let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-            (headers, Body::new(body)).into_response()
-        }
-        None => refusal_response(&ApiError::failed(format!(
-            "{MAX_STREAMS} consoles are open at this node: close one, or use another node"
-        ))),
-    })
+    // Only a caller on this machine can have come here without credentials.
+    let is_exempt = caller.address.to_canonical().is_loopback() && s.access.holder(&headers).is_none();
+    let credentials = (!is_exempt).then_some(headers);
+    EventStream(
+        match start(s, streams, credentials, seen.map_or(last_event, |seen: u64| seen.min(last_event))) {
+            Some(body) => {
+                let headers =
+                    [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
+                (headers, Body::new(body)).into_response()
+            }
+            None => refusal_response(&ApiError::failed(format!(
+                "{MAX_STREAMS} consoles are open at this node: close one, or use another node"
+            ))),
+        },
+    )
 }
 
 /// Starts the writer of a stream with the events after the number `after`. `None`: there are too many
@@ -123,14 +129,22 @@ pub(crate) async fn stream(
 fn start(
     state: Arc<ServerState>,
     streams: Arc<Streams>,
-    session: Option<Session>,
+    credentials: Option<HeaderMap>,
     after: u64,
 ) -> Option<StreamBody> {
     let slot = Arc::clone(&streams.free).try_acquire_owned().ok()?;
     let (parts, body) = mpsc::channel(1);
     let now = Instant::now();
-    let writer =
-        StreamWriter { state, streams, session, parts, after, status: Bytes::new(), began: now, wrote: now };
+    let writer = StreamWriter {
+        state,
+        streams,
+        credentials,
+        parts,
+        after,
+        status: Bytes::new(),
+        began: now,
+        wrote: now,
+    };
     tokio::spawn(writer.run(slot));
     Some(StreamBody(body))
 }
@@ -139,7 +153,8 @@ fn start(
 struct StreamWriter {
     state: Arc<ServerState>,
     streams: Arc<Streams>,
-    session: Option<Session>,
+    /// The headers with the reader's token or cookie.
+    credentials: Option<HeaderMap>,
     parts: mpsc::Sender<Bytes>,
     /// The number of the last event that was written.
     after: u64,
@@ -154,13 +169,16 @@ impl StreamWriter {
     async fn run(mut self, _slot: OwnedSemaphorePermit) {
         let mut ticks = interval(STATUS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !self.is_over() {
+        loop {
             let part = tokio::select! {
                 biased;
                 () = self.parts.closed() => return,
                 _ = ticks.tick() => self.next_status().await,
                 () = self.state.control.new_events(self.after) => self.next_events().await,
             };
+            if self.is_over() {
+                return;
+            }
             let Some(part) = part else { continue };
             if !matches!(timeout(READER_TIMEOUT, self.parts.send(part)).await, Ok(Ok(()))) {
                 return;
@@ -170,8 +188,10 @@ impl StreamWriter {
     }
 
     fn is_over(&self) -> bool {
-        self.session.as_ref().is_some_and(|session| {
-            self.began.elapsed() >= SESSION_STREAM_TIME || self.state.access.has_ended(session)
+        let access = &self.state.access;
+        self.credentials.as_ref().is_some_and(|headers| {
+            access.token_holder(headers).is_none()
+                && (self.began.elapsed() >= SESSION_STREAM_TIME || access.session(headers).is_none())
         })
     }
 

@@ -13,6 +13,7 @@ mod replica;
 mod setup;
 mod solo;
 mod store;
+mod token;
 mod value;
 
 use clap::{Parser, Subcommand};
@@ -42,6 +43,7 @@ pub(crate) use solo::SoloArgs;
 pub(crate) use store::{
     AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, InitStoreArgs, RemoveHoldArgs, StoreCommand,
 };
+pub(crate) use token::TokenCommand;
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
 use clone::CLONE_HELP;
@@ -138,6 +140,9 @@ pub(crate) enum CliCommand {
     /// Look after the store of the backups: its key, holds, expiry and copies
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Create, list and revoke tokens for viewers, operators and admins
+    #[command(subcommand, long_about = token::TOKEN_HELP)]
+    Token(TokenCommand),
     /// Show the token with which read replicas register; it permits nothing else
     ReplicaToken(ClusterArgs),
     /// Restore a dump, so that every node gets the data

@@ -99,5 +99,5 @@ fn checked_token(text: &str, source: impl std::fmt::Display) -> CliResult<String
         None => return Ok(token.to_owned()),
     };
     Err(Failure::wrong_use(format!("{source} contains no valid token: {why}"))
-        .hint("use the api_token of a node's secrets.toml"))
+        .hint("use a token of `trine token create`, or the api_token of a node's secrets.toml"))
 }

@@ -154,7 +154,7 @@ impl From<ClientError> for Failure {
             ClientError::NoResponse { .. } => Some("are the agents running?"),
             ClientError::NoCa { .. } => Some("use --ca with the cluster's ca.pem, or set TRINE_CA"),
             ClientError::Refused(r) if r.code == ErrorCode::Unauthorized => {
-                Some("use --token-file with a node's secrets.toml, or set TRINE_TOKEN; on a node, use sudo")
+                Some("TRINE_TOKEN or --token-file names the token; on a node, use sudo")
             }
             ClientError::Refused(r) if r.code == ErrorCode::NoMajority => Some(
                 "bring another node back. If the missing nodes are permanently lost: \

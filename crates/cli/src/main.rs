@@ -38,6 +38,7 @@ mod since;
 mod solo;
 mod sql;
 mod status;
+mod token;
 mod verify;
 mod wait;
 
@@ -115,6 +116,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Local(LocalCommand::Scale(args)) => local::scale(&args).await,
         CliCommand::Local(LocalCommand::StartReplica(args)) => local::start_replica(&args).await,
         CliCommand::Local(LocalCommand::RemoveReplica(args)) => local::remove_replica(&args).await,
+        CliCommand::Token(command) => token::token(&command).await,
         CliCommand::ReplicaToken(args) => replica_link::show_token(&args).await,
         CliCommand::Check(args) => check::check(&args).await,
         CliCommand::Adopt(args) => daemon::adopt(&args).await,

@@ -7,10 +7,11 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, RaftLogReader, StorageIOError};
+use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, LogState, RaftLogReader, StorageIOError};
+use trine_protocol::Change;
 
 use crate::store::{LoadedState, RaftStore};
-use crate::types::{Entry, LogId, StorageError, Types, Vote};
+use crate::types::{Entry, LogId, StorageError, Types, Vote, next_index};
 
 /// The Raft log. Clones share the same log.
 ///
@@ -108,7 +109,19 @@ impl RaftLogStorage<Types> for Log {
 
     /// Stores the value only in memory. The value goes to disk with the next entries. After a restart with an
     /// older value, this node replays fewer entries and learns the rest from the leader.
+    ///
+    /// A revision can't wait for that: a revoked token must stay revoked after a restart without a majority.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        let has_revision = {
+            let memory = self.memory();
+            let later = memory.entries.range(next_index(memory.committed.as_ref())..);
+            later.take_while(|(index, _)| **index < next_index(committed.as_ref())).any(|(_, entry)| {
+                matches!(&entry.payload, EntryPayload::Normal(c) if matches!(c.change, Change::Revise(_)))
+            })
+        };
+        if has_revision {
+            self.on_disk(ErrorSubject::Logs, ErrorVerb::Write, move |s| s.append(&[], committed)).await?;
+        }
         self.memory_mut().committed = committed;
         Ok(())
     }

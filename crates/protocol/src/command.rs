@@ -49,7 +49,8 @@ impl Command {
 /// The person on whose behalf a command is proposed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Actor {
-    /// The name that the person's client gives. The name is not verified; only the role is.
+    /// `token NAME (USER)` for a named token, and `USER` for the cluster's own. Only `NAME` is verified: the
+    /// client says who its user is, or leaves that out.
     pub name: String,
     /// What the person may do.
     pub role: ActorRole,
@@ -61,7 +62,7 @@ pub struct Actor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActorRole {
-    /// Everything. The person has presented the cluster's API token.
+    /// The person's token permits the change. Released clients read no other value, so admins have it, too.
     Operator,
 }
 

@@ -14,7 +14,7 @@ use trine_config::{ClientTls, EngineKind, MemberConfig};
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
-use trine_protocol::{Actor, Change, OperatorRequest};
+use trine_protocol::{Actor, Change, EventKind, Evidence, OperatorRequest};
 
 use super::data_loss::Consent;
 use super::request::{accepted, check_member, joined_state, propose, submit};
@@ -195,6 +195,28 @@ impl Control for NodeControl {
         // Prometheus compares this value with the time of the scrape.
         self.0.metrics.time_seconds.set([], self.0.clock.wall().as_secs_f64());
         MetricsText { content_type: format.content_type(), text: self.0.metrics.encode(format) }
+    }
+
+    fn cluster_token(&self) -> Option<String> {
+        Some(self.0.secrets().api_token.clone())
+    }
+
+    fn named_tokens(&self) -> Vec<trine_api::TokenRecord> {
+        trine_api::TokenRecord::all_of(&self.0.state().specification.records)
+    }
+
+    async fn change_token(
+        &self,
+        request: trine_api::TokenRequest,
+        actor: Actor,
+    ) -> Result<trine_api::ChangedToken, ApiError> {
+        super::tokens::change(&self.0, request, actor).await
+    }
+
+    fn record_deed(&self, actor: Actor, text: String) {
+        let change = Change::RecordEvent { kind: EventKind::Notification, text, evidence: Evidence::new() };
+        let node = self.0.clone();
+        tokio::spawn(async move { node.propose_as(Some(actor), change).await });
     }
 
     fn are_metrics_public(&self) -> bool {

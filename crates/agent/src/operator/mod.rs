@@ -21,6 +21,7 @@ mod survivors;
 mod switchover;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod troubles;
 mod verify;
 
@@ -34,4 +35,5 @@ pub(crate) use survivors::{own_position, read_own_position};
 pub(crate) use switchover::{
     await_writes, check_successor, check_switchover, switchover_blocker, wait_drained, wait_for_successor,
 };
+pub(crate) use tokens::await_revision;
 pub(crate) use verify::{run_verifier, start_verification, take_over_differences};

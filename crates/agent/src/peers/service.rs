@@ -20,8 +20,8 @@ use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
-    await_writes, check_successor, check_switchover, end_own_database, own_findings, own_position,
-    read_own_position, start_verification, switchover_blocker,
+    await_revision, await_writes, check_successor, check_switchover, end_own_database, own_findings,
+    own_position, read_own_position, start_verification, switchover_blocker,
 };
 use crate::store::{accept_order, next_sample};
 
@@ -132,6 +132,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         }
         "cluster/group" => response_body(&own_group(node)),
         "cluster/generation" => response_body(&node.state().generation),
+        "cluster/await-revision" => response_body(&await_revision(&*node.consensus, parse(&body)?).await),
         "engine/prepare-switchover" => {
             let to: Option<NodeName> = parse(&body)?;
             if let Some(why) = switchover_blocker(node).await {

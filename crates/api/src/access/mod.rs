@@ -1,10 +1,11 @@
-//! Who may do what. A caller has the cluster's token, or a session cookie, or neither.
+//! Who may do what. A caller has a token, or a session cookie, or neither.
 
 mod failed_logins;
 mod origin;
 mod session;
 mod signer;
 mod token_record;
+mod tokens;
 mod used_ids;
 
 use std::net::IpAddr;
@@ -19,20 +20,23 @@ use tracing::{info, warn};
 use trine_platform::{Clock, RateLimitedLog};
 use trine_protocol::{Moment, NodeName};
 
-use crate::ServerConfig;
+use crate::{Control, ServerConfig};
 
 use failed_logins::FailedLogins;
-pub(crate) use origin::is_cross_site;
-use session::MAX_CLOCK_SKEW;
-pub(crate) use session::Session;
+pub(crate) use origin::{is_cross_site, is_same_origin};
+use session::{MAX_CLOCK_SKEW, Session};
 use signer::Signer;
 pub use token_record::{TOKEN_PREFIX, TokenRecord};
+pub(crate) use tokens::Holder;
+use tokens::Tokens;
 use used_ids::UsedIds;
 
 /// How long a login code can be used.
 const CODE_LIFETIME: Duration = Duration::from_secs(5 * 60);
-/// The minimum time between two log messages about failed logins.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum time between two log messages about strangers.
+pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How many cookies with the cluster's name are tried. Each costs a search through the tokens.
+const MAX_COOKIES: usize = 4;
 /// The purposes of signatures.
 const SESSION: &str = "session";
 const CODE: &str = "code";
@@ -40,15 +44,13 @@ const REPLICA: &str = "replica";
 
 /// Checks tokens, session cookies and login codes.
 pub(crate) struct Access {
-    token: String,
-    pub(crate) replica_token: String,
+    pub(crate) tokens: Tokens,
     node: NodeName,
     /// The name of the cookie. Cookies ignore ports, so the name contains the cluster's identity.
     cookie: String,
     is_https: bool,
     host_names: Vec<String>,
     clock: Arc<dyn Clock>,
-    signer: Signer,
     /// When this server started, by both clocks.
     started: (Moment, u64),
     /// The number of sessions and codes that this server has issued.
@@ -58,11 +60,28 @@ pub(crate) struct Access {
     failure_log: RateLimitedLog,
 }
 
+/// A session, with the token that it depends on.
+pub(crate) struct Login {
+    pub(crate) holder: Holder,
+    session: Session,
+}
+
+impl Login {
+    /// When the session ends at the latest, in milliseconds since the Unix epoch.
+    pub(crate) fn expires_ms(&self) -> u64 {
+        self.holder
+            .view()
+            .and_then(|token| token.expires_ms)
+            .unwrap_or(u64::MAX)
+            .min(self.session.expires_ms())
+    }
+}
+
 /// What a person logs in with.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Credential {
-    /// The cluster's token.
+    /// The cluster's token, or a named one.
     Token(String),
     /// The code of a login link.
     Code(String),
@@ -72,7 +91,10 @@ pub(crate) enum Credential {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoginError {
     /// The token is wrong.
-    #[error("the token is wrong: use the api_token of a node's secrets.toml")]
+    #[error(
+        "the token is wrong, or no longer valid: use one of `trine token create`, or the api_token of a \
+         node's secrets.toml"
+    )]
     Token,
     /// The code is wrong, was used before, or is too old.
     #[error(
@@ -88,17 +110,15 @@ pub(crate) enum LoginError {
 }
 
 impl Access {
-    pub(crate) fn new(config: &ServerConfig) -> Self {
+    pub(crate) fn new(control: Arc<dyn Control>, config: &ServerConfig) -> Self {
         let prefix: String = config.cluster_id.chars().take(8).collect();
         Self {
-            token: config.token.clone(),
-            replica_token: replica_token(&config.token, &config.cluster_id),
+            tokens: Tokens::new(control, config),
             node: config.node.clone(),
             cookie: format!("trine_{prefix}"),
             is_https: config.tls.is_some(),
             host_names: config.host_names.clone(),
             clock: Arc::clone(&config.clock),
-            signer: Signer::new(&config.token, &config.cluster_id),
             started: (config.clock.now(), config.clock.wall_ms()),
             issued: AtomicU64::new(0),
             used: UsedIds::default(),
@@ -107,37 +127,33 @@ impl Access {
         }
     }
 
-    /// Whether the request contains the token.
-    pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
-        constant_time_eq(bearer(headers), self.token.as_bytes())
+    /// The holder of the token that the request contains.
+    pub(crate) fn token_holder(&self, headers: &HeaderMap) -> Option<Holder> {
+        self.tokens.holder_of(bearer(headers)?)
     }
 
-    /// Whether the caller may report as a read replica.
-    pub(crate) fn may_report(&self, headers: &HeaderMap) -> bool {
-        constant_time_eq(bearer(headers), self.replica_token.as_bytes()) || self.has_token(headers)
+    /// Who asks, with a token or in a session.
+    pub(crate) fn holder(&self, headers: &HeaderMap) -> Option<Holder> {
+        self.token_holder(headers).or_else(|| Some(self.session(headers)?.holder))
     }
 
     /// The session that the request belongs to. A page of another site has none.
-    pub(crate) fn session(&self, headers: &HeaderMap) -> Option<Session> {
+    pub(crate) fn session(&self, headers: &HeaderMap) -> Option<Login> {
         if is_cross_site(headers) || !self.is_known_host(headers) {
             return None;
         }
         // With HTTP/2, each cookie may have a header of its own.
         let cookies = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-        let mut named = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
+        let named = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
             let (name, value) = cookie.trim().split_once('=')?;
             (name == self.cookie).then_some(value)
         });
-        named.find_map(|value| {
-            let session = Session::parse(self.signer.open(SESSION, value)?)?;
-            (session.is_valid(self.now_ms()) && !self.has_ended(&session)).then_some(session)
+        named.take(MAX_COOKIES).find_map(|value| {
+            let (holder, text) = self.tokens.open(SESSION, value)?;
+            let session = Session::parse(text)?;
+            let counts = session.is_valid(self.now_ms()) && !self.used.contains(&session.id());
+            counts.then_some(Login { holder, session })
         })
-    }
-
-    /// Whether the caller may see secrets and change the cluster: with the token, or as the console's own
-    /// page in a session.
-    pub(crate) fn may_change(&self, headers: &HeaderMap) -> bool {
-        self.has_token(headers) || (origin::is_same_origin(headers) && self.session(headers).is_some())
     }
 
     /// Whether people may log in under the host name of this request.
@@ -146,20 +162,24 @@ impl Access {
     }
 
     /// Checks a login, and starts a session.
-    pub(crate) fn log_in(&self, from: IpAddr, credential: &Credential) -> Result<Session, LoginError> {
+    pub(crate) fn log_in(&self, from: IpAddr, credential: &Credential) -> Result<Login, LoginError> {
         let from = from.to_canonical();
-        let checked = self.failed_logins.attempt(from, self.clock.now(), || match credential {
-            Credential::Token(token) => constant_time_eq(token.as_bytes(), self.token.as_bytes()),
-            Credential::Code(code) => self.use_code(code).is_some(),
+        let mut holder = None;
+        let checked = self.failed_logins.attempt(from, self.clock.now(), || {
+            holder = match credential {
+                Credential::Token(token) => self.tokens.holder_of(token.as_bytes()),
+                Credential::Code(code) => self.use_code(code),
+            };
+            holder.is_some()
         });
-        let error = match (checked, credential) {
-            (Ok(true), _) => {
-                let session = Session::start(self.next_name(), self.now_ms());
-                info!(%from, session = session.id(), "a person has logged in to the console");
-                return Ok(session);
+        let error = match (checked.map(|_| holder), credential) {
+            (Ok(Some(holder)), _) => {
+                let (session, token) = (Session::start(self.next_name(), self.now_ms()), holder.name());
+                info!(%from, token, session = session.id(), "a person has logged in to the console");
+                return Ok(Login { holder, session });
             }
-            (Ok(false), Credential::Token(_)) => LoginError::Token,
-            (Ok(false), Credential::Code(_)) => LoginError::Code,
+            (Ok(None), Credential::Token(_)) => LoginError::Token,
+            (Ok(None), Credential::Code(_)) => LoginError::Code,
             (Err(wait), _) => {
                 LoginError::Delayed { seconds: wait.as_secs() + u64::from(wait.subsec_nanos() > 0) }
             }
@@ -175,22 +195,18 @@ impl Access {
     /// Only this node remembers that the session has ended. A copy of the cookie would count on the other
     /// nodes until it expires.
     pub(crate) fn log_out(&self, from: IpAddr, headers: &HeaderMap) -> bool {
-        let Some(session) = self.session(headers).filter(|_| origin::is_same_origin(headers)) else {
+        let Some(Login { session, .. }) = self.session(headers).filter(|_| is_same_origin(headers)) else {
             return false;
         };
         info!(from = %from.to_canonical(), session = session.id(), "a person has logged out of the console");
         self.used.add(session.id(), session.expires_ms(), self.now_ms())
     }
 
-    /// Whether the session is too old, or its person has logged out on this node.
-    pub(crate) fn has_ended(&self, session: &Session) -> bool {
-        self.now_ms() >= session.expires_ms() || self.used.contains(&session.id())
-    }
-
     /// The header that gives the browser the cookie of a session. `None`: the header that removes the cookie.
-    pub(crate) fn cookie(&self, session: Option<&Session>) -> Option<HeaderValue> {
-        let value = session.map(|session| self.signer.seal(SESSION, &session.to_text())).unwrap_or_default();
-        let age_ms = session.map_or(0, |session| session.expires_ms().saturating_sub(self.now_ms()));
+    pub(crate) fn cookie(&self, login: Option<&Login>) -> Option<HeaderValue> {
+        let seal = |login: &Login| self.tokens.seal(&login.holder, SESSION, &login.session.to_text());
+        let value = login.map(seal).unwrap_or_default();
+        let age_ms = login.map_or(0, |login| login.expires_ms().saturating_sub(self.now_ms()));
         let secure = if self.is_https { "; Secure" } else { "" };
         let (name, age_s) = (&self.cookie, age_ms / 1000);
         let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={age_s}{secure}");
@@ -199,18 +215,19 @@ impl Access {
 
     /// The header with a newer cookie for the session of the request, if one is due.
     pub(crate) fn renewed_cookie(&self, headers: &HeaderMap) -> Option<HeaderValue> {
-        self.cookie(Some(&self.session(headers)?.renewed(self.now_ms())?))
+        let Login { holder, session } = self.session(headers)?;
+        self.cookie(Some(&Login { holder, session: session.renewed(self.now_ms())? }))
     }
 
-    /// Returns a code with which one person can log in on the node `on`, once and soon.
-    pub(crate) fn login_code(&self, on: Option<&NodeName>) -> String {
+    /// Returns a code with which one person can log in as `holder` on the node `on`, once and soon.
+    pub(crate) fn login_code(&self, holder: &Holder, on: Option<&NodeName>) -> String {
         let on = on.unwrap_or(&self.node);
-        self.signer.seal(CODE, &format!("{on}.{}.{}", self.now_ms(), self.next_name()))
+        self.tokens.seal(holder, CODE, &format!("{on}.{}.{}", self.now_ms(), self.next_name()))
     }
 
     /// Uses a login code up. `None`: the code does not count here now.
-    fn use_code(&self, code: &str) -> Option<()> {
-        let text = self.signer.open(CODE, code)?;
+    fn use_code(&self, code: &str) -> Option<Holder> {
+        let (holder, text) = self.tokens.open(CODE, code)?;
         let mut parts = text.split('.');
         let (on, issued_ms) = (parts.next()?, parts.next()?.parse::<u64>().ok()?);
         let now_ms = self.now_ms();
@@ -223,7 +240,7 @@ impl Access {
             && issued_ms <= now_ms.saturating_add(millis(MAX_CLOCK_SKEW))
             && now_ms < expires_ms;
         (on == self.node.as_str() && is_current && self.used.add(text.to_owned(), expires_ms, now_ms))
-            .then_some(())
+            .then_some(holder)
     }
 
     /// A name that no other session or code of the same millisecond has.
@@ -243,9 +260,8 @@ pub fn replica_token(token: &str, cluster_id: &str) -> String {
     Signer::new(token, cluster_id).seal(REPLICA, REPLICA)
 }
 
-fn bearer(headers: &HeaderMap) -> &[u8] {
-    let shown = headers.get(header::AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
-    shown.strip_prefix(b"Bearer ").unwrap_or_default()
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get(header::AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ")
 }
 
 /// Compares two byte strings. The time does not depend on how many bytes are equal.

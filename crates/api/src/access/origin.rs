@@ -9,7 +9,7 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Whether a page of this server has sent the request. A browser adds no `Origin` to reading requests, but
 /// always adds [`SEC_FETCH_SITE`].
-pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
+pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
     headers.get(SEC_FETCH_SITE).is_some_and(|site| site == "same-origin") && !is_cross_site(headers)
 }
 

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 
-use crate::Status;
+use crate::{Status, TokenRole};
 
-/// An operator request.
+/// An operator request. `replace` and `accept_data_loss` need the role admin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
@@ -86,6 +86,23 @@ pub enum Request {
 }
 
 impl Request {
+    /// The lowest role that may make or preview this request.
+    #[must_use]
+    pub fn role(&self) -> TokenRole {
+        match self {
+            Self::Replace { .. } | Self::AcceptDataLoss { .. } => TokenRole::Admin,
+            Self::Failover { .. }
+            | Self::Switchover { .. }
+            | Self::Pause { .. }
+            | Self::Resume
+            | Self::Rebuild { .. }
+            | Self::Verify
+            | Self::EndDatabase { .. }
+            | Self::Acknowledge { .. }
+            | Self::StartDrill { .. } => TokenRole::Operator,
+        }
+    }
+
     /// What is wrong with the request, whatever the state of the cluster is. `None`: nothing.
     #[must_use]
     pub fn flaw(&self) -> Option<&'static str> {
@@ -226,7 +243,7 @@ pub enum ErrorCode {
     NotYet,
     /// The cluster may have accepted the request. Check that before the request is repeated. Exit code 1.
     Unknown,
-    /// The token is missing or wrong. Exit code 1.
+    /// The token is missing or wrong (401), or its role is too low (403). Exit code 1.
     Unauthorized,
 }
 

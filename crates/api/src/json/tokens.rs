@@ -49,7 +49,7 @@ impl TokenView {
     }
 }
 
-/// The named tokens, also those that have expired lately.
+/// The named tokens, also those that have expired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenList {
     /// In the order of their names.

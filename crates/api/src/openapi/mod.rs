@@ -9,7 +9,7 @@ use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use crate::ApiError;
+use crate::{ApiError, TokenRole};
 
 pub(crate) use signature::{Described, Signature};
 
@@ -78,7 +78,7 @@ impl Document {
             "components": {
                 "schemas": schemas,
                 "securitySchemes": {
-                    "token": bearer("The `api_token` of a node's `secrets.toml`."),
+                    "token": bearer("What `trine token create` prints, or the `api_token`, an admin."),
                     "replicaToken": bearer("What `trine replica-token` prints."),
                 },
             },
@@ -87,9 +87,10 @@ impl Document {
 }
 
 impl Operation<'_> {
-    /// Names the alternative credentials, and says in words who may call.
-    fn allow(&mut self, security: Value, who: &str) {
-        self.fields.extend([("security", security), ("description", json!(who))]);
+    /// Names the alternative credentials, and the lowest role that may call.
+    fn allow(&mut self, security: Value, role: TokenRole, exception: &str) {
+        let who = json!(format!("Needs the role {role}{exception}."));
+        self.fields.extend([("security", security), ("description", who), ("x-role", json!(role))]);
     }
 
     pub(crate) fn header(&mut self, name: &str, about: &str) {

@@ -9,9 +9,10 @@ use schemars::JsonSchema;
 use serde_json::json;
 
 use super::Operation;
+use crate::TokenRole;
 use crate::answers::Reply;
 use crate::inputs::{ACTOR_HEADER, Acting, JsonBody, Params};
-use crate::permission::{Operator, Reader, ReplicaCaller};
+use crate::permission::{Admin, Operator, Reader, ReplicaCaller, Viewer};
 
 /// An argument or the result of a handler.
 pub(crate) trait Described {
@@ -39,7 +40,7 @@ macro_rules! impl_signature {
     )+};
 }
 
-impl_signature! { (A) (A, B) (A, B, C) (A, B, C, D) (A, B, C, D, E) }
+impl_signature! { (A) (A, B) (A, B, C) (A, B, C, D) (A, B, C, D, E) (A, B, C, D, E, G) }
 
 impl<T> Described for State<T> {}
 impl<T> Described for Extension<T> {}
@@ -49,25 +50,39 @@ impl Described for Result<Path<String>, PathRejection> {}
 
 impl Described for Reader {
     fn describe(operation: &mut Operation<'_>) {
-        operation.allow(json!([{ "token": [] }, {}]), "Needs the token, except from a loopback address.");
+        operation.allow(json!([{ "token": [] }, {}]), TokenRole::Viewer, ", except from a loopback address");
+    }
+}
+
+impl Described for Viewer {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.allow(json!([{ "token": [] }]), TokenRole::Viewer, "");
     }
 }
 
 impl Described for Operator {
     fn describe(operation: &mut Operation<'_>) {
-        operation.allow(json!([{ "token": [] }]), "Needs the token.");
+        operation.allow(json!([{ "token": [] }]), TokenRole::Operator, "");
+    }
+}
+
+impl Described for Admin {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.allow(json!([{ "token": [] }]), TokenRole::Admin, "");
     }
 }
 
 impl Described for ReplicaCaller {
     fn describe(operation: &mut Operation<'_>) {
-        operation.allow(json!([{ "token": [] }, { "replicaToken": [] }]), "Needs either token.");
+        let security = json!([{ "token": [] }, { "replicaToken": [] }]);
+        operation.allow(security, TokenRole::Admin, ", or the replica token");
     }
 }
 
 impl Described for Acting {
     fn describe(operation: &mut Operation<'_>) {
-        operation.header(ACTOR_HEADER, "Who asks, for the events. The name is not verified.");
+        operation
+            .header(ACTOR_HEADER, "Who asks, for the events. Unlike a token's name, it is not verified.");
     }
 }
 

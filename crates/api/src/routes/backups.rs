@@ -7,17 +7,19 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::answers::{Reply, respond};
-use crate::inputs::{JsonBody, Params};
-use crate::permission::Operator;
+use crate::inputs::{Acting, JsonBody, Params};
+use crate::permission::{Operator, Viewer};
 use crate::server_state::ServerState;
 use crate::{ApiError, BackupCatalog, BackupRequest, BackupStatus, RestorePreview, RestoreQuery};
 
 pub(super) async fn start(
     _: Operator,
     State(s): State<Arc<ServerState>>,
+    Acting(actor): Acting,
     JsonBody(backup): JsonBody<BackupRequest>,
 ) -> Reply<BackupStatus> {
-    respond(s.control.start_backup(backup)).await
+    let record = |_: &BackupStatus| s.control.record_deed(actor, "a backup was requested".to_owned());
+    respond(async { s.control.start_backup(backup).await.inspect(record) }).await
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -29,7 +31,7 @@ pub(super) struct CatalogQuery {
 }
 
 pub(super) async fn catalog(
-    _: Operator,
+    _: Viewer,
     State(s): State<Arc<ServerState>>,
     Params(query): Params<CatalogQuery>,
 ) -> Reply<BackupCatalog> {
@@ -48,7 +50,7 @@ pub(super) struct PlanQuery {
 }
 
 pub(super) async fn plan(
-    _: Operator,
+    _: Viewer,
     State(s): State<Arc<ServerState>>,
     Params(query): Params<PlanQuery>,
 ) -> Reply<RestorePreview> {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::answers::{Reply, respond};
 use crate::inputs::Params;
-use crate::permission::{Operator, Reader};
+use crate::permission::{Admin, Reader, Viewer};
 use crate::server_state::ServerState;
 use crate::{
     ApiError, AvailabilityReport, DatabaseSettingsView, Events, Findings, Month, RolloutStatus, Status, Uris,
@@ -88,14 +88,14 @@ pub(super) async fn availability(
     }
 }
 
-pub(super) async fn endpoints(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<Uris> {
+pub(super) async fn endpoints(_: Admin, State(s): State<Arc<ServerState>>) -> Reply<Uris> {
     respond(s.control.uris()).await
 }
 
-pub(super) async fn doctor(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<Findings> {
+pub(super) async fn doctor(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<Findings> {
     respond(s.control.examine()).await
 }
 
-pub(super) async fn settings(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<DatabaseSettingsView> {
+pub(super) async fn settings(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<DatabaseSettingsView> {
     Reply::ok(&s.control.database_settings())
 }

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 use trine_protocol::NodeName;
 
-use crate::access::{Credential, LoginError, Session, is_cross_site};
+use crate::access::{Credential, Holder, Login, LoginError, is_cross_site};
 use crate::answers::{Reply, error_response};
 use crate::http_server::Caller;
 use crate::inputs::JsonBody;
 use crate::openapi::Described;
-use crate::permission::Operator;
+use crate::permission::Viewer;
 use crate::server_state::ServerState;
-use crate::{ApiError, ErrorCode};
+use crate::{ApiError, ErrorCode, TokenRole};
 
 /// A link that logs a person in.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -47,7 +47,7 @@ pub(super) struct NewSession {
 /// Whether the caller is logged in, and to which cluster.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct SessionView {
-    /// Whether the request has the token, or belongs to a session.
+    /// Whether the request has a token, or belongs to a session.
     logged_in: bool,
     /// When the session ends, in milliseconds since the Unix epoch. `None`: there is no session.
     expires_ms: Option<u64>,
@@ -55,6 +55,10 @@ pub(super) struct SessionView {
     cluster: String,
     /// The cluster's identity.
     cluster_id: String,
+    /// What the caller may do. `None`: not logged in.
+    role: Option<TokenRole>,
+    /// The name of the caller's token. `None`: the cluster's own token, or not logged in.
+    name: Option<String>,
 }
 
 /// A caller who may try to log in: no page of another site.
@@ -104,10 +108,11 @@ pub(super) async fn log_in(
     }
 }
 
-/// Makes a link that logs one person in, once. If the serving node dies, the console's page goes on with such
-/// a link at another node, because a cookie belongs to one host.
+/// Makes a link that logs one person in, once, with the caller's token. If the serving node dies, the
+/// console's page goes on with such a link at another node, because a cookie belongs to one host.
 pub(super) async fn login_link(
-    _: Operator,
+    _: Viewer,
+    Extension(holder): Extension<Holder>,
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
@@ -130,7 +135,7 @@ pub(super) async fn login_link(
         return Reply::refused(&refusal);
     };
     info!(from = %caller.address.to_canonical(), address, "a login link for the console was made");
-    let url = format!("{address}/#login={}", s.access.login_code(node.as_ref()));
+    let url = format!("{address}/#login={}", s.access.login_code(&holder, node.as_ref()));
     Reply::ok(&LoginLink { url })
 }
 
@@ -151,10 +156,12 @@ pub(super) async fn session(State(s): State<Arc<ServerState>>, headers: HeaderMa
 }
 
 fn session_response(s: &ServerState, headers: &HeaderMap) -> Reply<SessionView> {
-    let session = s.access.session(headers);
+    let holder = s.access.holder(headers);
     Reply::ok(&SessionView {
-        logged_in: session.is_some() || s.access.has_token(headers),
-        expires_ms: session.as_ref().map(Session::expires_ms),
+        logged_in: holder.is_some(),
+        role: holder.as_ref().map(Holder::role),
+        name: holder.as_ref().and_then(Holder::name).map(str::to_owned),
+        expires_ms: s.access.session(headers).as_ref().map(Login::expires_ms),
         cluster: s.cluster.clone(),
         cluster_id: s.cluster_id.clone(),
     })

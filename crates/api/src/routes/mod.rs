@@ -8,9 +8,11 @@ mod login;
 mod members;
 mod metrics;
 mod notifications;
+mod refusals;
 mod replicas;
 mod requests;
 mod table;
+mod tokens;
 
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
@@ -79,6 +81,8 @@ fn routes() -> Routes {
         .route("/v1/login-link", post(login::login_link, "makeLoginLink", "Make a link that logs in once"))
         .route("/v1/logout", post(login::log_out, "logOut", "End the console session"))
         .route("/v1/session", get(login::session, "getSession", "Whether the caller is logged in"))
+        .route("/v1/tokens", get(tokens::list, "listTokens", "The named tokens, without their secrets"))
+        .route("/v1/tokens", post(tokens::change, "changeToken", "Create or revoke a named token"))
 }
 
 async fn description(_: Reader) -> Reply<Value> {
@@ -88,7 +92,8 @@ async fn description(_: Reader) -> Reply<Value> {
 
 /// Creates the router of the API's port.
 pub(crate) fn router(state: Arc<ServerState>) -> Router {
-    let mut router = routes().into_router();
+    let mut router =
+        routes().into_router().route_layer(from_fn_with_state(Arc::clone(&state), refusals::log_refusal));
     for file in FILES {
         let send = move |headers: HeaderMap| ready(files::file(file, &headers));
         router = router.route(file.path, axum::routing::get(send));

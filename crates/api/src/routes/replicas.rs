@@ -7,7 +7,7 @@ use axum::extract::{Extension, State};
 use crate::answers::{Reply, respond};
 use crate::http_server::Caller;
 use crate::inputs::JsonBody;
-use crate::permission::{Operator, ReplicaCaller};
+use crate::permission::{Admin, ReplicaCaller};
 use crate::server_state::ServerState;
 use crate::{ReplicaInstructions, ReplicaReport, ReplicaToken};
 
@@ -26,6 +26,6 @@ pub(super) async fn report(
     respond(s.control.report_replica(report)).await
 }
 
-pub(super) async fn token(_: Operator, State(s): State<Arc<ServerState>>) -> Reply<ReplicaToken> {
-    Reply::ok(&ReplicaToken { token: s.access.replica_token.clone() })
+pub(super) async fn token(_: Admin, State(s): State<Arc<ServerState>>) -> Reply<ReplicaToken> {
+    Reply::ok(&ReplicaToken { token: s.access.tokens.replica_token() })
 }

@@ -2,23 +2,43 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
+use http::StatusCode;
 use tracing::info;
 
+use crate::access::Holder;
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
-use crate::permission::Operator;
-use crate::server_state::ServerState;
+use crate::permission::{Admin, Operator};
+use crate::server_state::{ServerState, lacking_role};
 use crate::{Accepted, Preview, Request};
 
 pub(super) async fn request(
     _: Operator,
+    Extension(holder): Extension<Holder>,
     State(s): State<Arc<ServerState>>,
     Acting(actor): Acting,
     JsonBody(request): JsonBody<Request>,
 ) -> Reply<Accepted> {
     info!(?request, actor = actor.name, from = %actor.from, "a request through the API");
-    respond(s.control.request(request, actor)).await
+    if let Some(refusal) = lacking_role(&holder, request.role()) {
+        return Reply::refused_as(&refusal, StatusCode::FORBIDDEN);
+    }
+    // The other requests leave events of their own.
+    let deed = match &request {
+        Request::Replace { node } => Some(format!("{node} is to join again as an empty machine")),
+        Request::EndDatabase { node } => Some(format!("the database of {node} was killed on request")),
+        Request::Verify => Some("a comparison of the copies was requested".to_owned()),
+        _ => None,
+    };
+    respond(async {
+        let accepted = s.control.request(request, actor.clone()).await?;
+        if let Some(deed) = deed {
+            s.control.record_deed(actor, deed);
+        }
+        Ok(accepted)
+    })
+    .await
 }
 
 pub(super) async fn cancel(
@@ -30,7 +50,7 @@ pub(super) async fn cancel(
 }
 
 pub(super) async fn write_alone(
-    _: Operator,
+    _: Admin,
     State(s): State<Arc<ServerState>>,
     Acting(actor): Acting,
 ) -> Reply<Accepted> {
@@ -39,8 +59,12 @@ pub(super) async fn write_alone(
 
 pub(super) async fn preview(
     _: Operator,
+    Extension(holder): Extension<Holder>,
     State(s): State<Arc<ServerState>>,
     JsonBody(request): JsonBody<Request>,
 ) -> Reply<Preview> {
+    if let Some(refusal) = lacking_role(&holder, request.role()) {
+        return Reply::refused_as(&refusal, StatusCode::FORBIDDEN);
+    }
     respond(s.control.preview(request)).await
 }

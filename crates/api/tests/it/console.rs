@@ -1,4 +1,6 @@
-//! Tests of what the web console uses: who may do what, sessions, login links, the stream, and HTTP/2.
+//! Tests of what the web console uses: sessions, login links, the stream, and HTTP/2.
+
+mod roles;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -23,7 +25,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use trine_api::{
     Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
     Findings, HealthView, MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview,
-    Request, RestorePreview, RestoreQuery, ServerConfig, ServingRole, Status, Uris,
+    Request, RestorePreview, RestoreQuery, ServerConfig, ServingRole, Status, TokenRecord, Uris,
 };
 use trine_platform::{Clock, Network, RelayThreads, TcpNetwork};
 use trine_protocol::{Actor, Moment};
@@ -50,7 +52,10 @@ impl Clock for ManualClock {
 }
 
 /// A cluster whose latest event and status a test changes.
+#[derive(Default)]
 struct Cluster {
+    token: Mutex<Option<String>>,
+    named: Mutex<Vec<TokenRecord>>,
     events: watch::Sender<u64>,
     name: Mutex<String>,
 }
@@ -123,8 +128,16 @@ impl Control for Cluster {
         Ok(NotificationTest { node: "n1".parse().unwrap(), targets: Vec::new() })
     }
 
-    async fn request(&self, _request: Request, _actor: Actor) -> Result<Accepted, ApiError> {
-        Ok(Accepted::default())
+    async fn request(&self, _request: Request, actor: Actor) -> Result<Accepted, ApiError> {
+        Ok(Accepted { message: actor.name, ..Accepted::default() })
+    }
+
+    fn cluster_token(&self) -> Option<String> {
+        self.token.lock().unwrap().clone()
+    }
+
+    fn named_tokens(&self) -> Vec<TokenRecord> {
+        self.named.lock().unwrap().clone()
     }
 
     fn metrics(&self, _accept: &str) -> MetricsText {
@@ -145,7 +158,11 @@ impl Node {
         let listener = TcpNetwork.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let (at, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let clock = Arc::new(ManualClock(AtomicU64::new(1_000_000)));
-        let cluster = Arc::new(Cluster { events: watch::channel(2).0, name: Mutex::new("demo".to_owned()) });
+        let cluster = Arc::new(Cluster {
+            events: watch::channel(2).0,
+            name: Mutex::new("demo".to_owned()),
+            ..Cluster::default()
+        });
         let config = ServerConfig {
             token: TOKEN.into(),
             tls,
@@ -213,76 +230,6 @@ fn cookie_of(answer: &str) -> Option<String> {
 
 fn status_of(answer: &str) -> u16 {
     answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or_else(|| panic!("{answer:?}"))
-}
-
-/// Who may use a route.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-enum Allowed {
-    Everybody,
-    Reader,
-    Operator,
-}
-
-const ROUTES: [(&str, &str, Allowed); 24] = [
-    ("GET /", "", Allowed::Everybody),
-    ("GET /healthz", "", Allowed::Everybody),
-    ("GET /primary", "", Allowed::Everybody),
-    ("GET /v1/session", "", Allowed::Everybody),
-    ("POST /v1/logout", "", Allowed::Everybody),
-    ("GET /patroni", "", Allowed::Reader),
-    ("GET /metrics", "", Allowed::Reader),
-    ("GET /v1/history?series=a", "", Allowed::Reader),
-    ("GET /v1/history/series", "", Allowed::Reader),
-    ("GET /v1/status", "", Allowed::Reader),
-    ("GET /v1/events", "", Allowed::Reader),
-    ("GET /v1/availability", "", Allowed::Reader),
-    ("GET /v1/stream", "", Allowed::Reader),
-    ("GET /v1/drills", "", Allowed::Reader),
-    ("GET /v1/endpoints", "", Allowed::Operator),
-    ("GET /v1/doctor", "", Allowed::Operator),
-    ("GET /v1/backups", "", Allowed::Operator),
-    ("GET /v1/backups/plan?time=1", "", Allowed::Operator),
-    ("POST /v1/notify/test", "", Allowed::Operator),
-    ("POST /v1/request", r#"{"do":"resume"}"#, Allowed::Operator),
-    ("POST /v1/request", r#"{"do":"switchover","to":"n2"}"#, Allowed::Operator),
-    ("POST /v1/preview", r#"{"do":"resume"}"#, Allowed::Operator),
-    ("POST /v1/login-link", "", Allowed::Operator),
-    ("POST /v1/login-link", r#"{"for":"n2"}"#, Allowed::Operator),
-];
-
-#[tokio::test]
-async fn every_route_knows_its_callers() {
-    let node = Node::start("n1", "c1", None).await;
-    let expired = node.cookie().await;
-    node.pass(30 * MINUTE);
-    let other = Node::start("n1", "c2", None).await;
-    let other = other.cookie().await.replace("trine_c2", "trine_c1");
-    for (line, body, allowed) in ROUTES {
-        // Each route gets a session of its own, because the logout ends it.
-        let session = node.cookie().await;
-        let elsewhere =
-            "Host: console.example\r\nSec-Fetch-Site: cross-site\r\nOrigin: http://evil.example\r\n";
-        let callers = [
-            ("nobody", "Host: console.example\r\n".to_owned(), Allowed::Everybody),
-            ("this machine", "Host: 127.0.0.1:6400\r\n".to_owned(), Allowed::Reader),
-            ("the token", format!("Host: x\r\nAuthorization: Bearer {TOKEN}\r\n"), Allowed::Operator),
-            ("a wrong token", "Host: x\r\nAuthorization: Bearer x\r\n".to_owned(), Allowed::Everybody),
-            ("another site", format!("{elsewhere}{session}"), Allowed::Everybody),
-            ("an unknown name", format!("Host: evil.example\r\n{session}"), Allowed::Everybody),
-            ("no page", format!("Host: console.example\r\n{session}"), Allowed::Reader),
-            ("an expired session", format!("{PAGE}{expired}"), Allowed::Everybody),
-            ("another cluster's session", format!("{PAGE}{other}"), Allowed::Everybody),
-            ("a session", format!("{PAGE}{session}"), Allowed::Operator),
-        ];
-        for (who, headers, rights) in callers {
-            // The stream does not end: read only the status line.
-            let mut stream = node.open(line, &headers, body).await;
-            let mut start = [0; 12];
-            timeout(SOON, stream.read_exact(&mut start)).await.unwrap().unwrap();
-            let expected: &[u8] = if rights >= allowed { b"HTTP/1.1 200" } else { b"HTTP/1.1 401" };
-            assert_eq!(&start[..], expected, "{who}: {line}");
-        }
-    }
 }
 
 #[tokio::test]

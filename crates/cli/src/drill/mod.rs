@@ -2,13 +2,14 @@
 
 mod command;
 mod failure;
+mod on_agent;
 mod report;
 mod terminal;
 
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trine_api::Request;
+use trine_api::{ClientError, ErrorCode, Request};
 use trine_drill::{CustomFault, Drill, DrillOptions, DrillPlan, DrillProtocol};
 
 use crate::args;
@@ -49,7 +50,16 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
     let uri = match &args.connect {
         Some(uri) => uri.clone(),
         None => {
-            let uris = client.uris().await?;
+            let uris = match client.uris().await {
+                Err(ClientError::Refused(refusal)) if refusal.code == ErrorCode::Unauthorized => {
+                    if args.run.is_none() && args.aim.is_none() {
+                        return on_agent::drill(&client, args).await;
+                    }
+                    let hint = "--run and --aim need an admin's token, or --connect with a password";
+                    return Err(Failure::failed(refusal.message).hint(hint));
+                }
+                uris => uris?,
+            };
             // If a URI can name only one node, there is one URI for each node.
             if uris.writers.is_empty() { uris.writer } else { uris.writers.join(",") }
         }

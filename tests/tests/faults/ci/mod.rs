@@ -1,5 +1,6 @@
 //! The tests that `.ci/run` adds to `make test`.
 
+mod access;
 mod addresses;
 mod adopt;
 mod alarms;
