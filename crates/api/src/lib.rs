@@ -52,6 +52,10 @@ pub use json::replicas::{
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
 pub use json::rollout::RolloutStatus;
 pub use json::settings::{DatabaseSettingsView, SettingsView};
+pub use json::specification::{
+    RevisionView, SettingChange, SettingEffect, SettingSource, SettingView, SettingsPlan, SettingsRequest,
+    SpecificationView,
+};
 pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
     Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,

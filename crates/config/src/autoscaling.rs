@@ -3,15 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use toml::Spanned;
 use trine_autoscaling::{ScalingMetric, ScalingPolicy};
 
 use super::ConfigError;
-use super::check::Checker;
-use super::file::AutoscalingTable;
-
-/// The largest `autoscaling.max`, as in Amazon Aurora.
-const MAX_REPLICAS: i64 = 15;
+use super::fields::Fields;
 
 /// The settings of the autoscaling. They must be the same on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,61 +49,41 @@ pub struct ScalingHook {
     pub args: Vec<String>,
 }
 
-impl Checker<'_> {
-    pub(super) fn autoscaling(
-        &self,
-        t: &AutoscalingTable,
-        has_store: bool,
-    ) -> Result<AutoscalingConfig, ConfigError> {
-        let refuse = |allowed| self.value_error(&t.metric, "autoscaling.metric", t.metric.get_ref(), allowed);
-        let (metric, most, unit) = match t.metric.get_ref().as_str() {
-            _ if !has_store => return Err(refuse("read replicas need a store: set store.url")),
-            "cpu" => (ScalingMetric::Cpu, 100, " (percent)"),
-            "connections" => (ScalingMetric::Connections, 100_000, " (sessions of one database)"),
-            _ => return Err(refuse("use \"cpu\" or \"connections\"")),
-        };
-        let seconds = |value: &Option<Spanned<i64>>, key: &str, default: u64, least: i64, most: i64| {
-            let key = format!("autoscaling.{key}");
-            self.number(value.as_ref(), &key, default, least..=most, " (seconds)").map(Duration::from_secs)
-        };
-        let max: usize = self.number(Some(&t.max), "autoscaling.max", 0, 0..=MAX_REPLICAS, "")?;
-        let start_timeout = seconds(&t.start_timeout_s, "start_timeout_s", 900, 10, 86_400)?;
-        // Otherwise the next leader could run `down` while `up` still runs on another node.
-        let longest_hook = start_timeout.as_secs();
-        Ok(AutoscalingConfig {
-            policy: ScalingPolicy {
-                metric,
-                target: self.number(Some(&t.target), "autoscaling.target", 1, 1..=most, unit)?,
-                min: self.number(t.min.as_ref(), "autoscaling.min", 0, 0..=*t.max.get_ref(), " (the max)")?,
-                max,
-                window: seconds(&t.window_s, "window_s", 60, 2, 3600)?,
-                scale_out_cooldown: seconds(&t.scale_out_cooldown_s, "scale_out_cooldown_s", 300, 0, 86_400)?,
-                scale_in_cooldown: seconds(&t.scale_in_cooldown_s, "scale_in_cooldown_s", 300, 0, 86_400)?,
-                scale_in: !t.disable_scale_in,
-                start_timeout,
-                drain_timeout: seconds(&t.drain_timeout_s, "drain_timeout_s", 300, 10, 86_400)?,
-            },
-            up: self.hook(&t.up, "autoscaling.up")?,
-            down: self.hook(&t.down, "autoscaling.down")?,
-            hook_timeout: seconds(
-                &t.hook_timeout_s,
-                "hook_timeout_s",
-                longest_hook.min(300),
-                1,
-                longest_hook.cast_signed(),
-            )?,
-        })
-    }
-
-    fn hook(&self, command: &Spanned<Vec<String>>, key: &str) -> Result<ScalingHook, ConfigError> {
-        match command.get_ref().split_first() {
-            Some((program, args)) if program.starts_with('/') => {
-                Ok(ScalingHook { program: program.into(), args: args.to_vec() })
-            }
-            _ => {
-                let allowed = "use a list of the program's absolute path and its arguments";
-                Err(self.value_error(command, key, command.get_ref(), allowed))
-            }
+impl Fields<'_> {
+    pub(super) fn autoscaling(&self, has_store: bool) -> Result<Option<AutoscalingConfig>, ConfigError> {
+        if !self.tables.contains_key("autoscaling") {
+            return Ok(None);
         }
+        let is_cpu = self.get::<String>("autoscaling.metric")? == "cpu";
+        if !has_store {
+            return Err(self.refuse("autoscaling.metric", "read replicas need a store: set store.url"));
+        }
+        let policy = ScalingPolicy {
+            metric: if is_cpu { ScalingMetric::Cpu } else { ScalingMetric::Connections },
+            target: self.get("autoscaling.target")?,
+            min: self.get("autoscaling.min")?,
+            max: self.get("autoscaling.max")?,
+            window: self.duration("autoscaling.window_s")?,
+            scale_out_cooldown: self.duration("autoscaling.scale_out_cooldown_s")?,
+            scale_in_cooldown: self.duration("autoscaling.scale_in_cooldown_s")?,
+            scale_in: !self.get::<bool>("autoscaling.disable_scale_in")?,
+            start_timeout: self.duration("autoscaling.start_timeout_s")?,
+            drain_timeout: self.duration("autoscaling.drain_timeout_s")?,
+        };
+        if is_cpu && policy.target > 100 {
+            return Err(self.refuse("autoscaling.target", "use 1 to 100 (percent)"));
+        }
+        if policy.min > policy.max {
+            return Err(self.refuse("autoscaling.min", format!("use 0 to {} (the max)", policy.max)));
+        }
+        // Otherwise the next leader could run `down` while `up` still runs on another node.
+        let longest = policy.start_timeout.as_secs();
+        let hook_timeout: u64 = self.get_or("autoscaling.hook_timeout_s", longest.min(300).cast_signed())?;
+        if hook_timeout > longest {
+            return Err(self.refuse("autoscaling.hook_timeout_s", format!("use 1 to {longest} (seconds)")));
+        }
+        let hook = |key| self.command(key).map(|(program, args)| ScalingHook { program, args });
+        let (up, down) = (hook("autoscaling.up")?, hook("autoscaling.down")?);
+        Ok(Some(AutoscalingConfig { policy, up, down, hook_timeout: Duration::from_secs(hook_timeout) }))
     }
 }

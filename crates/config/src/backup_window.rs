@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 const MINUTE_MS: u64 = 60_000;
-const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+pub(crate) const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
 /// The shortest window, in milliseconds. Amazon RDS has the same limit.
 const MIN_LENGTH_MS: u64 = 30 * MINUTE_MS;
@@ -13,8 +13,8 @@ const MIN_LENGTH_MS: u64 = 30 * MINUTE_MS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupWindow {
     /// The beginning, in milliseconds after midnight.
-    start_ms: u64,
-    length_ms: u64,
+    pub(crate) start_ms: u64,
+    pub(crate) length_ms: u64,
 }
 
 impl fmt::Display for BackupWindow {

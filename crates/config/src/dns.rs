@@ -1,10 +1,9 @@
 //! Checks `[dns]`.
 
-use toml::Spanned;
 use trine_platform::HostPort;
 
-use super::check::Checker;
-use super::file::{DnsTable, DnsUpdateTable};
+use super::fields::Fields;
+use super::kind::is_name;
 use super::{ConfigError, DnsConfig, DnsUpdateConfig, MemberConfig, Ports};
 
 /// The port of DNS.
@@ -16,67 +15,59 @@ const MAX_ZONE_LENGTH: usize = 253 - 64;
 /// The longest name of a cluster with names in DNS. `-ro` follows the name in one of the labels.
 const MAX_CLUSTER_LENGTH: usize = 63 - "-ro".len();
 
-impl Checker<'_> {
+impl Fields<'_> {
     pub(super) fn dns(
         &self,
-        t: &DnsTable,
-        cluster: &Spanned<String>,
+        cluster: &str,
         members: &[MemberConfig],
         ports: &Ports,
     ) -> Result<Option<DnsConfig>, ConfigError> {
-        let Some(zone) = &t.zone else {
-            let Some(DnsUpdateTable { server, .. }) = &t.update else { return Ok(None) };
+        let update = self.tables.contains_key("dns.update").then(|| self.dns_update()).transpose()?;
+        let Some(zone) = self.optional::<String>("dns.zone")? else {
             let allowed = "needs dns.zone, the DNS zone that contains the names";
-            return Err(self.value_error(server, "dns.update.server", server.get_ref(), allowed));
+            return update.map_or(Ok(None), |_| Err(self.refuse("dns.update.server", allowed)));
         };
-        let name = zone.get_ref().trim_end_matches('.');
+        let name = zone.trim_end_matches('.');
         if name.len() > MAX_ZONE_LENGTH || !name.split('.').all(is_label) {
             let allowed = format!(
                 "use a name such as db.example.org, with at most {MAX_ZONE_LENGTH} characters: a-z, 0-9, '-' \
                  and '.'"
             );
-            return Err(self.value_error(zone, "dns.zone", zone.get_ref(), allowed));
+            return Err(self.refuse("dns.zone", allowed));
         }
-        self.check_dns_names(zone, cluster, members)?;
+        self.check_dns_names(cluster, members)?;
         let end = format!(".{}", name.to_lowercase());
         if let Some(inside) = members.iter().find(|m| m.address.to_string().ends_with(&end)) {
             let allowed = format!(
                 "contains the host name {} of {}, which the nodes would ask each other for: use another zone",
                 inside.address, inside.name
             );
-            return Err(self.value_error(zone, "dns.zone", zone.get_ref(), allowed));
+            return Err(self.refuse("dns.zone", allowed));
         }
-        let update = t.update.as_ref().map(|update| self.dns_update(update)).transpose()?;
-        let port = self.number(t.port.as_ref(), "dns.port", DNS_PORT, 0..=65535, "")?;
-        if let Some(at) = &t.port {
+        let port: u16 = self.get("dns.port")?;
+        if self.has("dns.port") {
             if let Some((other, _)) = ports.named().into_iter().find(|(_, p)| *p == port && port != 0) {
                 let allowed = format!("is also the port of {other}; use different ports");
-                return Err(self.value_error(at, "dns.port", port, allowed));
+                return Err(self.refuse("dns.port", allowed));
             }
             if port == 0 && update.is_none() {
                 let allowed =
                     "the names need a port, or another server that gets them: set dns.update as well";
-                return Err(self.value_error(at, "dns.port", port, allowed));
+                return Err(self.refuse("dns.port", allowed));
             }
         }
-        let ttl = self.number(t.ttl.as_ref(), "dns.ttl", 1, 1..=5, " (seconds)")?;
+        let ttl = self.get("dns.ttl")?;
         Ok(Some(DnsConfig { zone: name.to_owned(), port, ttl, update }))
     }
 
     /// Checks that the cluster's name can be a label, and that no name has two meanings.
-    fn check_dns_names(
-        &self,
-        zone: &Spanned<String>,
-        cluster: &Spanned<String>,
-        members: &[MemberConfig],
-    ) -> Result<(), ConfigError> {
-        let name = cluster.get_ref();
+    fn check_dns_names(&self, name: &str, members: &[MemberConfig]) -> Result<(), ConfigError> {
         if name.len() > MAX_CLUSTER_LENGTH || !is_label(name) {
             let allowed = format!(
                 "is a part of names in DNS, because dns.zone is set: use 1 to {MAX_CLUSTER_LENGTH} of a-z, \
                  0-9 and '-'"
             );
-            return Err(self.value_error(cluster, "cluster", name, allowed));
+            return Err(self.refuse("cluster", allowed));
         }
         let name = name.to_lowercase();
         let reader = format!("{name}-ro");
@@ -91,30 +82,23 @@ impl Checker<'_> {
             Some(((one, name), (other, _))) => {
                 let allowed =
                     format!("the name {name} would lead to {one} and to {other}: rename one of them");
-                Err(self.value_error(zone, "dns.zone", zone.get_ref(), allowed))
+                Err(self.refuse("dns.zone", allowed))
             }
         }
     }
 
-    fn dns_update(&self, t: &DnsUpdateTable) -> Result<DnsUpdateConfig, ConfigError> {
-        let server = t.server.get_ref();
-        let address = parse_server(server).ok_or_else(|| {
+    fn dns_update(&self) -> Result<DnsUpdateConfig, ConfigError> {
+        let server = parse_server(&self.get::<String>("dns.update.server")?).ok_or_else(|| {
             let allowed = "use an IP address or a host name, with or without a port, such as 10.0.0.2, \
                            [fd00::2]:53 or ns.example.org:53";
-            self.value_error(&t.server, "dns.update.server", server, allowed)
+            self.refuse("dns.update.server", allowed)
         })?;
-        let key_name = t.key_name.get_ref().trim_end_matches('.');
-        let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if key_name.is_empty() || key_name.len() > MAX_ZONE_LENGTH || !key_name.chars().all(allowed) {
+        let key_name = self.get::<String>("dns.update.key_name")?.trim_end_matches('.').to_owned();
+        if key_name.len() > MAX_ZONE_LENGTH || !is_name(&key_name) {
             let allowed = "use the name of the key in dns.update.key_file: a-z, 0-9, '-', '_' and '.'";
-            return Err(self.value_error(&t.key_name, "dns.update.key_name", key_name, allowed));
+            return Err(self.refuse("dns.update.key_name", allowed));
         }
-        let key_file = t.key_file.get_ref();
-        if !key_file.is_absolute() {
-            let allowed = "use an absolute path, beginning with /";
-            return Err(self.value_error(&t.key_file, "dns.update.key_file", key_file, allowed));
-        }
-        Ok(DnsUpdateConfig { server: address, key_name: key_name.to_owned(), key_file: key_file.clone() })
+        Ok(DnsUpdateConfig { server, key_name, key_file: self.get("dns.update.key_file")? })
     }
 }
 

@@ -1,125 +1,87 @@
-//! Checks the settings of the database: `[engine]`.
+//! Reads the settings of the database: `[engine]`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use toml::Spanned;
+use toml::Value;
 
-use super::check::Checker;
-use super::file::EngineTable;
-use super::{ConfigError, EngineConfig, EngineKind};
+use crate::fields::Fields;
+use crate::kind::is_name;
+use crate::spelling::postgres_quantity;
+use crate::{ConfigError, EngineConfig, EngineKind, PARAMETERS};
 
-impl Checker<'_> {
-    pub(super) fn engine(&self, t: EngineTable) -> Result<EngineConfig, ConfigError> {
-        let kind = match t.kind.get_ref().as_str() {
-            "postgres" => EngineKind::Postgres,
-            "volume" => EngineKind::Volume,
-            "mariadb" => EngineKind::MariaDb,
-            "mysql" => EngineKind::MySql,
-            other => {
-                let allowed =
-                    "use \"postgres\", \"mariadb\", \"mysql\", or \"volume\" for any other database";
-                return Err(self.value_error(&t.kind, "engine.kind", other, allowed));
+impl Fields<'_> {
+    pub(crate) fn engine(&self, kind: EngineKind) -> Result<EngineConfig, ConfigError> {
+        let (mut hba, mut allowed_extensions) = (Vec::new(), Vec::new());
+        match kind {
+            EngineKind::Postgres => (hba, allowed_extensions) = (self.hba()?, self.allowed_extensions()?),
+            _ if self.has("engine.allowed_extensions") => {
+                return Err(
+                    self.refuse("engine.allowed_extensions", "is only for engine.kind = \"postgres\"")
+                );
             }
-        };
-        match (kind, t.hba.first()) {
-            (EngineKind::Volume, _) => self.refuse_engine_keys(&t)?,
-            (EngineKind::MariaDb | EngineKind::MySql, Some(line)) => {
+            EngineKind::Volume => self.refuse_engine_keys()?,
+            _ if self.has("engine.hba") => {
                 let allowed = "is for PostgreSQL's pg_hba.conf; with this database, the accounts control who \
                     can log in";
-                return Err(self.value_error(line, "engine.hba", line.get_ref(), allowed));
+                return Err(self.refuse("engine.hba", allowed));
             }
-            _ => {}
+            EngineKind::MariaDb | EngineKind::MySql => {}
         }
-        if let Some(dir) = t.bin_dir.as_ref().filter(|d| !d.get_ref().is_absolute()) {
-            let allowed = "use an absolute path, beginning with /";
-            return Err(self.value_error(dir, "engine.bin_dir", dir.get_ref(), allowed));
-        }
-        if let Some(user) = t.user.as_ref().filter(|u| matches!(u.get_ref().as_str(), "" | "root" | "0")) {
-            let allowed = "use an ordinary user; a database does not run as root";
-            return Err(self.value_error(user, "engine.user", user.get_ref(), allowed));
+        let (bin_dir, user) = (self.optional("engine.bin_dir")?, self.optional::<String>("engine.user")?);
+        if matches!(user.as_deref(), Some("" | "root" | "0")) {
+            return Err(self.refuse("engine.user", "use an ordinary user; a database does not run as root"));
         }
         let mut parameters = BTreeMap::new();
-        for (name, value) in &t.parameters {
-            self.parameter(&name.replace('-', "_"), value.get_ref(), value, &mut parameters)?;
+        for name in self.written.keys().filter_map(|key| key.strip_prefix(PARAMETERS)) {
+            parameters.insert(name.to_owned(), self.parameter(kind, name)?);
         }
-        for (name, value) in parameters.iter_mut().filter(|_| kind == EngineKind::Postgres) {
-            if let Some(quantity) = crate::spelling::postgres_quantity(name, value) {
-                *value = quantity;
+        let verify_every = self.nonzero_duration(match kind {
+            EngineKind::Volume => "volume.verify_every_h",
+            _ => "engine.verify_every_h",
+        })?;
+        Ok(EngineConfig { kind, bin_dir, user, parameters, hba, allowed_extensions, verify_every })
+    }
+
+    fn hba(&self) -> Result<Vec<String>, ConfigError> {
+        self.items("engine.hba", |rule| {
+            if rule.trim().is_empty() || rule.chars().any(|c| c.is_control() && c != '\t') {
+                return Err("use one rule, such as \"local app app scram-sha-256\"".to_owned());
             }
-        }
-        for line in &t.hba {
-            let text = line.get_ref();
-            if text.trim().is_empty() || text.chars().any(|c| c.is_control() && c != '\t') {
-                return Err(self.value_error(
-                    line,
-                    "engine.hba",
-                    text,
-                    "use one rule, such as \"local app app scram-sha-256\"",
-                ));
-            }
-        }
-        let every: u64 = self.number(
-            t.verify_every_h.as_ref(),
-            "engine.verify_every_h",
-            24,
-            0..=87_600,
-            " (hours; 0: never)",
-        )?;
-        Ok(EngineConfig {
-            kind,
-            verify_every: (every > 0).then(|| Duration::from_secs(every * 3600)),
-            bin_dir: t.bin_dir.map(Spanned::into_inner),
-            user: t.user.map(Spanned::into_inner),
-            parameters,
-            hba: t.hba.into_iter().map(Spanned::into_inner).collect(),
+            Ok(rule.to_owned())
         })
     }
 
-    /// Adds one database setting to `into`. In TOML, `a.b = 1` without quotes is a table; here it means the
-    /// setting `a.b`.
-    fn parameter(
-        &self,
-        name: &str,
-        value: &toml::Value,
-        at: &Spanned<toml::Value>,
-        into: &mut BTreeMap<String, String>,
-    ) -> Result<(), ConfigError> {
-        let key = format!("engine.parameters.{name}");
+    fn allowed_extensions(&self) -> Result<Vec<String>, ConfigError> {
+        let allowed = "use the name of an extension, such as pg_stat_statements";
+        let check = |name: &str| if is_name(name) { Ok(name.to_owned()) } else { Err(allowed.to_owned()) };
+        self.items("engine.allowed_extensions", check)
+    }
+
+    /// The text that the database gets for a parameter.
+    fn parameter(&self, kind: EngineKind, name: &str) -> Result<String, ConfigError> {
+        let key = format!("{PARAMETERS}{name}");
         let good_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.$".contains(c));
         if !good_name {
-            return Err(self.value_error(
-                at,
-                &key,
-                value,
-                "is not a valid name of a setting; use letters, digits, '_' and '.'",
-            ));
+            return Err(
+                self.refuse(&key, "is not a valid name of a setting; use letters, digits, '_' and '.'")
+            );
         }
-        let text = match value {
-            toml::Value::String(s) => s.clone(),
-            toml::Value::Integer(n) => n.to_string(),
-            toml::Value::Float(n) => n.to_string(),
-            toml::Value::Boolean(b) => if *b { "on" } else { "off" }.to_owned(),
-            toml::Value::Table(t) => {
-                for (inner, value) in t {
-                    self.parameter(&format!("{name}.{inner}"), value, at, into)?;
-                }
-                return Ok(());
+        let text = match self.get::<Value>(&key)? {
+            Value::String(text) if kind == EngineKind::Postgres => {
+                postgres_quantity(name, &text).unwrap_or(text)
             }
-            other => {
-                return Err(self.value_error(at, &key, other, "use a string, a number, true or false"));
-            }
+            Value::String(text) => text,
+            Value::Float(n) => n.to_string(),
+            Value::Boolean(b) => if b { "on" } else { "off" }.to_owned(),
+            whole => whole.to_string(),
         };
         if text.chars().any(char::is_control) {
-            return Err(self.value_error(
-                at,
-                &key,
-                text,
-                "must not contain a line break or another control character",
-            ));
+            return Err(self.refuse(&key, "must not contain a line break or another control character"));
         }
-        into.insert(name.to_ascii_lowercase(), text);
-        Ok(())
+        // `50` and `"50"` are the same value.
+        let whole = text.parse::<i64>().ok().filter(|n| n.to_string() == text);
+        self.effective.borrow_mut().insert(key, Some(whole.map_or_else(|| text.clone().into(), Value::from)));
+        Ok(text)
     }
 }

@@ -1,7 +1,11 @@
 //! What is wrong with a configuration file.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+fn place(path: &Path, line: usize) -> String {
+    if line == 0 { String::new() } else { format!("{}:{line}: ", path.display()) }
+}
 
 /// The configuration file or the secrets file can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -35,11 +39,11 @@ pub enum ConfigError {
         source: trine_store::InvalidKeyFile,
     },
     /// A value is not allowed.
-    #[error("{}:{line}: {key} = {value}: {allowed}", path.display())]
+    #[error("{}{key} = {value}: {allowed}", place(path, *line))]
     Value {
         /// The file.
         path: PathBuf,
-        /// The line number, counted from 1.
+        /// The line number, counted from 1. 0: the value comes from the specification.
         line: usize,
         /// The key with its table, for example `timing.lease_ms`.
         key: String,

@@ -1,224 +1,93 @@
 //! The structure of `trine.toml`, and its syntax errors.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde::Deserialize;
-use toml::Spanned;
+use toml::de::{DeTable, DeValue, ValueDeserializer};
+use toml::{Spanned, Value};
 use trine_description::DatabaseTable;
-use trine_notify::NotificationSeverity;
-use trine_protocol::NodeName;
 
-use super::spelling::expected_number;
-use super::typed::shorten;
-use super::{ClientTls, ConfigError, Durability, Grade};
+use crate::fields::{Field, Fields};
+use crate::keys::{key_meant_by, keys_below};
+use crate::spelling::{expected_number, key_spelling};
+use crate::typed::shorten;
+use crate::{ConfigError, PARAMETERS, SettingKey};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ConfigFile {
-    pub(super) cluster: Spanned<String>,
-    pub(super) cluster_id: Spanned<String>,
-    pub(super) node: Spanned<NodeName>,
-    pub(super) dir: Spanned<PathBuf>,
-    pub(super) listen: Option<Spanned<String>>,
-    pub(super) preset: Option<Spanned<String>>,
-    #[serde(default)]
-    pub(super) ports: PortsTable,
-    pub(super) members: Spanned<Vec<Spanned<MemberTable>>>,
-    pub(super) engine: EngineTable,
-    pub(super) database: Option<Spanned<DatabaseTable>>,
-    pub(super) volume: Option<Spanned<VolumeTable>>,
-    #[serde(default)]
-    pub(super) sync: SyncTable,
-    #[serde(default)]
-    pub(super) flow_control: FlowControlTable,
-    #[serde(default)]
-    pub(super) timing: TimingTable,
-    #[serde(default)]
-    pub(super) endpoint: EndpointTable,
-    #[serde(default)]
-    pub(super) metrics: MetricsTable,
-    #[serde(default)]
-    pub(super) alarms: AlarmsTable,
-    #[serde(default)]
-    pub(super) notify: Vec<NotifyTable>,
-    #[serde(default)]
-    pub(super) api: ApiTable,
-    #[serde(default)]
-    pub(super) dns: DnsTable,
-    pub(super) store: Option<StoreTable>,
-    pub(super) autoscaling: Option<AutoscalingTable>,
+/// A file whose keys are known. Its values are not checked yet.
+pub(crate) struct Document<'a> {
+    pub(crate) fields: Fields<'a>,
+    pub(crate) members: Vec<Fields<'a>>,
+    pub(crate) notify: Vec<Fields<'a>>,
+    pub(crate) database: Option<DatabaseTable>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PortsTable {
-    pub(super) writer: Option<Spanned<i64>>,
-    pub(super) reader: Option<Spanned<i64>>,
-    pub(super) instance: Option<Spanned<i64>>,
-    pub(super) api: Option<Spanned<i64>>,
-    pub(super) peer: Option<Spanned<i64>>,
-    pub(super) database: Option<Spanned<i64>>,
-    pub(super) health: Option<Spanned<i64>>,
+impl<'a> Document<'a> {
+    pub(crate) fn parse(path: &'a Path, text: &'a str) -> Result<Self, ConfigError> {
+        let mut fields = Fields::new(path, text);
+        let (mut members, mut notify, mut database) = (Vec::new(), Vec::new(), None);
+        for (name, value) in DeTable::parse(text).map_err(|e| syntax_error(path, text, &e))?.get_ref() {
+            match &**name.get_ref() {
+                "members" => members = fields.entries("members", value)?,
+                "notify" => notify = fields.entries("notify", value)?,
+                "database" => {
+                    fields.tables.insert("database".to_owned(), value.span().start);
+                    database = Some(fields.convert(value)?);
+                }
+                name => fields.collect("", name, value)?,
+            }
+        }
+        Ok(Self { fields, members, notify, database })
+    }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MemberTable {
-    pub(super) name: Spanned<NodeName>,
-    pub(super) zone: Spanned<String>,
-    pub(super) address: Spanned<String>,
-    pub(super) priority: Option<Spanned<i64>>,
-    pub(super) voter: Option<bool>,
-}
+impl<'a> Fields<'a> {
+    /// Reads a list of tables.
+    fn entries(&self, name: &str, list: &Spanned<DeValue<'a>>) -> Result<Vec<Self>, ConfigError> {
+        let Some(entries) = list.get_ref().as_array() else {
+            return Err(self.syntax_error(list.span().start, &format!("begin each entry with [[{name}]]")));
+        };
+        let entry = |table| {
+            let mut fields = Self::new(self.path, self.text);
+            fields.collect("", name, table).map(|()| fields)
+        };
+        entries.iter().map(entry).collect()
+    }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EngineTable {
-    pub(super) kind: Spanned<String>,
-    pub(super) bin_dir: Option<Spanned<PathBuf>>,
-    pub(super) user: Option<Spanned<String>>,
-    #[serde(default)]
-    pub(super) parameters: BTreeMap<String, Spanned<toml::Value>>,
-    #[serde(default)]
-    pub(super) hba: Vec<Spanned<String>>,
-    pub(super) verify_every_h: Option<Spanned<i64>>,
-}
+    /// Adds a value, or all values of a table.
+    fn collect(&mut self, table: &str, name: &str, value: &Spanned<DeValue<'a>>) -> Result<(), ConfigError> {
+        let key = if table.is_empty() { name.to_owned() } else { format!("{table}.{name}") };
+        let (at, is_parameter) = (value.span().start, !table.is_empty() && key.starts_with(PARAMETERS));
+        let expected: BTreeSet<&str> = keys_below(table).filter_map(|key| key.split('.').next()).collect();
+        if !is_parameter && !expected.contains(name) {
+            let advice = match key_meant_by(&key).filter(|meant| *meant != key) {
+                Some(meant) => format!("did you mean {meant}?"),
+                None => format!("use one of {}", Vec::from_iter(expected).join(", ")),
+            };
+            return Err(self.syntax_error(at, &format!("{key}: unknown field; {advice}")));
+        }
+        let is_table = SettingKey::named(&key).is_none();
+        match value.get_ref() {
+            // In TOML, the parameter `a.b = 1` is a table, too.
+            DeValue::Table(inner) if is_table || is_parameter => {
+                self.tables.insert(key.clone(), at);
+                inner.iter().try_for_each(|(name, value)| self.collect(&key, name.get_ref(), value))
+            }
+            _ if is_table => Err(self.syntax_error(at, &format!("{key}: is a table: begin it with [{key}]"))),
+            other => {
+                let items = other.as_array().into_iter().flatten().map(|item| item.span().start);
+                let offsets = std::iter::once(at).chain(items).collect();
+                let field = Field { value: self.convert::<Value>(value)?, offsets };
+                self.written.insert(key_spelling(&key), field);
+                Ok(())
+            }
+        }
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct VolumeTable {
-    pub(super) grade: Option<Grade>,
-    pub(super) journal_mb: Option<Spanned<i64>>,
-    pub(super) verify_every_h: Option<Spanned<i64>>,
-    pub(super) verify_mb_s: Option<Spanned<i64>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SyncTable {
-    pub(super) acks: Option<Spanned<i64>>,
-    pub(super) durability: Option<Durability>,
-    pub(super) grace_ms: Option<Spanned<i64>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FlowControlTable {
-    pub(super) max_backlog_ms: Option<Spanned<i64>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TimingTable {
-    pub(super) lease_ms: Option<Spanned<i64>>,
-    pub(super) heartbeat_ms: Option<Spanned<i64>>,
-    pub(super) suspect_ms: Option<Spanned<i64>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EndpointTable {
-    pub(super) hold_ms: Option<Spanned<i64>>,
-    pub(super) max_connections: Option<Spanned<i64>>,
-    pub(super) max_logins_per_address: Option<Spanned<i64>>,
-    pub(super) reader_uses_primary: Option<bool>,
-    pub(super) reader_max_lag_ms: Option<Spanned<i64>>,
-    pub(super) tls: Option<ClientTls>,
-    #[serde(default)]
-    pub(super) proxy_protocol: bool,
-    pub(super) proxy_from: Option<Spanned<Vec<Spanned<String>>>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MetricsTable {
-    #[serde(default)]
-    pub(super) public: bool,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AlarmsTable {
-    pub(super) heartbeat_url: Option<Spanned<String>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NotifyTable {
-    pub(super) name: Spanned<String>,
-    pub(super) kind: Spanned<String>,
-    pub(super) url: Option<Spanned<String>>,
-    pub(super) command: Option<Spanned<Vec<String>>>,
-    pub(super) secret: Option<Spanned<String>>,
-    pub(super) ca_file: Option<Spanned<PathBuf>>,
-    pub(super) min_severity: Option<NotificationSeverity>,
-    #[serde(default)]
-    pub(super) kinds: Vec<Spanned<String>>,
-    pub(super) every: Option<Spanned<String>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ApiTable {
-    #[serde(default)]
-    pub(super) names: Vec<Spanned<String>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DnsTable {
-    pub(super) zone: Option<Spanned<String>>,
-    pub(super) port: Option<Spanned<i64>>,
-    pub(super) ttl: Option<Spanned<i64>>,
-    pub(super) update: Option<DnsUpdateTable>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DnsUpdateTable {
-    pub(super) server: Spanned<String>,
-    pub(super) key_name: Spanned<String>,
-    pub(super) key_file: Spanned<PathBuf>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AutoscalingTable {
-    pub(super) metric: Spanned<String>,
-    pub(super) target: Spanned<i64>,
-    pub(super) min: Option<Spanned<i64>>,
-    pub(super) max: Spanned<i64>,
-    pub(super) window_s: Option<Spanned<i64>>,
-    pub(super) scale_out_cooldown_s: Option<Spanned<i64>>,
-    pub(super) scale_in_cooldown_s: Option<Spanned<i64>>,
-    #[serde(default)]
-    pub(super) disable_scale_in: bool,
-    pub(super) up: Spanned<Vec<String>>,
-    pub(super) down: Spanned<Vec<String>>,
-    pub(super) hook_timeout_s: Option<Spanned<i64>>,
-    pub(super) start_timeout_s: Option<Spanned<i64>>,
-    pub(super) drain_timeout_s: Option<Spanned<i64>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StoreTable {
-    pub(super) url: Spanned<String>,
-    pub(super) key_file: Option<Spanned<PathBuf>>,
-    pub(super) interval_ms: Option<Spanned<i64>>,
-    pub(super) backup_every_h: Option<Spanned<i64>>,
-    pub(super) backup_window: Option<Spanned<String>>,
-    pub(super) retention_days: Option<Spanned<i64>>,
-    pub(super) keep_daily: Option<Spanned<i64>>,
-    pub(super) keep_weekly: Option<Spanned<i64>>,
-    pub(super) keep_monthly: Option<Spanned<i64>>,
-    pub(super) backup_mb_s: Option<Spanned<i64>>,
-    pub(super) verify_every_h: Option<Spanned<i64>>,
-    pub(super) verify_dir: Option<Spanned<PathBuf>>,
-    pub(super) verify_start: Option<bool>,
-    #[serde(default)]
-    pub(super) allow_unconditional: bool,
+    fn convert<T: Deserialize<'a>>(&self, value: &Spanned<DeValue<'a>>) -> Result<T, ConfigError> {
+        T::deserialize(ValueDeserializer::from(value.clone()))
+            .map_err(|e| syntax_error(self.path, self.text, &e))
+    }
 }
 
 /// Converts a parser error into one line that names the key.

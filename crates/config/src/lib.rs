@@ -9,8 +9,13 @@ mod check;
 mod dns;
 mod engine;
 mod error;
+mod fields;
 mod file;
+mod file_only;
 mod incarnation;
+mod keys;
+mod kind;
+mod maintenance_window;
 mod members;
 mod notify;
 mod overlay;
@@ -18,6 +23,7 @@ mod paths;
 mod ports;
 mod secrets;
 mod settings;
+mod shown;
 mod spelling;
 mod store;
 pub mod typed;
@@ -42,10 +48,15 @@ pub use trine_protocol::Durability;
 pub use autoscaling::{AutoscalingConfig, ScalingHook};
 pub use backup_window::BackupWindow;
 pub use error::ConfigError;
+pub use file_only::is_settable;
+pub use keys::{PARAMETERS, SettingKey};
+pub use maintenance_window::MaintenanceWindow;
 pub use notify::{NotifyConfig, NotifyReceiver};
-pub use overlay::SPECIFICATION_FILE;
+pub use overlay::{ConfigSource, SPECIFICATION_FILE};
 pub use ports::Ports;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};
+pub use settings::check_acks;
+pub use shown::{HIDDEN, shown_value};
 pub use spelling::{canonical_toml, engine_name};
 pub use store::{STORE_KEY_FILE, StoreConfig, load_store_keys};
 
@@ -78,7 +89,7 @@ pub struct Config {
     pub file: PathBuf,
     /// The ports. They are the same on every node.
     pub ports: Ports,
-    /// All members, including this node, in the order of the file. The list is the same on every node.
+    /// All members, in the order of the file. Those of a specification may lack this node.
     pub members: Vec<MemberConfig>,
     /// The settings of the database.
     pub engine: EngineConfig,
@@ -105,6 +116,12 @@ pub struct Config {
     pub store: Option<StoreConfig>,
     /// When read replicas are added and removed. `None`: only people do this.
     pub autoscaling: Option<AutoscalingConfig>,
+    /// When planned upgrades begin.
+    pub maintenance_window: Option<MaintenanceWindow>,
+    /// The program that installs new versions on this node, and its arguments.
+    pub upgrade_command: Option<Vec<String>>,
+    /// The file and the specification that the other fields come from.
+    pub source: ConfigSource,
 }
 
 /// A member of the cluster.
@@ -137,6 +154,8 @@ pub struct EngineConfig {
     pub parameters: BTreeMap<String, String>,
     /// Additional lines for `pg_hba.conf`.
     pub hba: Vec<String>,
+    /// The extensions of PostgreSQL that the owner of a database may create.
+    pub allowed_extensions: Vec<String>,
     /// The time between two comparisons of the copies' content. `None`: the copies are compared only when an
     /// operator asks. One day by default. A volume has [its own setting](VolumeSection::verify_every).
     pub verify_every: Option<Duration>,
@@ -309,14 +328,15 @@ pub struct DnsUpdateConfig {
 }
 
 impl Config {
-    /// Reads and checks a configuration file, and reads the node's incarnation.
+    /// Reads and checks a configuration file, lays the node's specification over it, and reads the node's
+    /// incarnation.
     ///
     /// # Errors
     /// [`ConfigError`]: the file can't be read, is not valid TOML, or contains a value that is not allowed.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text =
             typed::read_text(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let config = Self::parse(path, &text)?;
+        let config = Self::parse(path, &text)?.with_stored_specification()?;
         Ok(Self { incarnation: config.read_incarnation()?, ..config })
     }
 
@@ -325,7 +345,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Syntax`] or [`ConfigError::Value`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        check::parse(path, text)
+        overlay::parse_file(path, text)
     }
 
     /// The operating system user that the database runs as when the agent is root. `None`: the owner of the

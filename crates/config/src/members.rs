@@ -1,32 +1,22 @@
 //! Checks the list of members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
-use toml::Spanned;
 use trine_platform::HostAddress;
+use trine_protocol::{Member, NodeName};
 
-use super::check::Checker;
-use super::file::MemberTable;
+use super::fields::Fields;
+use super::file::Document;
 use super::{ConfigError, MemberConfig};
 
-impl Checker<'_> {
-    pub(super) fn members(
-        &self,
-        list: &Spanned<Vec<Spanned<MemberTable>>>,
-    ) -> Result<Vec<MemberConfig>, ConfigError> {
+impl Document<'_> {
+    pub(super) fn members(&self) -> Result<Vec<MemberConfig>, ConfigError> {
         let mut members: Vec<MemberConfig> = Vec::new();
-        for m in list.get_ref() {
-            let member = self.member(m.get_ref())?;
-            let m = m.get_ref();
+        for entry in &self.members {
+            let member = entry.member()?;
             if members.iter().any(|other| other.name == member.name) {
-                let name = member.name.as_str();
-                return Err(self.value_error(
-                    &m.name,
-                    "members.name",
-                    name,
-                    "is used twice; each member needs its own name",
-                ));
+                return Err(entry.refuse("members.name", "is used twice; each member needs its own name"));
             }
             if let Some(other) = members.iter().find(|other| other.address == member.address) {
                 let allowed = format!(
@@ -34,7 +24,7 @@ impl Checker<'_> {
                      same ports",
                     other.name
                 );
-                return Err(self.value_error(&m.address, "members.address", m.address.get_ref(), allowed));
+                return Err(entry.refuse("members.address", allowed));
             }
             if let Some(first) = members.first()
                 && first.address.is_loopback() != member.address.is_loopback()
@@ -43,72 +33,74 @@ impl Checker<'_> {
                     "does not fit {} of {}: use loopback addresses for all members or for none",
                     first.address, first.name
                 );
-                return Err(self.value_error(&m.address, "members.address", m.address.get_ref(), allowed));
+                return Err(entry.refuse("members.address", allowed));
             }
             members.push(member);
         }
-        self.check_voters(list, &members)?;
+        self.members.first().ok_or_else(|| self.fields.missing("members"))?.check_voters(&members)?;
+        Ok(members)
+    }
+}
+
+impl Fields<'_> {
+    /// The members of the specification: first those that the file has, in its order.
+    pub(super) fn specified_members(
+        &self,
+        specified: &BTreeMap<NodeName, Member>,
+        in_file: &[MemberConfig],
+    ) -> Result<Vec<MemberConfig>, ConfigError> {
+        let mut members = Vec::new();
+        for (name, m) in specified {
+            let address = m.address.parse::<HostAddress>();
+            let address =
+                address.map_err(|e| self.value_error(None, "members.address", &m.address, &e.to_string()))?;
+            let (name, zone) = (name.clone(), m.zone.clone());
+            members.push(MemberConfig { name, zone, address, priority: m.priority, voter: m.voter });
+        }
+        members.sort_by_key(|m| in_file.iter().position(|other| other.name == m.name).unwrap_or(usize::MAX));
         Ok(members)
     }
 
-    fn member(&self, m: &MemberTable) -> Result<MemberConfig, ConfigError> {
-        self.check_label(&m.zone, "members.zone")?;
-        let text = m.address.get_ref();
-        let address = text
-            .parse::<HostAddress>()
-            .map_err(|why| self.value_error(&m.address, "members.address", text, why.to_string()))?;
+    fn member(&self) -> Result<MemberConfig, ConfigError> {
+        let text: String = self.get("members.address")?;
+        let address =
+            text.parse::<HostAddress>().map_err(|why| self.refuse("members.address", why.to_string()))?;
         if address.ip().is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
             let allowed = "is not the address of one machine; use the one that the other nodes connect to";
-            return Err(self.value_error(&m.address, "members.address", text, allowed));
+            return Err(self.refuse("members.address", allowed));
         }
         Ok(MemberConfig {
-            name: m.name.get_ref().clone(),
-            zone: m.zone.get_ref().clone(),
+            name: self.get("members.name")?,
+            zone: self.get("members.zone")?,
             address,
-            priority: self.number(
-                m.priority.as_ref(),
-                "members.priority",
-                100,
-                0..=1000,
-                " (0: never the primary)",
-            )?,
-            voter: m.voter.unwrap_or(true),
+            priority: self.get("members.priority")?,
+            voter: self.get("members.voter")?,
         })
     }
 
     /// Returns the address to listen on. If the node has a host name, the default is all addresses of the
     /// machine: the address that the name stands for may change.
-    pub(super) fn listen(
-        &self,
-        listen: Option<&Spanned<String>>,
-        me: &MemberConfig,
-    ) -> Result<IpAddr, ConfigError> {
-        let Some(listen) = listen else {
+    pub(super) fn listen(&self, me: &MemberConfig) -> Result<IpAddr, ConfigError> {
+        let Some(text) = self.optional::<String>("listen")? else {
             return Ok(me.address.ip().unwrap_or(Ipv6Addr::UNSPECIFIED.into()));
         };
-        let text = listen.get_ref();
         let Some(ip) = text.parse::<HostAddress>().ok().and_then(|address| address.ip()) else {
             let allowed = "use an IP address of this machine, or :: for all of its addresses";
-            return Err(self.value_error(listen, "listen", text, allowed));
+            return Err(self.refuse("listen", allowed));
         };
         if ip.is_loopback() != me.address.is_loopback() {
             let allowed = format!(
                 "does not fit the address {} of {}: use loopback addresses for both or for none",
                 me.address, me.name
             );
-            return Err(self.value_error(listen, "listen", text, allowed));
+            return Err(self.refuse("listen", allowed));
         }
         Ok(ip)
     }
 
-    fn check_voters(
-        &self,
-        list: &Spanned<Vec<Spanned<MemberTable>>>,
-        members: &[MemberConfig],
-    ) -> Result<(), ConfigError> {
+    fn check_voters(&self, members: &[MemberConfig]) -> Result<(), ConfigError> {
         let refuse = |value: &dyn std::fmt::Debug, key: &str, allowed: String| {
-            let first = list.get_ref().first().map_or_else(|| list.span().start, |m| m.span().start);
-            Err(self.value_error_at(first, key.to_owned(), format!("{value:?}"), allowed))
+            Err(self.value_error(self.tables.get("members").copied(), key, &format!("{value:?}"), &allowed))
         };
         let voters: Vec<&MemberConfig> = members.iter().filter(|m| m.voter).collect();
         if !matches!(voters.len(), 1 | 3 | 5) {

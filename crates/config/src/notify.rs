@@ -6,14 +6,13 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
-use toml::Spanned;
 use trine_notify::{
     DeliveryMethod, HttpUrl, NotificationSeverity, NotificationTarget, SecretText, SigningSecret,
 };
 use trine_protocol::EventKind;
 
-use super::check::Checker;
-use super::file::{AlarmsTable, NotifyTable};
+use super::fields::Fields;
+use super::file::Document;
 use super::{Config, ConfigError, SECRETS_FILE, Secrets};
 
 /// PagerDuty's API for accounts in the United States.
@@ -159,155 +158,96 @@ fn authorization_header(value: String) -> Result<SecretText, String> {
     Ok(SecretText::new(value))
 }
 
-impl Checker<'_> {
-    /// Checks the URL that is called every minute.
-    pub(super) fn heartbeat_url(&self, t: &AlarmsTable) -> Result<Option<HttpUrl>, ConfigError> {
-        t.heartbeat_url.as_ref().map(|url| self.url(url, "alarms.heartbeat_url")).transpose()
-    }
-
-    pub(super) fn notify(&self, tables: &[NotifyTable]) -> Result<Vec<NotifyConfig>, ConfigError> {
+impl Document<'_> {
+    pub(super) fn notify(&self) -> Result<Vec<NotifyConfig>, ConfigError> {
         let mut targets: Vec<NotifyConfig> = Vec::new();
-        for t in tables {
-            self.check_label(&t.name, "notify.name")?;
-            let name = t.name.get_ref();
-            if targets.iter().any(|other| other.name == *name) {
-                let allowed = "is used twice; each target needs its own name";
-                return Err(self.value_error(&t.name, "notify.name", name, allowed));
+        for entry in &self.notify {
+            let name: String = entry.get("notify.name")?;
+            if targets.iter().any(|other| other.name == name) {
+                return Err(entry.refuse("notify.name", "is used twice; each target needs its own name"));
             }
-            let receiver = self.receiver(t)?;
-            self.refuse_other_keys(t, &receiver)?;
-            if let Some(file) = t.ca_file.as_ref().filter(|file| !file.get_ref().is_absolute()) {
-                let allowed = "use an absolute path, beginning with /";
-                return Err(self.value_error(file, "notify.ca_file", file.get_ref(), allowed));
-            }
+            let kind: String = entry.get("notify.kind")?;
+            let receiver = entry.receiver(&kind)?;
+            entry.refuse_other_keys(&kind)?;
             targets.push(NotifyConfig {
-                name: name.clone(),
+                name,
                 receiver,
-                secret: t.secret.as_ref().map(|secret| secret.get_ref().clone()),
-                ca_file: t.ca_file.as_ref().map(|file| file.get_ref().clone()),
-                min_severity: t.min_severity.unwrap_or(NotificationSeverity::Warning),
-                event_kinds: t.kinds.iter().map(|kind| self.event_kind(kind)).collect::<Result<_, _>>()?,
+                secret: entry.optional("notify.secret")?,
+                ca_file: entry.optional("notify.ca_file")?,
+                min_severity: entry.get("notify.min_severity")?,
+                event_kinds: entry.items("notify.kinds", event_kind)?,
             });
         }
         Ok(targets)
     }
+}
 
-    fn receiver(&self, t: &NotifyTable) -> Result<NotifyReceiver, ConfigError> {
-        let kind = t.kind.get_ref().as_str();
-        let needs = |what: &str| self.value_error(&t.kind, "notify.kind", kind, format!("needs {what}"));
-        let url = || match &t.url {
-            Some(url) => self.url(url, "notify.url"),
-            None => Err(needs("notify.url, the receiver")),
+impl Fields<'_> {
+    fn receiver(&self, kind: &str) -> Result<NotifyReceiver, ConfigError> {
+        let needs = |what: &str| self.refuse("notify.kind", format!("needs {what}"));
+        let url = |default: Option<HttpUrl>| {
+            self.url("notify.url")?.or(default).ok_or_else(|| needs("notify.url, the receiver"))
         };
         let receiver = match kind {
-            "webhook" => NotifyReceiver::Webhook { url: url()? },
-            "cloudevents" => NotifyReceiver::CloudEvents { url: url()? },
-            "alertmanager" => NotifyReceiver::Alertmanager { url: url()?, every: self.every(t)? },
-            "pagerduty" => {
-                let default = Spanned::new(0..0, PAGERDUTY_URL.to_owned());
-                NotifyReceiver::PagerDuty { url: self.url(t.url.as_ref().unwrap_or(&default), "notify.url")? }
-            }
+            "webhook" => NotifyReceiver::Webhook { url: url(None)? },
+            "cloudevents" => NotifyReceiver::CloudEvents { url: url(None)? },
+            "alertmanager" => NotifyReceiver::Alertmanager { url: url(None)?, every: self.every()? },
+            "pagerduty" => NotifyReceiver::PagerDuty { url: url(HttpUrl::parse(PAGERDUTY_URL).ok())? },
             "slack" => NotifyReceiver::Slack,
-            "exec" => {
-                let command = t.command.as_ref().ok_or_else(|| needs("notify.command, a program"))?;
-                match command.get_ref().split_first() {
-                    Some((program, args)) if program.starts_with('/') => {
-                        NotifyReceiver::Exec { program: program.into(), args: args.to_vec() }
-                    }
-                    _ => {
-                        let allowed = "use a list of the program's absolute path and its arguments";
-                        return Err(self.value_error(command, "notify.command", command.get_ref(), allowed));
-                    }
-                }
-            }
-            _ => {
-                const ALLOWED: &str = "use \"webhook\", \"cloudevents\", \"alertmanager\", \"pagerduty\", \
-                    \"slack\" or \"exec\"";
-                return Err(self.value_error(&t.kind, "notify.kind", kind, ALLOWED));
-            }
+            _ if !self.has("notify.command") => return Err(needs("notify.command, a program")),
+            _ => self
+                .command("notify.command")
+                .map(|(program, args)| NotifyReceiver::Exec { program, args })?,
         };
         let secret = match kind {
+            _ if self.has("notify.secret") => return Ok(receiver),
             "webhook" => "the key that signs",
             "pagerduty" => "the integration's key",
             "slack" => "the URL of the incoming webhook",
             _ => return Ok(receiver),
         };
-        match &t.secret {
-            Some(_) => Ok(receiver),
-            None => {
-                Err(needs(&format!("notify.secret, the name of a key in {SECRETS_FILE} [notify]: {secret}")))
-            }
-        }
+        Err(needs(&format!("notify.secret, the name of a key in {SECRETS_FILE} [notify]: {secret}")))
     }
 
-    /// Refuses keys that have no meaning for this receiver.
-    fn refuse_other_keys(&self, t: &NotifyTable, receiver: &NotifyReceiver) -> Result<(), ConfigError> {
-        let kind = t.kind.get_ref();
-        if let (NotifyReceiver::Slack | NotifyReceiver::Exec { .. }, Some(url)) = (receiver, &t.url) {
-            let allowed = match receiver {
-                NotifyReceiver::Slack => {
+    /// Refuses keys that have no meaning for this kind of receiver.
+    fn refuse_other_keys(&self, kind: &str) -> Result<(), ConfigError> {
+        let meaningless = format!("has no meaning with notify.kind = {kind:?}");
+        for key in self.written.keys().filter(|key| self.has(key)) {
+            let allowed = match (key.as_str(), kind) {
+                ("notify.url", "slack") => {
                     format!(
                         "is a secret: put it into {SECRETS_FILE} [notify], and set notify.secret to its key"
                     )
                 }
-                _ => format!("has no meaning with notify.kind = {kind:?}"),
+                ("notify.url" | "notify.ca_file", "exec") => meaningless,
+                ("notify.secret", "exec") => format!("{meaningless}: the program can read its own files"),
+                ("notify.kinds", "alertmanager" | "pagerduty") => {
+                    format!("{meaningless}, which takes only alarms")
+                }
+                ("notify.command", _) if kind != "exec" => "needs notify.kind = \"exec\"".to_owned(),
+                ("notify.every", _) if kind != "alertmanager" => {
+                    "needs notify.kind = \"alertmanager\": other targets remember an alarm".to_owned()
+                }
+                _ => continue,
             };
-            return Err(self.value_error(url, "notify.url", HttpUrl::redact(url.get_ref()), allowed));
+            return Err(self.refuse(key, allowed));
         }
-        if let (NotifyReceiver::Exec { .. }, Some(secret)) = (receiver, &t.secret) {
-            let allowed = "has no meaning with notify.kind = \"exec\": the program can read its own files";
-            return Err(self.value_error(secret, "notify.secret", secret.get_ref(), allowed));
-        }
-        if let (NotifyReceiver::Exec { .. }, Some(file)) = (receiver, &t.ca_file) {
-            let allowed = format!("has no meaning with notify.kind = {kind:?}");
-            return Err(self.value_error(file, "notify.ca_file", file.get_ref(), allowed));
-        }
-        let takes_only_alarms =
-            matches!(receiver, NotifyReceiver::Alertmanager { .. } | NotifyReceiver::PagerDuty { .. });
-        if let Some(event) = t.kinds.first().filter(|_| takes_only_alarms) {
-            let allowed = format!("has no meaning with notify.kind = {kind:?}, which takes only alarms");
-            return Err(self.value_error(event, "notify.kinds", event.get_ref(), allowed));
-        }
-        match (&t.command, receiver) {
-            (None, _) | (Some(_), NotifyReceiver::Exec { .. }) => {}
-            (Some(command), _) => {
-                let allowed = "needs notify.kind = \"exec\"";
-                return Err(self.value_error(command, "notify.command", command.get_ref(), allowed));
-            }
-        }
-        match (&t.every, receiver) {
-            (None, _) | (Some(_), NotifyReceiver::Alertmanager { .. }) => Ok(()),
-            (Some(every), _) => {
-                let allowed = "needs notify.kind = \"alertmanager\": other targets remember an alarm";
-                Err(self.value_error(every, "notify.every", every.get_ref(), allowed))
-            }
-        }
+        Ok(())
     }
 
-    fn url(&self, url: &Spanned<String>, key: &str) -> Result<HttpUrl, ConfigError> {
-        let text = url.get_ref();
-        HttpUrl::parse(text).map_err(|e| self.value_error(url, key, HttpUrl::redact(text), e.to_string()))
+    pub(super) fn url(&self, key: &str) -> Result<Option<HttpUrl>, ConfigError> {
+        let parse = |text: String| HttpUrl::parse(&text).map_err(|e| self.refuse(key, e.to_string()));
+        self.optional(key)?.map(parse).transpose()
     }
 
-    fn every(&self, t: &NotifyTable) -> Result<Duration, ConfigError> {
-        let Some(every) = &t.every else { return Ok(Duration::from_secs(60)) };
-        crate::typed::duration(every.get_ref(), Duration::from_secs(1))
-            .ok()
-            .filter(|d| EVERY.contains(d))
-            .ok_or_else(|| {
-                self.value_error(every, "notify.every", every.get_ref(), "use 10s to 10m, such as \"1m\"")
-            })
+    fn every(&self) -> Result<Duration, ConfigError> {
+        let every = crate::typed::duration(&self.get::<String>("notify.every")?, Duration::from_secs(1));
+        let every = every.ok().filter(|every| EVERY.contains(every));
+        every.ok_or_else(|| self.refuse("notify.every", "use 10s to 10m, such as \"1m\""))
     }
+}
 
-    fn event_kind(&self, kind: &Spanned<String>) -> Result<String, ConfigError> {
-        let text = kind.get_ref();
-        let name: StrDeserializer<'_, serde::de::value::Error> = text.as_str().into_deserializer();
-        match EventKind::deserialize(name) {
-            Ok(_) => Ok(text.clone()),
-            Err(e) => {
-                let allowed = e.to_string().lines().collect::<Vec<_>>().join(" ");
-                Err(self.value_error(kind, "notify.kinds", text, allowed))
-            }
-        }
-    }
+fn event_kind(text: &str) -> Result<String, String> {
+    let name: StrDeserializer<'_, serde::de::value::Error> = text.into_deserializer();
+    EventKind::deserialize(name).map(|_| text.to_owned()).map_err(|e| e.to_string())
 }

@@ -1,60 +1,40 @@
 //! Rewrites values as people type them into the one form that the checks, and earlier releases, know.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::typed;
+use crate::kind::{Kind, Unit};
+use crate::{SettingKey, typed};
 
-/// What a setting holds.
-enum Kind {
-    Duration { unit_ms: u64 },
-    Mebibytes,
-    Count,
-    Switch,
-    Word,
-    Engine,
-    Signal,
-    Parameter,
-}
-
-/// `None`: the value is free text, and stays as it is.
+/// The table declares `[database]` as a whole, so there the name of a key tells its kind.
 fn kind_of(key: &str) -> Option<Kind> {
-    let (table, name) = key.rsplit_once('.').unwrap_or(("", key));
-    Some(match name {
-        _ if table.starts_with("engine.parameters") => Kind::Parameter,
-        _ if table.starts_with("database.env") || table.starts_with("database.files") => return None,
-        _ if table == "ports" || name.starts_with("keep_") => Kind::Count,
-        _ if name.ends_with("_mb") || name.ends_with("_mb_s") => Kind::Mebibytes,
-        _ if name.ends_with("_ms") => Kind::Duration { unit_ms: 1 },
-        _ if name.ends_with("_s") || name == "ttl" => Kind::Duration { unit_ms: 1000 },
-        _ if name.ends_with("_h") => Kind::Duration { unit_ms: 3_600_000 },
-        _ if name.ends_with("_days") => Kind::Duration { unit_ms: 86_400_000 },
-        "port" | "priority" | "acks" | "target" | "min" | "max" => Kind::Count,
-        "max_connections" | "max_logins_per_address" => Kind::Count,
-        "voter" | "public" | "proxy_protocol" | "reader_uses_primary" | "disable_scale_in" => Kind::Switch,
-        "verify_start" | "allow_unconditional" | "read_only" | "tcp" => Kind::Switch,
-        "kind" if table == "engine" => Kind::Engine,
-        "kind" | "kinds" | "min_severity" | "every" | "durability" | "tls" => Kind::Word,
-        "preset" | "grade" | "metric" | "pull" => Kind::Word,
-        "stop_signal" => Kind::Signal,
-        _ => return None,
+    let declared = SettingKey::named(key)?.kind;
+    let number = |unit| Kind::Number(0, i64::MAX, unit);
+    Some(match key.rsplit('.').next()? {
+        _ if declared != Kind::Description => declared,
+        _ if key.starts_with("database.env.") || key.starts_with("database.files.") => Kind::Text,
+        name if name.ends_with("_ms") => number(Unit::Milliseconds),
+        "memory_mb" => number(Unit::Mebibytes),
+        "port" | "failures" => number(Unit::Count),
+        "read_only" | "tcp" => Kind::Switch,
+        "pull" | "stop_signal" => Kind::Word(&[]),
+        _ => Kind::Text,
     })
 }
 
 /// What a setting that holds a number accepts, for messages.
 pub(crate) fn expected_number(key: &str) -> String {
-    let (unit, example) = match kind_of(key) {
-        Some(Kind::Duration { unit_ms: 1 }) => ("milliseconds", "30s"),
-        Some(Kind::Duration { unit_ms: 1000 }) => ("seconds", "5m"),
-        Some(Kind::Duration { unit_ms: 3_600_000 }) => ("hours", "2d"),
-        Some(Kind::Duration { .. }) => ("days", "2w"),
-        Some(Kind::Mebibytes) => ("MiB", "1GB"),
-        _ => return "expected a whole number".to_owned(),
-    };
-    format!("expected whole {unit}, as a number or with a unit such as \"{example}\"")
+    match kind_of(key) {
+        Some(Kind::Number(_, _, unit)) => unit.expected(),
+        _ => Unit::Count.expected(),
+    }
+}
+
+/// Databases take the name of a parameter in either case, and with dashes.
+pub(crate) fn key_spelling(key: &str) -> String {
+    key.to_ascii_lowercase().replace('-', "_")
 }
 
 /// The value of `engine.kind` that a name such as `PostgreSQL` means.
@@ -103,13 +83,15 @@ fn collect_edits(
         DeValue::Array(values) => values.iter().for_each(|value| collect_edits(text, key, value, edits)),
         _ => {
             let written = text.get(value.span()).filter(|written| !written.contains('\n'));
-            let new = written.and_then(|written| canonical_value(kind_of(key)?, written));
+            let new = written.and_then(|written| canonical_value(key, written));
             edits.extend(new.map(|new| (value.span(), new.to_string())));
         }
     }
 }
 
-fn canonical_value(kind: Kind, written: &str) -> Option<toml::Value> {
+/// `None`: the value stays as it is written.
+pub(crate) fn canonical_value(key: &str, written: &str) -> Option<toml::Value> {
+    let kind = kind_of(key)?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || " ._-/".contains(c);
     let word = match (written.parse::<toml::Value>(), &kind) {
         (Ok(_), Kind::Parameter) => return None,
@@ -124,23 +106,21 @@ fn canonical_value(kind: Kind, written: &str) -> Option<toml::Value> {
     // Rounding could turn "30m" into 0 hours, which means never.
     let whole = |n: u128, unit: u128| i64::try_from(n / unit).ok().filter(|_| n.is_multiple_of(unit));
     Some(match kind {
-        Kind::Duration { unit_ms } => {
-            let unit = Duration::from_millis(unit_ms);
-            whole(typed::duration(&word, unit).ok()?.as_nanos(), unit.as_nanos())?.into()
-        }
-        Kind::Mebibytes => {
-            whole(typed::size(word.trim_end_matches("/s"), 1 << 20).ok()?.into(), 1 << 20)?.into()
-        }
-        Kind::Count => word.parse::<i64>().ok()?.into(),
+        Kind::Number(_, _, Unit::Count) => word.parse::<i64>().ok()?.into(),
+        Kind::Number(_, _, unit) => match unit.duration() {
+            Some(unit) => whole(typed::duration(&word, unit).ok()?.as_nanos(), unit.as_nanos())?.into(),
+            None => whole(typed::size(word.trim_end_matches("/s"), 1 << 20).ok()?.into(), 1 << 20)?.into(),
+        },
         Kind::Switch => match word.as_str() {
             "true" | "yes" | "on" | "1" => true.into(),
             "false" | "no" | "off" | "0" => false.into(),
             _ => return None,
         },
-        Kind::Word => word.into(),
-        Kind::Engine => engine_name(&word).into(),
-        Kind::Signal => word.to_ascii_uppercase().into(),
+        Kind::Word(_) if key == "engine.kind" => engine_name(&word).into(),
+        Kind::Word(_) if key == "database.stop_signal" => word.to_ascii_uppercase().into(),
+        Kind::Word(_) | Kind::Words => word.into(),
         Kind::Parameter => written.into(),
+        _ => return None,
     })
 }
 

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use toml::Spanned;
 use trine_store::{Keyring, RetentionPolicy, StoreUrl};
 
-use super::check::Checker;
-use super::file::StoreTable;
+use super::fields::Fields;
 use super::{BackupWindow, ConfigError, read_secret_file};
 
 /// The name of the file with the store's keys, in a node's folder.
@@ -70,71 +68,45 @@ pub fn load_store_keys(path: &Path) -> Result<Keyring, ConfigError> {
     read_secret_file(path)?.parse().map_err(|source| ConfigError::StoreKeys { path: path.to_owned(), source })
 }
 
-impl Checker<'_> {
-    pub(super) fn store(&self, t: &StoreTable, dir: &Path) -> Result<StoreConfig, ConfigError> {
-        // The text may contain a password, so the error does not repeat it.
-        let refuse = |allowed: String| {
-            self.value_error_at(t.url.span().start, "store.url".into(), "…".into(), allowed)
-        };
-        let url: StoreUrl = t.url.get_ref().parse().map_err(|why| refuse(format!("{why}")))?;
+impl Fields<'_> {
+    pub(super) fn store(&self, dir: &Path) -> Result<Option<StoreConfig>, ConfigError> {
+        if !self.tables.contains_key("store") {
+            return Ok(None);
+        }
+        let url = self.get::<String>("store.url")?.parse::<StoreUrl>();
+        let url = url.map_err(|why| self.refuse("store.url", why.to_string()))?;
         if url.directory().is_some_and(|path| path.starts_with(dir)) {
-            return Err(refuse(
-                "is in the node's own folder: use storage that outlives the nodes".to_owned(),
-            ));
+            return Err(
+                self.refuse("store.url", "is in the node's own folder: use storage that outlives the nodes")
+            );
         }
-        for (path, key) in [(&t.key_file, "store.key_file"), (&t.verify_dir, "store.verify_dir")] {
-            if let Some(path) = path.as_ref().filter(|path| !path.get_ref().is_absolute()) {
-                let allowed = "use an absolute path, beginning with /";
-                return Err(self.value_error(path, key, path.get_ref(), allowed));
-            }
-        }
-        let verify_hours: u64 =
-            self.number(t.verify_every_h.as_ref(), "store.verify_every_h", 168, 0..=8760, " (hours)")?;
-        let hours: u64 =
-            self.number(t.backup_every_h.as_ref(), "store.backup_every_h", 24, 1..=168, " (hours)")?;
-        let days: u64 =
-            self.number(t.retention_days.as_ref(), "store.retention_days", 7, 1..=35, " (days)")?;
-        let rate: u64 =
-            self.number(t.backup_mb_s.as_ref(), "store.backup_mb_s", 200, 1..=100_000, " (MiB/s)")?;
-        Ok(StoreConfig {
+        Ok(Some(StoreConfig {
             url,
-            key_file: t
-                .key_file
-                .as_ref()
-                .map_or_else(|| dir.join(STORE_KEY_FILE), |file| file.get_ref().clone()),
-            interval: self.millis(t.interval_ms.as_ref(), "store.interval_ms", 1000, 200..=60_000)?,
-            backup_every: Duration::from_secs(hours * 3600),
-            backup_window: t
-                .backup_window
-                .as_ref()
-                .map(|text| self.backup_window(text, hours))
-                .transpose()?,
+            key_file: self.optional("store.key_file")?.unwrap_or_else(|| dir.join(STORE_KEY_FILE)),
+            interval: self.duration("store.interval_ms")?,
+            backup_every: self.duration("store.backup_every_h")?,
+            backup_window: self.backup_window()?,
             retention: RetentionPolicy {
-                window: Duration::from_secs(days * 86_400),
-                daily: self.number(t.keep_daily.as_ref(), "store.keep_daily", 0, 0..=366, " (days)")?,
-                weekly: self.number(t.keep_weekly.as_ref(), "store.keep_weekly", 0, 0..=260, " (weeks)")?,
-                monthly: self.number(
-                    t.keep_monthly.as_ref(),
-                    "store.keep_monthly",
-                    0,
-                    0..=240,
-                    " (months)",
-                )?,
+                window: self.duration("store.retention_days")?,
+                daily: self.get("store.keep_daily")?,
+                weekly: self.get("store.keep_weekly")?,
+                monthly: self.get("store.keep_monthly")?,
             },
-            backup_rate: rate << 20,
-            verify_every: (verify_hours > 0).then(|| Duration::from_secs(verify_hours * 3600)),
-            verify_dir: t.verify_dir.as_ref().map(|dir| dir.get_ref().clone()),
-            verify_start: t.verify_start,
-            allow_unconditional: t.allow_unconditional,
-        })
+            backup_rate: self.bytes("store.backup_mb_s")?,
+            verify_every: self.nonzero_duration("store.verify_every_h")?,
+            verify_dir: self.optional("store.verify_dir")?,
+            verify_start: self.optional("store.verify_start")?,
+            allow_unconditional: self.get("store.allow_unconditional")?,
+        }))
     }
 
-    fn backup_window(&self, text: &Spanned<String>, every_h: u64) -> Result<BackupWindow, ConfigError> {
-        let refuse = |allowed: &str| self.value_error(text, "store.backup_window", text.get_ref(), allowed);
-        if !every_h.is_multiple_of(24) {
+    fn backup_window(&self) -> Result<Option<BackupWindow>, ConfigError> {
+        let Some(text) = self.optional::<String>("store.backup_window")? else { return Ok(None) };
+        let refuse = |allowed: &str| self.refuse("store.backup_window", allowed);
+        if !self.get::<u64>("store.backup_every_h")?.is_multiple_of(24) {
             return Err(refuse("a daily window needs a store.backup_every_h that is a multiple of 24"));
         }
-        BackupWindow::parse(text.get_ref())
-            .ok_or_else(|| refuse("use two times in UTC, at least 30 minutes apart, such as 02:00-04:00"))
+        let allowed = "use two times in UTC, at least 30 minutes apart, such as 02:00-04:00";
+        BackupWindow::parse(&text).map(Some).ok_or_else(|| refuse(allowed))
     }
 }

@@ -1,15 +1,11 @@
 //! The parts of `trine.toml` for a database on a volume: `preset`, `[database]` and `[volume]`.
 
-use std::time::Duration;
-
-use toml::Spanned;
 use trine_description::{
     DatabaseDescription, DatabaseTable, InvalidValue, PRESETS, PartialDescription, preset,
 };
 
-use super::check::Checker;
-use super::file::{EngineTable, VolumeTable};
-use super::{ConfigError, VolumeSection};
+use super::fields::Fields;
+use super::{ConfigError, EngineKind, PARAMETERS, VolumeSection};
 
 impl VolumeSection {
     /// Whether the table `[database]` changes or replaces the preset.
@@ -20,109 +16,66 @@ impl VolumeSection {
     }
 }
 
-impl Checker<'_> {
-    /// Refuses all keys of `[engine]` except `kind`, for a volume.
-    pub(super) fn refuse_engine_keys(&self, t: &EngineTable) -> Result<(), ConfigError> {
-        const INSTEAD: &str = "is for engine.kind = \"postgres\"; with \"volume\"";
-        if let Some(dir) = &t.bin_dir {
-            let allowed = format!("{INSTEAD} use an absolute path in database.command, or database.path");
-            return Err(self.value_error(dir, "engine.bin_dir", dir.get_ref(), allowed));
-        }
-        if let Some(user) = &t.user {
-            return Err(self.value_error(
-                user,
-                "engine.user",
-                user.get_ref(),
-                format!("{INSTEAD} use database.user"),
-            ));
-        }
-        if let Some(every) = &t.verify_every_h {
-            let allowed =
-                "is for databases with their own replication; with \"volume\" use volume.verify_every_h";
-            return Err(self.value_error(every, "engine.verify_every_h", every.get_ref(), allowed));
-        }
-        if let Some((name, value)) = t.parameters.first_key_value() {
-            let allowed = format!("{INSTEAD} use database.args or a file of [database.files]");
-            let key = format!("engine.parameters.{name}");
-            return Err(self.value_error(value, &key, value.get_ref(), allowed));
-        }
-        match t.hba.first() {
-            Some(line) => {
-                let allowed = format!("{INSTEAD} use a file of [database.files]");
-                Err(self.value_error(line, "engine.hba", line.get_ref(), allowed))
+impl Fields<'_> {
+    /// Refuses the keys of `[engine]` for which a volume has others.
+    pub(super) fn refuse_engine_keys(&self) -> Result<(), ConfigError> {
+        for (start, instead) in [
+            ("engine.bin_dir", "an absolute path in database.command, or database.path"),
+            ("engine.user", "database.user"),
+            ("engine.verify_every_h", "volume.verify_every_h"),
+            (PARAMETERS, "database.args or a file of [database.files]"),
+            ("engine.hba", "a file of [database.files]"),
+        ] {
+            if let Some(key) = self.written.keys().find(|key| key.starts_with(start) && self.has(key)) {
+                let allowed = format!("is for engines such as \"postgres\"; with \"volume\" use {instead}");
+                return Err(self.refuse(key, allowed));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 
     /// Checks the description of the database and the settings of its volume. `None` with any other engine.
     pub(super) fn volume(
         &self,
-        kind: &Spanned<String>,
-        named: Option<&Spanned<String>>,
-        database: Option<&Spanned<DatabaseTable>>,
-        volume: Option<&Spanned<VolumeTable>>,
+        kind: EngineKind,
+        database: Option<&DatabaseTable>,
     ) -> Result<Option<VolumeSection>, ConfigError> {
-        if kind.get_ref() != "volume" {
+        if kind != EngineKind::Volume {
             const ALLOWED: &str = "is only for engine.kind = \"volume\"";
-            if let Some(named) = named {
-                return Err(self.value_error(named, "preset", named.get_ref(), ALLOWED));
+            if let Some((key, at)) = ["database", "volume"].iter().find_map(|t| self.tables.get_key_value(*t))
+            {
+                return Err(self.value_error(Some(*at), key, "{…}", ALLOWED));
             }
-            let tables = [("database", database.map(Spanned::span)), ("volume", volume.map(Spanned::span))];
-            return match tables.into_iter().find_map(|(key, span)| Some((key, span?))) {
-                Some((key, span)) => {
-                    let value = "{…}".to_owned();
-                    Err(self.value_error_at(span.start, key.to_owned(), value, ALLOWED.to_owned()))
-                }
-                None => Ok(None),
-            };
+            let key = self.written.keys().find(|key| *key == "preset" || key.starts_with("volume."));
+            return key.map_or(Ok(None), |key| Err(self.refuse(key, ALLOWED)));
         }
-        let default = VolumeTable::default();
-        let table = volume.map_or(&default, Spanned::get_ref);
-        let journal_mb: u64 =
-            self.number(table.journal_mb.as_ref(), "volume.journal_mb", 1024, 16..=1_048_576, " (MiB)")?;
-        let every: u64 = self.number(
-            table.verify_every_h.as_ref(),
-            "volume.verify_every_h",
-            168,
-            0..=87_600,
-            " (hours; 0: never)",
-        )?;
-        let rate: u64 =
-            self.number(table.verify_mb_s.as_ref(), "volume.verify_mb_s", 16, 1..=100_000, " (MiB/s)")?;
+        let preset: Option<String> = self.optional("preset")?;
         Ok(Some(VolumeSection {
-            preset: named.map(|n| n.get_ref().clone()),
-            database: self.database(kind, named, database)?,
-            grade: table.grade.unwrap_or_default(),
-            journal_bytes: journal_mb << 20,
-            verify_every: (every > 0).then(|| Duration::from_secs(every * 3600)),
-            verify_rate: rate << 20,
+            grade: self.get("volume.grade")?,
+            journal_bytes: self.bytes("volume.journal_mb")?,
+            verify_every: self.nonzero_duration("volume.verify_every_h")?,
+            verify_rate: self.bytes("volume.verify_mb_s")?,
+            database: self.database(preset.as_deref(), database)?,
+            preset,
         }))
     }
 
     fn database(
         &self,
-        kind: &Spanned<String>,
-        named: Option<&Spanned<String>>,
-        table: Option<&Spanned<DatabaseTable>>,
+        named: Option<&str>,
+        table: Option<&DatabaseTable>,
     ) -> Result<DatabaseDescription, ConfigError> {
-        let below = match named {
-            None => PartialDescription::default(),
-            Some(named) => preset(named.get_ref()).ok_or_else(|| {
-                let allowed = format!("use one of {}, or set database.command instead", PRESETS.join(", "));
-                self.value_error(named, "preset", named.get_ref(), allowed)
-            })?,
-        };
-        let own = table.map_or_else(|| Ok(PartialDescription::default()), |t| t.get_ref().check());
+        let presets = PRESETS.join(", ");
+        let below = named.map_or_else(|| Some(PartialDescription::default()), preset).ok_or_else(|| {
+            self.refuse("preset", format!("use one of {presets}, or set database.command instead"))
+        })?;
+        let own = table.map_or_else(|| Ok(PartialDescription::default()), DatabaseTable::check);
         let own = own.map_err(|InvalidValue { at, key, value, allowed }| {
-            self.value_error_at(at, key, value, allowed)
+            self.value_error(Some(at), &key, &value, &allowed)
         })?;
         own.with_defaults(below).complete().ok_or_else(|| {
-            let allowed = format!(
-                "needs a database: set preset = \"NAME\" ({}), or database.command",
-                PRESETS.join(", ")
-            );
-            self.value_error(kind, "engine.kind", kind.get_ref(), allowed)
+            let allowed = format!("needs a database: set preset = \"NAME\" ({presets}), or database.command");
+            self.refuse("engine.kind", allowed)
         })
     }
 }

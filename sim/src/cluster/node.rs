@@ -8,10 +8,7 @@ use std::{fs, io};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use trine_agent::{
-    ClientTls, Config, Durability, EndpointConfig, EngineConfig, Machine, MemberConfig, MetricsConfig, Ports,
-    Secrets, SyncConfig, Timing,
-};
+use trine_agent::{Config, Machine, Secrets};
 use trine_engine::Engine;
 use trine_platform::RelayThreads;
 use trine_protocol::NodeName;
@@ -86,65 +83,22 @@ impl Folders {
 
     /// Returns the configuration of node `i`.
     pub(super) fn config(&self, plan: &Plan, i: usize) -> Option<Config> {
-        let members: Vec<MemberConfig> = (0..plan.nodes)
-            .filter_map(|k| {
-                let name = name(k)?;
-                let priority = plan.priorities.get(k).copied().unwrap_or(100);
-                Some(MemberConfig {
-                    zone: name.to_string(),
-                    name,
-                    address: address(k).into(),
-                    priority,
-                    voter: true,
-                })
-            })
-            .collect();
-        let lease = Duration::from_secs(1);
-        let me = members.get(i)?.clone();
-        Some(Config {
-            file: "trine.toml".into(),
-            cluster: CLUSTER.to_owned(),
-            cluster_id: CLUSTER.to_owned(),
-            incarnation: 0,
-            autoscaling: None,
-            node: me.name.clone(),
-            listen: address(i),
-            dir: self.path.join(me.name.as_str()),
-            me,
-            ports: Ports::default(),
-            members,
-            engine: EngineConfig {
-                kind: plan.product.engine(),
-                bin_dir: None,
-                user: None,
-                parameters: std::collections::BTreeMap::new(),
-                verify_every: None,
-                hba: Vec::new(),
-            },
-            volume: None,
-            sync: SyncConfig {
-                acks: plan.acks,
-                durability: if plan.available { Durability::Available } else { Durability::Strict },
-                grace: Duration::from_secs(5),
-                max_backlog: Duration::ZERO,
-            },
-            timing: Timing { lease, heartbeat: lease / 10, suspect: lease * 6 / 10 },
-            endpoint: EndpointConfig {
-                hold: Duration::from_secs(30),
-                max_connections: 100,
-                max_logins_per_address: 16,
-                reader_uses_primary: true,
-                reader_max_lag: None,
-                tls: ClientTls::Offer,
-                proxies: Vec::new(),
-            },
-            metrics: MetricsConfig { public: false },
-            heartbeat_url: None,
-            notify: Vec::new(),
-            api_names: Vec::new(),
-            dns: None,
-            store: None,
-        })
+        let (me, kind, acks) = (name(i)?, plan.product.engine().as_str(), plan.acks);
+        let durability = if plan.available { "available" } else { "strict" };
+        let mut text = format!(
+            "cluster = '{CLUSTER}'\ncluster_id = '{CLUSTER}'\nnode = '{me}'\ndir = '{}'\n\
+             engine = {{ kind = '{kind}', verify_every_h = 0 }}\n\
+             sync = {{ acks = {acks}, durability = '{durability}', grace_ms = 5000 }}\n\
+             endpoint = {{ max_connections = 100, reader_max_lag_ms = 0 }}\n",
+            self.path.join(me.as_str()).display()
+        );
+        for k in 0..plan.nodes {
+            let (name, ip, priority) = (name(k)?, address(k), plan.priorities.get(k).unwrap_or(&100));
+            text += &format!(
+                "[[members]]\nname = '{name}'\nzone = '{name}'\naddress = '{ip}'\npriority = {priority}\n"
+            );
+        }
+        Config::parse(Path::new("trine.toml"), &text).ok()
     }
 }
 
