@@ -22,6 +22,7 @@ use trine_platform::{BootClock, BoxFuture, Clock, Disk, FileDisk, Network, Relay
 use trine_transport::{Identity, Peers};
 
 use crate::alarms::run_trouble_monitor;
+use crate::applications::run_extension_list;
 use crate::controller::{
     announce_new_vote, awaits_new_vote, complete_reform, give_up_vote, pending_reform, prepare_restart,
     run_controller, run_peer_checks,
@@ -32,8 +33,8 @@ use crate::errors::AgentError;
 use crate::incarnation::{IncarnationSwitch, NodeLock};
 use crate::lease::start_lease_tasks;
 use crate::node::{
-    Availability, ClusterView, Configuring, Connections, DrillQueue, DrillStore, EventLog, Fencing,
-    Investigation, LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState,
+    Administering, Availability, ClusterView, Configuring, Connections, DrillQueue, DrillStore, EventLog,
+    Fencing, Investigation, LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState,
     ReplicaRegistry, Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
     Ticks, Trimming, Verifying,
 };
@@ -208,6 +209,7 @@ pub async fn start(
         engine: Observation::of(engine.clone()),
         fencing: Fencing::of(engine.clone()),
         connections: Connections::of(engine.clone()),
+        administering: Arc::new(Administering::of(engine.clone()).into()),
         consensus: raft.clone(),
         peers,
         voter,
@@ -295,6 +297,8 @@ pub async fn start(
     task("rollout", Box::pin(run_rollout(node.clone())));
     task("alarms", Box::pin(run_trouble_monitor(node.clone())));
     task("routes", Box::pin(run_router(node.clone())));
+    let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
+    task("extensions", Box::pin(run_extension_list(Administering::of(engine.clone()), configs, inspections)));
     task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));

@@ -30,6 +30,7 @@
 
 mod agent;
 mod alarms;
+mod applications;
 mod controller;
 mod dns;
 mod endpoints;

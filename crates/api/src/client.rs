@@ -1,5 +1,6 @@
 //! The API client. It asks several nodes and returns the first good answer.
 
+mod applications;
 mod error;
 mod members;
 mod sender;

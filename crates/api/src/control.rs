@@ -50,6 +50,26 @@ pub trait Control: NodeHealth {
     /// [`ApiError`] while the agent has no answer yet.
     async fn uris(&self) -> Result<Uris, ApiError>;
 
+    /// Asks the primary for the users and databases of applications.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is no primary, or trine does not know this database's users.
+    async fn applications(&self) -> Result<trine_protocol::Applications, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Makes the primary change its users or databases, and waits for the commit.
+    ///
+    /// # Errors
+    /// Those of [`Control::applications`], or why the change is refused.
+    async fn change_applications(
+        &self,
+        _request: crate::ApplicationRequest,
+        _actor: Actor,
+    ) -> Result<crate::ApplicationOutcome, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Makes every node examine its database, and returns the findings. Only for callers with the token.
     ///
     /// # Errors

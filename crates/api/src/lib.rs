@@ -34,6 +34,7 @@ pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
 pub use health_server::HealthServer;
+pub use json::applications::{ApplicationOutcome, ApplicationRequest};
 pub use json::backups::{
     BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
     RestoreQuery, RestoreSummary, TestRestoreView,

@@ -1,5 +1,6 @@
 //! What can be typed.
 
+mod applications;
 mod backup;
 mod check;
 mod clone;
@@ -18,6 +19,7 @@ mod value;
 
 use clap::{Parser, Subcommand};
 
+pub(crate) use applications::{DatabaseCommand, LoginArgs, NamedArgs, UserCommand};
 pub(crate) use backup::{
     BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
     StoreArgs, VerifyBackupArgs,
@@ -145,6 +147,12 @@ pub(crate) enum CliCommand {
     Token(TokenCommand),
     /// Show the token with which read replicas register; it permits nothing else
     ReplicaToken(ClusterArgs),
+    /// Create, list or drop the databases of applications
+    #[command(subcommand)]
+    Database(DatabaseCommand),
+    /// Create, list or drop the users of applications, or change a password
+    #[command(subcommand)]
+    User(UserCommand),
     /// Restore a dump, so that every node gets the data
     #[command(long_about = IMPORT_HELP)]
     Import(ImportArgs),

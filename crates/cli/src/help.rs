@@ -15,7 +15,7 @@ use crate::print;
 /// The order of `trine --help`. A command that is not named here joins the last group.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["local", "init", "check", "adopt", "agent", "cert", "token", "replica-token"]),
-    ("Use the database", &["endpoints", "sql", "import"]),
+    ("Use the database", &["endpoints", "database", "user", "sql", "import"]),
     ("Watch", &["status", "alarms", "events", "availability", "console", "doctor", "verify", "notify"]),
     ("Operate", &["switchover", "failover", "node", "pause", "resume", "cancel", "drill"]),
     ("Back up and restore", &["backup", "restore", "clone", "store"]),

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod api_address;
+mod applications;
 mod args;
 mod availability;
 mod backup;
@@ -138,6 +139,8 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Restore(args) => backup::restore(&args).await,
         CliCommand::Clone(args) => backup::clone(&args).await,
         CliCommand::Store(command) => backup::store(&command).await,
+        CliCommand::Database(command) => applications::database(command).await,
+        CliCommand::User(command) => applications::user(command).await,
         CliCommand::Import(args) => import::import(&args).await,
         CliCommand::Sql(args) => sql::sql(&args).await,
         CliCommand::Pause(args) => requests::pause(&args).await,

@@ -42,8 +42,8 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
+use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
 pub use trine_protocol::{CopyState, PendingRestart, SyncSetting};
-use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
@@ -481,6 +481,35 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// refusal is known.
     async fn client_login_error(&self) -> Option<String> {
         None
+    }
+
+    /// All users and databases, also those of trine and of the server.
+    ///
+    /// # Errors
+    /// [`EngineError::Unsupported`], or an error of the database.
+    async fn applications(&self) -> Result<Applications, EngineError> {
+        Err(EngineError::Unsupported { operation: "list the users of", kind: self.kind() })
+    }
+
+    /// On a primary: makes a change that the caller has checked against [`applications`](Self::applications).
+    /// It waits for the sync rule like a client's. `password` is for a change that sets one.
+    ///
+    /// # Errors
+    /// [`EngineError::Config`] says why nothing was changed. After other errors, a part may be done.
+    async fn change_applications(
+        &self,
+        _change: &ApplicationChange,
+        _password: &str,
+    ) -> Result<(), EngineError> {
+        Err(EngineError::Unsupported { operation: "change the users of", kind: self.kind() })
+    }
+
+    /// Lets the owners of databases create exactly these extensions, until the database stops.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or an error of the database or the disk.
+    async fn allow_extensions(&self, _names: &[String]) -> Result<(), EngineError> {
+        Ok(())
     }
 
     /// The client that checks whether a writer endpoint serves this kind of database. `None`: there is no

@@ -19,7 +19,7 @@ use trine_engine_core::{
     SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
+use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 use super::backup::{MysqlBackups, MysqlReplica};
 use super::binaries::MysqlBinaries;
@@ -301,6 +301,19 @@ impl Engine for MysqlEngine {
 
     async fn commit_times(&self) -> Option<CommitTimes> {
         Mysql::commit_times(&self.inner).await
+    }
+
+    async fn applications(&self) -> Result<Applications, EngineError> {
+        self.run(|this| async move { this.applications().await }).await
+    }
+
+    async fn change_applications(
+        &self,
+        change: &ApplicationChange,
+        password: &str,
+    ) -> Result<(), EngineError> {
+        let (change, password) = (change.clone(), password.to_owned());
+        self.run(|this| async move { this.change_applications(&change, &password).await }).await
     }
 
     async fn client_login_error(&self) -> Option<String> {

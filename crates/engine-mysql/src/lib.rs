@@ -36,6 +36,7 @@
 //!   database itself has no setting for this.
 
 mod agent_sessions;
+mod applications;
 mod backup;
 mod binaries;
 mod binlog_format;

@@ -371,6 +371,7 @@ pub(super) fn render(
     let mut text = String::from(
         "# Written by trine at every start. Your own settings: [engine.parameters] in trine.toml.\n",
     );
+    text.push_str("include_if_exists 'extensions.conf'\n");
     for (key, value) in DEFAULTS.iter().filter(|(k, _)| is_supported(k, major)) {
         if !config.parameters.contains_key(*key) {
             write_setting(&mut text, key, value);

@@ -25,7 +25,7 @@ use trine_engine_core::{
     Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
 
 use super::backup::{PostgresBackups, PostgresReplica};
 use super::binaries::{PgBinaries, data_major};
@@ -93,6 +93,7 @@ impl PostgresEngine {
             archived_epoch: AtomicU64::new(0),
             log_mark: AtomicU64::new(0),
             diverged_log: Mutex::new(None),
+            extension_problems: Mutex::default(),
             roles_checked: Mutex::new(None),
             peers: OnceLock::new(),
         };
@@ -334,6 +335,25 @@ impl Engine for PostgresEngine {
 
     async fn commit_times(&self) -> Option<CommitTimes> {
         self.inner.commit_times(&self.threads).await
+    }
+
+    async fn applications(&self) -> Result<Applications, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.applications().await }).await
+    }
+
+    async fn change_applications(
+        &self,
+        change: &ApplicationChange,
+        password: &str,
+    ) -> Result<(), EngineError> {
+        let (this, change, password) = (self.inner(), change.clone(), password.to_owned());
+        self.threads.run(async move { this.change_applications(&change, &password).await }).await
+    }
+
+    async fn allow_extensions(&self, names: &[String]) -> Result<(), EngineError> {
+        let (this, names) = (self.inner(), names.to_vec());
+        self.threads.run(async move { this.allow_extensions(&names).await }).await
     }
 
     async fn client_login_error(&self) -> Option<String> {

@@ -4,12 +4,14 @@
 //! `observe/` and `backup/`. The other files contain what several operations use: the settings, the paths,
 //! the sessions.
 
+mod applications;
 mod backup;
 mod binaries;
 mod commit_times;
 mod config;
 mod control_data;
 mod engine;
+mod extensions;
 mod hba;
 mod libraries;
 mod lifecycle;
@@ -148,6 +150,8 @@ struct Postgres {
     /// The part of the copy's log that the primary does not have, if the last comparison has found one and no
     /// rewind has saved it.
     diverged_log: Mutex<Option<DivergedLog>>,
+    /// What keeps owners from extensions that are allowed.
+    extension_problems: Mutex<Vec<String>>,
     /// When the cluster's roles were last checked.
     roles_checked: Mutex<Option<Moment>>,
     /// The engines of the other nodes, for comparisons of the copies.

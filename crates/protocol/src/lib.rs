@@ -4,6 +4,7 @@
 //! [`Moment`]. docs/protocol.md gives the safety argument. The tests run these same functions through any
 //! order of messages, crashes and lost packets.
 
+mod applications;
 mod command;
 mod controller;
 mod election;
@@ -27,6 +28,7 @@ mod trouble;
 mod troubles;
 mod voter;
 
+pub use applications::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications};
 pub use command::{
     Actor, ActorRole, Change, ClusterSettings, Command, Durability, Event, EventKind, Evidence, Member,
     OperatorRequest,

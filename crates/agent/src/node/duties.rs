@@ -15,7 +15,7 @@ use trine_engine_core::{
     WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, KillOutcome, KillRequest, Moment, NodeName};
+use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 /// Declares a handle that has only the listed methods of the engine: first the plain ones, then the `async`.
 macro_rules! duty {
@@ -57,6 +57,7 @@ duty! {
     async fn inspect() -> Inspection;
     async fn history() -> Result<EpochHistory, EngineError>;
     async fn check_reachable(other: &Upstream) -> io::Result<()>;
+    async fn applications() -> Result<Applications, EngineError>;
     async fn await_writes() -> Result<Option<String>, EngineError>;
     async fn switchover_blocker() -> Result<Option<String>, EngineError>;
     async fn diagnose() -> Result<Vec<Finding>, EngineError>;
@@ -123,6 +124,13 @@ impl Replication {
     pub(crate) async fn cut_off(&self) -> ReplicationStopped {
         ReplicationStopped::of(&*self.0).await
     }
+}
+
+duty! {
+    /// Changes what applications have and may do.
+    Administering:
+    async fn change_applications(change: &ApplicationChange, password: &str) -> Result<(), EngineError>;
+    async fn allow_extensions(names: &[String]) -> Result<(), EngineError>;
 }
 
 duty! {

@@ -52,7 +52,8 @@ pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
 pub(crate) use duties::{
-    Configuring, Connections, Fencing, Measuring, Observation, Replication, Trimming, Verifying,
+    Administering, Configuring, Connections, Fencing, Measuring, Observation, Replication, Trimming,
+    Verifying,
 };
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
@@ -90,6 +91,7 @@ pub(crate) struct Node {
     pub(crate) engine: Observation,
     pub(crate) fencing: Fencing,
     pub(crate) connections: Connections,
+    pub(crate) administering: Arc<tokio::sync::Mutex<Administering>>,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) voter: LocalVoter,

@@ -94,6 +94,18 @@ impl Control for NodeControl {
         Ok(Uris { instances, refusal, tls, ..uris })
     }
 
+    async fn applications(&self) -> Result<trine_protocol::Applications, ApiError> {
+        crate::applications::list(&self.0).await
+    }
+
+    async fn change_applications(
+        &self,
+        request: trine_api::ApplicationRequest,
+        actor: Actor,
+    ) -> Result<trine_api::ApplicationOutcome, ApiError> {
+        crate::applications::change(&self.0, request, actor).await
+    }
+
     async fn examine(&self) -> Result<Findings, ApiError> {
         doctor::examine_cluster(&self.0).await
     }

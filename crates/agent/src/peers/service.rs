@@ -121,6 +121,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             let request: CheckRequest = parse(&body)?;
             response_body(&own_checks(node, &request).await)
         }
+        "applications/list" => response_body(&crate::applications::list_here(node).await),
+        "applications/change" => response_body(&crate::applications::change_here(node, parse(&body)?).await),
         "availability/minutes" => {
             let request: MinutesRequest = parse(&body)?;
             let page = minutes_for_peer(node, &request).await;

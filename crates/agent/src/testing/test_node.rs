@@ -17,9 +17,9 @@ use trine_transport::{Authority, Identity, Peers};
 use super::fake_primary::{Answers, FakePrimary};
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
 use crate::node::{
-    Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing, Investigation,
-    LocalVoter, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry, Replication,
-    ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
+    Administering, Availability, ClusterView, Connections, DrillQueue, DrillStore, EventLog, Fencing,
+    Investigation, LocalVoter, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry,
+    Replication, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 
 const CLUSTER: &str = "test";
@@ -75,6 +75,7 @@ impl TestNode {
             engine: Observation::of(engine.clone()),
             fencing: Fencing::of(engine.clone()),
             connections: Connections::of(engine.clone()),
+            administering: Arc::new(Administering::of(engine.clone()).into()),
             consensus: consensus.clone(),
             peers: Arc::new(peers(&config, primary, consensus.clone())),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),

@@ -1,5 +1,6 @@
 //! The paths of the API.
 
+mod applications;
 mod backups;
 mod cluster;
 mod drills;
@@ -68,6 +69,11 @@ fn routes() -> Routes {
         .route("/v1/drills", post(drills::record, "recordDrill", "Store a finished drill; returns its id"))
         .route("/v1/drills/{id}", get(drills::drill, "getDrill", "One drill"))
         .route("/v1/notify/test", post(notifications::test, "testNotifications", "Send a test alarm"))
+        .route("/v1/applications", get(applications::list, "listApplications", "The users and databases"))
+        .route(
+            "/v1/applications",
+            post(applications::change, "changeApplications", "Change a user or database"),
+        )
         .route("/v1/backup", post(backups::start, "startBackup", "Begin a base backup on this node"))
         .route("/v1/backups", get(backups::catalog, "listBackups", "What the store can restore"))
         .route("/v1/backups/plan", get(backups::plan, "planRestore", "What a restore would read"))

@@ -35,7 +35,7 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
     Ok(())
 }
 
-fn print_all(uris: &Uris) {
+pub(crate) fn print_all(uris: &Uris) {
     for (name, all) in [
         ("writer", one_or_all(&uris.writer, &uris.writers)),
         ("reader", one_or_all(&uris.reader, &uris.readers)),

@@ -147,6 +147,7 @@ impl Postgres {
         write_readable(&conf("pg_ident.conf"), &hba::render_ident(admin))?;
         self.write_admin_password()?;
         self.write_live(live)?;
+        self.forget_extensions()?;
         self.strip_auto_conf()?;
         self.account.write(&self.paths.data.join("standby.signal"), b"")?;
         remove_file(&self.paths.data.join("recovery.signal"))?;

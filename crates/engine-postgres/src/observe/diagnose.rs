@@ -82,6 +82,7 @@ impl Postgres {
         let mut found = settings_findings(FIXED, &now);
         found.extend(pending_findings(texts(&session, PENDING).await?));
         found.extend(self.tablespace_findings()?);
+        found.extend(self.extension_finding());
         found.extend(archive_findings(&query(&session, ARCHIVE).await?));
         found.extend(unarchived_findings(self.unarchived_files()?.into_iter().collect()));
         let by_file = texts(&session, BY_ALTER_SYSTEM).await?;

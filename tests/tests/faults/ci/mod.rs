@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod adopt;
 mod alarms;
+mod applications;
 mod availability;
 mod bad_input;
 mod clone;

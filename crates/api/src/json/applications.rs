@@ -1,0 +1,34 @@
+//! The JSON of a change of users or databases.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trine_protocol::ApplicationChange;
+
+use crate::Uris;
+
+/// A request to change the users or databases.
+// Neither type has `Debug`, so that no password reaches a log.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ApplicationRequest {
+    /// The change.
+    pub change: ApplicationChange,
+    /// The password, if the change sets one. By default a random one.
+    pub password: Option<String>,
+    /// Only checks the change, and says what it does.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What a change of users or databases does.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ApplicationOutcome {
+    /// What happens, for people.
+    pub steps: Vec<String>,
+    /// The password that was set. The cluster keeps only its hash.
+    pub password: Option<String>,
+    /// Where the user connects. The URIs have a password only if the change has set it.
+    pub uris: Option<Uris>,
+    /// What is left to do before the URIs work.
+    pub hint: Option<String>,
+}

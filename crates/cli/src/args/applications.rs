@@ -1,0 +1,67 @@
+//! The arguments of `trine user` and `trine database`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::ClusterArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// Create a user, and show its password and URIs once
+    Create {
+        /// A database whose rows the user may read and write; only its owner changes tables
+        #[arg(long, value_name = "NAME")]
+        database: Option<String>,
+        /// The user only reads that database
+        #[arg(long, requires = "database")]
+        read_only: bool,
+        #[command(flatten)]
+        args: LoginArgs,
+    },
+    /// Show the users, and their databases
+    List(ClusterArgs),
+    /// Give a user a new password; open sessions go on
+    Password(LoginArgs),
+    /// Drop a user who owns no database
+    Drop(NamedArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DatabaseCommand {
+    /// Create a database that only its owner can use, and show its URIs
+    Create {
+        /// An existing user [default: the user with the database's name, who is created if necessary]
+        #[arg(long, value_name = "USER")]
+        owner: Option<String>,
+        #[command(flatten)]
+        args: LoginArgs,
+    },
+    /// Show the databases, and their owners
+    List(ClusterArgs),
+    /// Drop a database with all its data
+    Drop(NamedArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LoginArgs {
+    /// A file with the user's new password, or - for the standard input [default: a random password]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) named: NamedArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NamedArgs {
+    /// Its name, exactly as clients write it
+    pub(crate) name: String,
+    /// Only say what would happen
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for a confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: ClusterArgs,
+}
