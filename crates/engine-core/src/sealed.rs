@@ -15,19 +15,31 @@ use trine_protocol::Position;
 pub struct Sealed {
     position: Position,
     log_reset: bool,
+    planned: bool,
 }
 
 impl Sealed {
     /// For implementations of [`Engine`](crate::Engine): the copy is sealed, and its data reaches this
     /// position.
     pub fn at(position: Position) -> Self {
-        Self { position, log_reset: false }
+        Self { position, log_reset: false, planned: false }
     }
 
     /// Like [`at`](Self::at), but somebody has reset the log of the copy. So the copy has everything that it
     /// ever had, and the position says less.
     pub fn with_reset_log(position: Position) -> Self {
-        Self { position, log_reset: true }
+        Self { position, log_reset: true, planned: false }
+    }
+
+    /// Says whether the promotion is that of a switchover.
+    pub fn planned(self, planned: bool) -> Self {
+        Self { planned, ..self }
+    }
+
+    /// Whether the promotion may do work for which a failover must not wait.
+    #[must_use]
+    pub fn is_planned(&self) -> bool {
+        self.planned
     }
 
     /// The position that the data of the sealed copy reaches.

@@ -77,6 +77,7 @@ impl Mysql {
         let (tables, info) = (self.config.dialect.settings(), self.info());
         let mut found = settings_findings(tables, info, &variables, role);
         found.extend(self.changed_variables(&variables));
+        found.extend(self.persisted_variables());
         if role.leading.is_some() {
             found.extend(table_findings(&user_tables(session).await?, self.config.dialect));
             found.extend(disabled_event_findings(disabled_events(session).await?));
@@ -333,8 +334,7 @@ fn stopped_scheduler_findings(events: Vec<String>) -> Option<Finding> {
         "events that do not run",
         events,
         "The event scheduler is off.",
-        "event_scheduler = \"ON\" in [engine.parameters] on every node; until the next failover: set global \
-         event_scheduler = ON",
+        "trine set engine.parameters.event_scheduler=ON",
     )
 }
 

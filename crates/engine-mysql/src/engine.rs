@@ -1,6 +1,6 @@
 //! The engine for MariaDB and MySQL, as the agent uses it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,13 +10,14 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
+use trine_engine_core::common::parameters::in_time;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
-    Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements, OffsetUnit, PeerConnector,
-    PeerRequest, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed,
-    SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, DatabaseSettings, Engine, EngineError, EpochHistory,
+    FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements, OffsetUnit,
+    PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions,
+    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
@@ -53,7 +54,7 @@ impl MysqlEngine {
             ProcessFilter::MariaDb,
         );
         let mysql = Mysql::new(config, account, paths, binaries, clock, guard)?;
-        mysql.check_permanent_settings()?;
+        mysql.check_permanent_settings(&mysql.parameters())?;
         Ok(Self { inner: Arc::new(mysql) })
     }
 
@@ -96,7 +97,21 @@ impl Engine for MysqlEngine {
     }
 
     async fn validate_settings(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.validate_settings().await }).await
+        self.run(|this| async move { this.validate_settings(this.parameters()).await.map(drop) }).await
+    }
+
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+        let new = settings.parameters.clone();
+        self.run(|this| async move { in_time(this.judge_settings(&new)).await }).await
+    }
+
+    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        let new = settings.parameters.clone();
+        self.run(|this| async move { in_time(this.reconfigure(&new)).await }).await
+    }
+
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        self.run(|this| async move { in_time(this.altered_settings()).await }).await
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {

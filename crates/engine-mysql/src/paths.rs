@@ -73,6 +73,11 @@ impl MysqlPaths {
         self.conf.join("variables.json")
     }
 
+    /// The chosen settings that the running database has got, at its start or later.
+    pub(super) fn applied(&self) -> PathBuf {
+        self.conf.join("applied.json")
+    }
+
     /// The file that says of which epoch the running database was made the primary.
     pub(super) fn leading(&self) -> PathBuf {
         self.conf.join("leading.json")

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use trine_engine_core::EngineError;
+use trine_engine_core::common::parameters::Parameters;
 
 use super::config::MysqlConfig;
 use super::dialect::Dialect;
@@ -73,11 +74,11 @@ fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String>
 }
 
 /// Returns the defaults that the user has left alone, and then the user's settings.
-fn chosen(config: &MysqlConfig) -> impl Iterator<Item = (String, &str)> {
-    let defaults = config.dialect.settings().defaults.iter().copied();
+pub(super) fn chosen(dialect: Dialect, parameters: &Parameters) -> impl Iterator<Item = (String, &str)> {
+    let defaults = dialect.settings().defaults.iter().copied();
     defaults
-        .filter(|(key, _)| value_of(&config.parameters, key).is_none())
-        .chain(config.parameters.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        .filter(|(key, _)| value_of(parameters, key).is_none())
+        .chain(parameters.iter().map(|(key, value)| (key.as_str(), value.as_str())))
         .map(|(key, value)| (normalize_name(key), value))
 }
 
@@ -113,9 +114,9 @@ const NOT_FOR_NEW_COPY: [&str; 13] = [
 /// Returns the settings of each server that is not the node's own: those of the node, without replication.
 /// Data can't be read with another page size or without its keys, and a clone needs the character sets and
 /// the plugins of its source.
-pub(super) fn render_private(config: &MysqlConfig, purpose: Purpose) -> String {
+pub(super) fn render_private(config: &MysqlConfig, parameters: &Parameters, purpose: Purpose) -> String {
     let mut text = format!("[{}]\n", config.dialect.info().section);
-    for (key, value) in chosen(config) {
+    for (key, value) in chosen(config.dialect, parameters) {
         let name = key.trim_start_matches("loose_");
         let is_left_out = config.dialect.settings().fixed.iter().any(|(fixed, ..)| *fixed == name)
             || (purpose == Purpose::NewCopy && NOT_FOR_NEW_COPY.iter().any(|start| name.starts_with(start)));
@@ -129,7 +130,7 @@ pub(super) fn render_private(config: &MysqlConfig, purpose: Purpose) -> String {
 }
 
 /// Returns the content of this node's settings file. It has no secrets.
-pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
+pub(super) fn render(config: &MysqlConfig, parameters: &Parameters, paths: &MysqlPaths) -> String {
     let (rules, section) = (config.dialect.settings(), config.dialect.info().section);
     let mut text = format!(
         "# Written by trine at each start. Settings of your own go to [engine.parameters].\n[{section}]\n"
@@ -137,7 +138,7 @@ pub(super) fn render(config: &MysqlConfig, paths: &MysqlPaths) -> String {
     let mut put = |key: &str, value: &str| {
         let _ = writeln!(text, "{key} = {value}");
     };
-    for (key, value) in chosen(config) {
+    for (key, value) in chosen(config.dialect, parameters) {
         if key.trim_start_matches("loose_") == "max_heap_table_size" {
             // Standbys and restores have the global limit, and could not apply the rows beyond it.
             put("maximum_max_heap_table_size", value);

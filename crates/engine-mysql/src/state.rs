@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::answer_gate::PrimaryGate;
 use trine_engine_core::common::barrier::Barriers;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
 use trine_engine_core::common::login_check::LoginCheck;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::parameters::Parameters;
 use trine_engine_core::common::recent_messages::RecentMessages;
 use trine_engine_core::common::replay_monitor::ReplayMonitor;
 use trine_engine_core::common::threads::Threads;
@@ -65,6 +66,12 @@ pub(super) struct Mysql {
     idle: Mutex<Vec<(u32, MysqlSession)>>,
     pub(super) agent_sessions: AgentSessions,
     running: Mutex<RunningState>,
+    /// The user's settings for every later start. Those in `config` are the first ones.
+    pub(super) parameters: watch::Sender<Parameters>,
+    /// Held while the file of the applied settings is written.
+    pub(super) applied_lock: Mutex<()>,
+    /// Held while the database's program judges settings.
+    pub(super) trial_lock: AsyncMutex<()>,
     pub(super) inspections: InspectionRunner<InspectSession>,
     pub(super) measurements: MeasurementRunner<MeasuredProcess>,
     pub(super) commit_waits: MeasurementRunner<CommitWaits>,
@@ -140,6 +147,9 @@ impl Mysql {
     ) -> Result<Self, EngineError> {
         let epochs = Mutex::new(KnownEpochs::load(&paths.epochs()));
         Ok(Self {
+            parameters: watch::Sender::new(config.parameters.clone()),
+            applied_lock: Mutex::default(),
+            trial_lock: AsyncMutex::default(),
             config,
             account,
             paths,
@@ -177,6 +187,11 @@ impl Mysql {
 
     pub(super) fn info(&self) -> &'static DialectInfo {
         self.config.dialect.info()
+    }
+
+    /// Returns the user's present settings.
+    pub(super) fn parameters(&self) -> Parameters {
+        self.parameters.borrow().clone()
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, RunningState> {

@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use trine_engine_core::common::files::write_readable;
+use trine_engine_core::common::parameters::Parameters;
+use trine_engine_core::common::safe_fs;
 use trine_engine_core::{EngineError, Finding};
 
 use super::dialect::Dialect;
@@ -28,7 +31,7 @@ const AGENT_SETTINGS: &[&str] = &[
 /// The beginnings of the names of settings that change by themselves.
 const VOLATILE_PREFIXES: [&str; 3] = ["gtid_", "timestamp", "innodb_redo_log_"];
 
-/// All global settings that a process of the database had when it was started.
+/// All global settings that a process of the database had when it was started, or got from the agent.
 #[derive(Debug, Serialize, Deserialize)]
 struct StartSettings {
     process: u32,
@@ -49,24 +52,66 @@ impl Mysql {
         let started = StartSettings { process: self.database_pid()?, variables: global(&mut session).await? };
         self.return_session(session);
         let text = serde_json::to_string(&started).unwrap_or_default();
-        trine_engine_core::common::files::write_readable(&self.paths.variables(), &text)
+        write_readable(&self.paths.variables(), &text)
+    }
+
+    fn start_settings(&self) -> Option<StartSettings> {
+        let started: StartSettings =
+            serde_json::from_slice(&std::fs::read(self.paths.variables()).ok()?).ok()?;
+        (self.database_pid().ok() == Some(started.process)).then_some(started)
+    }
+
+    /// Notes that the agent itself has set `name`, and with it the settings that depend on it.
+    pub(super) fn expect_variable(
+        &self,
+        name: &str,
+        before: &Parameters,
+        after: &Parameters,
+    ) -> Result<(), EngineError> {
+        let Some(mut started) = self.start_settings() else { return Ok(()) };
+        let old = started.variables.clone();
+        // If somebody has set the same value before, only its history shows another name of the setting.
+        let is_alias = |other: &str| {
+            (old.get(other), after.get(other)) == (old.get(name), after.get(name))
+                && name.split('_').any(|word| other.contains(word))
+        };
+        let set = after
+            .clone()
+            .into_iter()
+            .filter(|(other, now)| before.get(other) != Some(now) || is_alias(other));
+        started.variables.extend(set);
+        write_readable(&self.paths.variables(), &serde_json::to_string(&started).unwrap_or_default())
+    }
+
+    pub(super) async fn altered_settings(&self) -> Result<Parameters, EngineError> {
+        let mut session = self.session().await?;
+        let now = global(&mut session).await?;
+        self.return_session(session);
+        let then = self.start_settings().map(|started| started.variables).unwrap_or_default();
+        Ok(altered(self.config.dialect, self.info(), &then, &now))
     }
 
     /// Returns the finding for the settings that have changed since the start.
-    pub(super) fn changed_variables(&self, now: &BTreeMap<String, String>) -> Option<Finding> {
-        let text = std::fs::read(self.paths.variables()).ok()?;
-        let started: StartSettings = serde_json::from_slice(&text).ok()?;
-        (self.database_pid().ok() == Some(started.process))
-            .then(|| changed(self.config.dialect, self.info(), &started.variables, now))?
+    pub(super) fn changed_variables(&self, now: &Parameters) -> Option<Finding> {
+        changed(self.config.dialect, self.info(), &self.start_settings()?.variables, now)
+    }
+
+    /// Returns the finding for what `SET PERSIST` has written.
+    pub(super) fn persisted_variables(&self) -> Option<Finding> {
+        let text = safe_fs::read(&self.paths.data.join("mysqld-auto.cnf")).ok()?;
+        let sections: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&text).ok()?;
+        let all = sections.values().filter_map(serde_json::Value::as_object).flatten();
+        Finding::note(
+            "settings that were written by SET PERSIST",
+            all.filter(|(_, entry)| entry.get("Value").is_some()).map(|(name, _)| name.clone()).collect(),
+            "No start reads them, and the other nodes do not have them.",
+            "to keep one: `trine set engine.parameters.NAME=VALUE`. Then delete data/mysqld-auto.cnf.",
+        )
     }
 }
 
-fn changed(
-    dialect: Dialect,
-    info: &DialectInfo,
-    then: &BTreeMap<String, String>,
-    now: &BTreeMap<String, String>,
-) -> Option<Finding> {
+/// Returns the present values of the settings that a person has changed.
+fn altered(dialect: Dialect, info: &DialectInfo, then: &Parameters, now: &Parameters) -> Parameters {
     // `diagnose.rs` checks the settings that the cluster needs.
     let is_own = |name: &str| {
         AGENT_SETTINGS.contains(&name)
@@ -74,16 +119,21 @@ fn changed(
             || VOLATILE_PREFIXES.iter().any(|m| name.starts_with(m))
             || dialect.settings().fixed.iter().any(|(fixed, ..)| *fixed == name)
     };
-    let differs = then.iter().filter(|(name, _)| !is_own(name)).filter_map(|(name, then)| {
-        let now = now.get(name).filter(|now| *now != then)?;
-        Some(format!("{name} = {now:?} ({then:?} at its start)"))
-    });
+    let mut now = now.clone();
+    now.retain(|name, now| !is_own(name) && then.get(name).is_some_and(|then| then != now));
+    now
+}
+
+fn changed(dialect: Dialect, info: &DialectInfo, then: &Parameters, now: &Parameters) -> Option<Finding> {
+    let differs = altered(dialect, info, then, now)
+        .into_iter()
+        .filter_map(|(name, now)| Some(format!("{name} = {now:?} (instead of {:?})", then.get(&name)?)));
     Finding::note(
         "settings that were changed by SET GLOBAL",
         differs.collect(),
         "They apply only on this node, and only until its database restarts. After a failover clients get \
          the other node's settings.",
-        "write those that you want to keep to [engine.parameters], on every node.",
+        "to keep one: `trine set engine.parameters.NAME=VALUE`. To drop one, set it back on this node.",
     )
 }
 
@@ -113,7 +163,7 @@ mod tests {
                 ("of_a_plugin", "1"),
             ]);
             let found = changed(dialect, info, &then, &now).unwrap();
-            assert_eq!(found.places, ["sql_mode = \"ANSI\" (\"\" at its start)"]);
+            assert_eq!(found.places, ["sql_mode = \"ANSI\" (instead of \"\")"]);
         }
     }
 }

@@ -75,8 +75,8 @@ impl Postgres {
         let mut times = None;
         if is_primary {
             *self.commit_probe.running() = Some(pair);
-            let default = self.config.parameters.get("synchronous_commit").map_or("on", String::as_str);
-            commit(&session, default).await?;
+            let default = self.parameters().remove("synchronous_commit");
+            commit(&session, default.as_deref().unwrap_or("on")).await?;
             times = Some(pair.times(self.clock.now()));
         }
         self.return_session(session);

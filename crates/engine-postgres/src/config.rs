@@ -5,7 +5,9 @@
 //! node.
 
 pub(crate) mod file;
+pub(crate) mod limits;
 pub(crate) mod of_data;
+pub(crate) mod tuning;
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -15,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use trine_engine_core::{EngineError, SyncSetting, Upstream};
 
 pub(super) use self::file::settings_in;
-use self::file::write_setting;
+use self::file::{Settings, text_of, write_setting};
 use super::paths::PgPaths;
 use super::standby_names::{self, StandbyNameSuffix};
 use super::{PostgresConfig, tablespaces};
@@ -91,7 +93,6 @@ const MINIMUMS: &[(&str, u32)] =
 /// Settings that the user may change, with defaults that differ from PostgreSQL's own.
 const DEFAULTS: &[(&str, &str)] = &[
     ("wal_level", "replica"),
-    ("max_wal_senders", "16"),
     ("max_replication_slots", "16"),
     ("superuser_reserved_connections", "8"),
     // This is enough for a node that was away for a short time: it can follow or rewind without a slot.
@@ -360,47 +361,24 @@ pub(super) fn conninfo(name: &str, to: &Upstream, link: &Path, database: Option<
     all.into_iter().map(|(k, v)| format!("{k}={}", quoted(v))).collect::<Vec<_>>().join(" ")
 }
 
-/// The text of `postgresql.conf`. `min_settings` lists the settings for which a standby must not have a lower
-/// value than its primary, with the values of the primary from which the data comes.
-pub(super) fn render(
-    config: &PostgresConfig,
-    paths: &PgPaths,
-    major: u32,
-    min_settings: &[(String, u32)],
-) -> String {
-    let mut text = String::from(
-        "# Written by trine at every start. Your own settings: [engine.parameters] in trine.toml.\n",
-    );
+/// The user's parameters, laid over the defaults of trine and of the data.
+pub(super) fn chosen(config: &PostgresConfig, data: &Path, major: u32, parameters: &Settings) -> Settings {
+    let defaults = DEFAULTS.iter().filter(|(key, _)| is_supported(key, major));
+    let mut all: Settings = defaults.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    // `show cluster_name` tells a client which node answers. The process list shows the name, too.
+    all.insert("cluster_name".to_owned(), config.me.to_string());
+    all.extend(limits::defaults(data).into_iter().chain(of_data::defaults(data)).chain(parameters.clone()));
+    all.retain(|key, _| !is_managed(key));
+    all
+}
+
+/// The text of `postgresql.conf` with these [`chosen`] settings, without `live.conf`.
+pub(super) fn render(config: &PostgresConfig, paths: &PgPaths, major: u32, chosen: &Settings) -> String {
+    let mut text = String::from("# Written by trine. To change a value, use `trine set`.\n");
     text.push_str("include_if_exists 'extensions.conf'\n");
-    for (key, value) in DEFAULTS.iter().filter(|(k, _)| is_supported(k, major)) {
-        if !config.parameters.contains_key(*key) {
-            write_setting(&mut text, key, value);
-        }
-    }
-    for (key, value) in of_data::defaults(&paths.data) {
-        if !config.parameters.contains_key(&key) && !is_managed(&key) {
-            write_setting(&mut text, &key, &value);
-        }
-    }
+    text.push_str(&text_of(chosen));
     if tablespaces::has_in_place(&paths.data) {
         write_setting(&mut text, "allow_in_place_tablespaces", "on");
-    }
-    if !config.parameters.contains_key("cluster_name") {
-        // `show cluster_name` tells a client which node answers. The process list shows the name, too.
-        write_setting(&mut text, "cluster_name", config.me.as_str());
-    }
-    for (key, value) in config.parameters.iter().filter(|(k, _)| !is_managed(k)) {
-        write_setting(&mut text, key, value);
-    }
-    for (key, least) in min_settings {
-        let has = chosen(&config.parameters, key);
-        if has.trim().parse::<u32>().is_ok_and(|has| has < *least) {
-            tracing::warn!(
-                setting = %key, value = %has, needed = least,
-                "raised a setting: the primary of this data has a higher value"
-            );
-            write_setting(&mut text, key, &least.to_string());
-        }
     }
     for (key, value, _) in FIXED.iter().filter(|(k, ..)| is_supported(k, major)) {
         write_setting(&mut text, key, value);
@@ -419,26 +397,7 @@ pub(super) fn render(
     for key in ["restore_command", "archive_cleanup_command", "recovery_end_command"] {
         write_setting(&mut text, key, "");
     }
-    text.push_str("include 'live.conf'\n");
     text
-}
-
-/// The user's value of a limit, or else its default.
-pub(super) fn chosen(parameters: &BTreeMap<String, String>, key: &str) -> String {
-    let default = DEFAULTS.iter().find(|(k, _)| *k == key).map(|(_, value)| (*value).to_owned());
-    parameters.get(key).cloned().or(default).unwrap_or_else(|| default_value(key))
-}
-
-/// PostgreSQL's own defaults of the settings for which a standby must not have a lower value than its
-/// primary.
-fn default_value(key: &str) -> String {
-    let default = match key {
-        "max_connections" => "100",
-        "max_worker_processes" => "8",
-        "max_locks_per_transaction" => "64",
-        _ => "0",
-    };
-    default.into()
 }
 
 #[cfg(test)]

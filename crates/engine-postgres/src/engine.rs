@@ -1,6 +1,6 @@
 //! The engine for PostgreSQL, as the agent uses it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -14,23 +14,25 @@ use trine_engine_core::common::barrier::Barriers;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
 use trine_engine_core::common::login_check::LoginCheck;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::parameters::in_time;
 use trine_engine_core::common::replay_monitor::ReplayMonitor;
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Engine, EngineError, EpochHistory, FetchedBackup,
-    Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest, ProcessState, Progress,
-    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
-    Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, DatabaseSettings, Engine, EngineError, EpochHistory,
+    FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest,
+    PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed,
+    SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
 
-use super::backup::{PostgresBackups, PostgresReplica};
+use super::backup::{PostgresBackups, PostgresReplica, altered};
 use super::binaries::{PgBinaries, data_major};
 use super::commit_times::CommitProbe;
 use super::config::LiveSettings;
+use super::config::tuning::Tuning;
 use super::observe::inspect;
 use super::observe::writer_probe::PostgresProbe;
 use super::paths::PgPaths;
@@ -63,6 +65,7 @@ impl PostgresEngine {
             ProcessFilter::Postgres,
         );
         let name_suffix = StandbyNameSuffix::load(&paths.conf)?;
+        let settings = DatabaseSettings { parameters: config.parameters.clone(), hba: config.hba.clone() };
         let inner = Postgres {
             config,
             account,
@@ -72,6 +75,10 @@ impl PostgresEngine {
             operation_lock: Arc::default(),
             copy_lock: AsyncMutex::new(()),
             live: Mutex::new(LiveSettings::default()),
+            tuning: Mutex::new(Tuning { settings, ..Tuning::default() }),
+            files_lock: Mutex::default(),
+            trial_lock: AsyncMutex::default(),
+            deadline: Mutex::default(),
             name_suffix,
             unauthorized: Mutex::default(),
             replay_monitor: Mutex::new(ReplayMonitor::new(inspect::STALL_TIMEOUT)),
@@ -119,7 +126,22 @@ impl Engine for PostgresEngine {
 
     async fn validate_settings(&self) -> Result<(), EngineError> {
         let this = self.inner();
-        self.threads.run(async move { this.validate_settings().await }).await
+        self.threads.run(async move { this.validate_settings(&this.parameters()).await }).await
+    }
+
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+        let (this, settings) = (self.inner(), settings.clone());
+        self.threads.run(async move { in_time(this.judge_settings(&settings)).await }).await
+    }
+
+    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        let (this, settings) = (self.inner(), settings.clone());
+        self.threads.run(async move { in_time(this.reconfigure(&settings)).await }).await
+    }
+
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { altered::read(&this.paths.data) }).await
     }
 
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
@@ -201,10 +223,12 @@ impl Engine for PostgresEngine {
         &self,
         epoch: Epoch,
         members: &BTreeSet<NodeName>,
-        _: Sealed,
+        sealed: Sealed,
     ) -> Result<(), EngineError> {
         let (this, members) = (self.inner(), members.clone());
-        self.threads.run(async move { Postgres::promote(&this, epoch, &members).await }).await
+        self.threads
+            .run(async move { Postgres::promote(&this, epoch, &members, sealed.is_planned()).await })
+            .await
     }
 
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
@@ -299,10 +323,12 @@ impl Engine for PostgresEngine {
     }
 
     fn kill(&self) {
+        *self.inner.deadline() = Some(self.inner.clock.now());
         self.inner.guard.kill();
     }
 
     fn extend_deadline(&self, deadline: Moment) {
+        *self.inner.deadline() = Some(deadline);
         self.inner.guard.extend_deadline(deadline);
     }
 

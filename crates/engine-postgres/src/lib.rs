@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::account::Account;
@@ -51,6 +51,7 @@ use trine_protocol::{Moment, NodeName};
 use binaries::{PgBinaries, data_major};
 use commit_times::CommitProbe;
 use config::LiveSettings;
+use config::tuning::Tuning;
 use control_data::ControlData;
 use paths::PgPaths;
 use session::PgSession;
@@ -80,7 +81,7 @@ pub struct PostgresConfig {
     pub bin_dir: Option<PathBuf>,
     /// The user that runs the database when the agent is root. `None`: `postgres`.
     pub user: Option<String>,
-    /// The user's own settings.
+    /// The user's own settings, until the engine is reconfigured.
     pub parameters: BTreeMap<String, String>,
     /// The user's own lines for `pg_hba.conf`. Only `local` lines are allowed.
     pub hba: Vec<String>,
@@ -116,6 +117,13 @@ struct Postgres {
     /// Locked while a new copy is made. The old copy can be used meanwhile.
     copy_lock: AsyncMutex<()>,
     live: Mutex<LiveSettings>,
+    tuning: Mutex<Tuning>,
+    /// Locked while the user's settings are written to the files.
+    files_lock: Mutex<()>,
+    /// Locked while PostgreSQL's program judges settings.
+    trial_lock: AsyncMutex<()>,
+    /// When a primary has to end. A guard that is started within an epoch gets this deadline.
+    deadline: Mutex<Option<Moment>>,
     /// The suffix of the names that standbys have on this node.
     name_suffix: StandbyNameSuffix,
     unauthorized: Mutex<UnauthorizedReceivers>,
@@ -232,6 +240,19 @@ impl Postgres {
     /// Records an event, for the cluster's events.
     fn notice(&self, text: String) {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).add(text, self.clock.now());
+    }
+
+    fn tuning(&self) -> MutexGuard<'_, Tuning> {
+        self.tuning.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The user's present parameters.
+    fn parameters(&self) -> BTreeMap<String, String> {
+        self.tuning().settings.parameters.clone()
+    }
+
+    fn deadline(&self) -> MutexGuard<'_, Option<Moment>> {
+        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn live(&self) -> LiveSettings {

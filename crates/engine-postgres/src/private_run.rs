@@ -42,7 +42,7 @@ impl Postgres {
         original: Settings,
     ) -> Result<(), EngineError> {
         let mut settings = of_data::defaults(private.data);
-        settings.extend(original.into_iter().chain(self.config.parameters.clone()));
+        settings.extend(original.into_iter().chain(self.parameters()));
         let needed = [&LIBRARIES[..], &of_data::LOCALE].concat();
         settings.retain(|key, _| key.contains('.') || needed.contains(&key.as_str()));
         self.account.make_dir(&private.folder)?;

@@ -3,7 +3,7 @@
 //! Only the start of the agent has the whole engine. So the compiler checks that, for example, no task but
 //! the reconciler can promote the database.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -61,6 +61,7 @@ duty! {
     async fn await_writes() -> Result<Option<String>, EngineError>;
     async fn switchover_blocker() -> Result<Option<String>, EngineError>;
     async fn diagnose() -> Result<Vec<Finding>, EngineError>;
+    async fn altered_settings() -> Result<BTreeMap<String, String>, EngineError>;
     async fn versions() -> Versions;
     async fn client_login_error() -> Option<String>;
 }

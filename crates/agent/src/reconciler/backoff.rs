@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trine_engine_core::DatabaseSettings;
 use trine_protocol::NodeName;
 
 use crate::node::Node;
@@ -33,12 +34,20 @@ pub(super) struct RetryContext {
     primary: Option<NodeName>,
     /// The number of the operator request.
     request: Option<u64>,
+    /// A database that has not started with some settings may start with others.
+    settings: DatabaseSettings,
 }
 
 impl RetryContext {
     pub(super) fn of(node: &Node) -> Self {
         let state = node.state();
-        Self { primary: state.primary().cloned(), request: state.request.as_ref().map(|(number, _)| *number) }
+        let engine = &node.config().engine;
+        let settings = DatabaseSettings { parameters: engine.parameters.clone(), hba: engine.hba.clone() };
+        Self {
+            settings,
+            primary: state.primary().cloned(),
+            request: state.request.as_ref().map(|(number, _)| *number),
+        }
     }
 }
 
@@ -71,7 +80,11 @@ mod tests {
 
     #[test]
     fn pauses_grow_until_something_changes() {
-        let behind = |primary: &str, request| RetryContext { primary: primary.parse().ok(), request };
+        let behind = |primary: &str, request| RetryContext {
+            primary: primary.parse().ok(),
+            request,
+            settings: DatabaseSettings::default(),
+        };
         let mut backoff = Backoff::default();
         let mut copies = |times: u32, retry_context: &RetryContext| {
             for _ in 1..times {

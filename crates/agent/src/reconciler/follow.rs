@@ -160,12 +160,17 @@ async fn check_identity(
 async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileError> {
     match engine.start().await {
         Ok(()) => {
-            node.update_reconciler(|r| r.start_failures = 0);
+            node.update_reconciler(|r| {
+                r.start_failures = 0;
+                r.problem.take_if(|problem| problem.starts_with(START_FAILED));
+            });
             Ok(())
         }
         Err(error) => {
+            // Untried settings are the likelier cause, and will be rolled back.
+            let is_on_trial = node.state().specification.ahead.contains_key(node.me());
             match &error {
-                EngineError::StartFailed { .. } => {
+                EngineError::StartFailed { .. } if !is_on_trial => {
                     node.update_reconciler(|r| r.start_failures += 1);
                     if node.reconciler.borrow().start_failures == MAX_START_FAILURES {
                         require_rebuild(node, &error.chain());

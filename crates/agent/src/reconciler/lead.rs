@@ -127,6 +127,9 @@ pub(super) async fn promote(
     node.serving.begin(epoch, until);
     node.last_streaming.send_replace(None);
     node.update_reconciler(|r| r.sealed = None);
+    let state = node.state();
+    let mut under_way = state.request_log.iter().filter(|asked| asked.outcome.is_none());
+    let sealed = sealed.planned(under_way.any(|a| matches!(a.request, OperatorRequest::Switchover { .. })));
     let promoted = timeout(PROMOTE_TIMEOUT, engine.promote(epoch, &members, sealed)).await;
     let why = match promoted {
         Ok(Ok(())) => {

@@ -252,6 +252,7 @@ struct ChangeWatcher {
     inspections: watch::Receiver<trine_engine_core::Inspection>,
     reconciler: watch::Receiver<crate::node::ReconcilerState>,
     process: watch::Receiver<ProcessState>,
+    configs: watch::Receiver<Arc<trine_config::Config>>,
 }
 
 impl ChangeWatcher {
@@ -262,6 +263,7 @@ impl ChangeWatcher {
             inspections: node.inspection.subscribe(),
             reconciler: node.reconciler.subscribe(),
             process: node.engine.process(),
+            configs: node.configs.subscribe(),
         }
     }
 
@@ -272,6 +274,7 @@ impl ChangeWatcher {
         self.inspections.borrow_and_update();
         self.reconciler.borrow_and_update();
         self.process.borrow_and_update();
+        self.configs.borrow_and_update();
     }
 
     async fn wait_any(&mut self) {
@@ -281,6 +284,7 @@ impl ChangeWatcher {
             _ = self.inspections.changed() => {}
             _ = self.reconciler.changed() => {}
             _ = self.process.changed() => {}
+            _ = self.configs.changed() => {}
         }
     }
 

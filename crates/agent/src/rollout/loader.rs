@@ -86,10 +86,11 @@ impl Loader {
         let mut report = RolloutReport { revision: wanted.revision, epoch, ..RolloutReport::default() };
         let loaded = self.load(wanted).await;
         match self.start_failure(state).map_or(loaded, Err) {
+            Ok(None) => report.restart = self.hidden_parameter(state).await,
             Ok(restart) => report.restart = restart,
             Err(LoadError::Rejected(why)) => report.rejected = Some(why),
             Err(LoadError::Failed(why)) => {
-                tracing::info!(why, "the specification is not loaded yet");
+                tracing::debug!(why, "the specification is not loaded yet");
                 return None;
             }
         }
@@ -137,6 +138,21 @@ impl Loader {
             EngineError::Config { .. } => LoadError::Rejected(error.chain()),
             _ => LoadError::Failed(error.chain()),
         })
+    }
+
+    /// The newest revision is not done while the database itself overrides a parameter that it has set.
+    async fn hidden_parameter(&self, state: &ClusterState) -> Option<PendingRestart> {
+        let (wanted, config) = (&state.specification, self.node.config());
+        let newest =
+            wanted.history.back().filter(|r| r.number == wanted.revision && r.rollback_to.is_none())?;
+        let altered = self.node.engine.altered_settings().await.ok()?;
+        let (name, value) = altered.iter().find(|(name, value)| {
+            newest.before.contains_key(&format!("engine.parameters.{name}"))
+                && config.engine.parameters.get(*name).is_some_and(|own| own != *value)
+        })?;
+        Some(PendingRestart::Later(format!(
+            "{name} = {value} was set in the database itself, and hides the value: see `trine doctor`"
+        )))
     }
 
     /// A database that does not start with untried values rejects them.

@@ -16,6 +16,7 @@ pub mod log_watch;
 pub mod login_check;
 pub mod measurement_runner;
 pub mod misspelling;
+pub mod parameters;
 pub mod password_hash;
 pub mod recent_messages;
 pub mod replace_copy;

@@ -29,7 +29,7 @@ impl MysqlBackups {
         let mysql = &self.mysql;
         let (process, mut session) = self.session().await?;
         let format = self.log_format(&mut session).await?;
-        let expiry = configured_expiry(mysql.config.dialect, &mysql.config.parameters);
+        let expiry = configured_expiry(mysql.config.dialect, &mysql.parameters());
         let expired_before = SystemTime::UNIX_EPOCH + mysql.clock.wall().saturating_sub(expiry);
         let data = mysql.paths.data.clone();
         let must_keep = blocking(move || {

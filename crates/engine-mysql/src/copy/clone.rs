@@ -186,7 +186,8 @@ impl Mysql {
             const ACTION: &str = "copy the primary's data";
             session.run(ACTION, &format!("set global clone_valid_donor_list = '127.0.0.1:{port}'")).await?;
             // A base backup leaves its own limit behind.
-            let own = value_of(&self.config.parameters, "clone_max_data_bandwidth");
+            let parameters = self.parameters();
+            let own = value_of(&parameters, "clone_max_data_bandwidth");
             let limit: u64 = own.and_then(|limit| limit.parse().ok()).unwrap_or(0);
             session.run(ACTION, &format!("set global clone_max_data_bandwidth = {limit}")).await?;
             let clone = format!(

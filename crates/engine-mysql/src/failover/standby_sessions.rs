@@ -10,6 +10,7 @@ use trine_engine_core::EngineError;
 
 use crate::dialect::Dialect;
 use crate::session::{ListedConnection, MysqlSession, REPLICATION, USER, literal};
+use crate::settings::value_of;
 use crate::state::Mysql;
 
 pub(crate) const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
@@ -47,9 +48,8 @@ fn is_internal(connection: &ListedConnection) -> bool {
 
 impl Mysql {
     /// Returns the user's own value of `init_connect`.
-    fn user_init_connect(&self) -> &str {
-        let named = |key: &str| key.trim().to_ascii_lowercase().replace('-', "_") == "init_connect";
-        self.config.parameters.iter().find(|(key, _)| named(key)).map_or("", |(_, value)| value)
+    fn user_init_connect(&self) -> String {
+        value_of(&self.parameters(), "init_connect").unwrap_or_default().to_owned()
     }
 
     /// On a standby: sessions of clients that begin from now on write nothing to its log.
@@ -102,7 +102,7 @@ impl Mysql {
             return Ok(());
         }
         session
-            .run(ACTION, &format!("set global init_connect = {}", literal(self.user_init_connect())))
+            .run(ACTION, &format!("set global init_connect = {}", literal(&self.user_init_connect())))
             .await?;
         // Sessions that begin now are logged. All that began before are in this list, even if their login is
         // not complete.

@@ -14,8 +14,7 @@ impl Mysql {
     /// Returns whether the event scheduler is to run on the primary: as `engine.parameters.event_scheduler`
     /// says, or else by the database's own default.
     pub(crate) fn is_scheduler_enabled(&self) -> bool {
-        let wanted = value_of(&self.config.parameters, "event_scheduler");
-        wanted.map_or(self.info().event_scheduler_default, |v| {
+        value_of(&self.parameters(), "event_scheduler").map_or(self.info().event_scheduler_default, |v| {
             ["on", "1", "true"].contains(&v.trim().to_ascii_lowercase().as_str())
         })
     }

@@ -7,6 +7,7 @@ pub(super) mod bootstrap;
 pub(super) mod events;
 pub(super) mod maintenance;
 pub(super) mod private_run;
+mod reconfigure;
 pub(super) mod settings_check;
 pub(super) mod start;
 pub(super) mod stop;

@@ -68,7 +68,7 @@ impl Mysql {
     /// the tools.
     pub(crate) fn write_private_settings(&self, purpose: Purpose) -> Result<&'static str, EngineError> {
         const NAME: &str = "private.cnf";
-        let text = render_private(&self.config, purpose);
+        let text = render_private(&self.config, &self.parameters(), purpose);
         self.account.write_without_sync(&self.paths.tools.join(NAME), text.as_bytes()).map(|()| NAME)
     }
 

@@ -1,4 +1,4 @@
-//! Checks whether the database's program accepts the user's settings, before a new cluster has any data.
+//! Checks whether the database's program accepts the user's settings.
 //!
 //! If there is data, the program may know more settings than in this check: those of plugins that are
 //! installed in the data.
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::remove_file;
 use trine_engine_core::common::misspelling::suggestion;
+use trine_engine_core::common::parameters::Parameters;
 use trine_engine_core::common::tool::Tool;
 
 use crate::settings::{normalize_name, render, value_of};
@@ -18,19 +19,20 @@ use crate::state::Mysql;
 const COMPONENT_SEPARATOR: char = '.';
 
 impl Mysql {
-    pub(crate) async fn validate_settings(&self) -> Result<(), EngineError> {
-        let mut config = self.config.clone();
-        config.parameters.retain(|name, _| !name.contains(COMPONENT_SEPARATOR));
-        if config.parameters.is_empty() {
-            return Ok(());
+    /// Returns the program's warnings.
+    pub(crate) async fn validate_settings(&self, mut parameters: Parameters) -> Result<String, EngineError> {
+        let _lock = self.trial_lock.lock().await;
+        parameters.retain(|name, _| !name.contains(COMPONENT_SEPARATOR));
+        if parameters.is_empty() {
+            return Ok(String::new());
         }
         let path = self.paths.conf.join("trial.cnf");
         // In a temporary folder, AppArmor lets the server read only files that it owns.
-        self.account.write_without_sync(&path, render(&config, &self.paths).as_bytes())?;
+        self.account.write_without_sync(&path, render(&self.config, &parameters, &self.paths).as_bytes())?;
         let tool =
             Tool { program: self.binaries.server(), account: &self.account, workdir: &self.paths.tools };
         let mut args = vec![format!("--defaults-file={}", path.display())];
-        // The data directory does not exist yet.
+        // The data directory may not exist yet, or be in use.
         args.push(format!("--datadir={}", self.paths.tools.display()));
         args.extend(self.info().check_settings_args.iter().map(|&a| a.to_owned()));
         let said = tool.run(&args, |_| {}).await?;
@@ -38,7 +40,7 @@ impl Mysql {
         if let Some(error) = self.apparmor_error(&said.stderr).filter(|_| !said.ok) {
             return Err(error);
         }
-        let Some(why) = refusal_in_output(&config.parameters, said.ok, &said.stderr) else { return Ok(()) };
+        let Some(why) = refusal_in_output(&parameters, said.ok, &said.stderr) else { return Ok(said.stderr) };
         let mut why = format!("{why} (message from {})", self.info().product);
         if let Some((name, _)) =
             why.split_once("unknown variable '").and_then(|(_, rest)| rest.split_once('='))
@@ -54,7 +56,7 @@ impl Mysql {
     }
 
     /// Refuses a change of the settings that the data was created with.
-    pub(crate) fn check_permanent_settings(&self) -> Result<(), EngineError> {
+    pub(crate) fn check_permanent_settings(&self, parameters: &Parameters) -> Result<(), EngineError> {
         let Ok(last) = std::fs::read_to_string(self.paths.settings()) else { return Ok(()) };
         if !self.paths.data.join("ibdata1").exists() {
             return Ok(());
@@ -66,7 +68,7 @@ impl Mysql {
         for (name, default) in [("lower_case_table_names", "0"), ("innodb_page_size", "16k")] {
             let made = last.lines().filter_map(|l| l.split_once('=')).find(|(key, _)| key.trim() == name);
             let made = made.map_or(default, |(_, value)| value.trim());
-            let wanted = value_of(&self.config.parameters, name).unwrap_or(default);
+            let wanted = value_of(parameters, name).unwrap_or(default);
             if number(made) != number(wanted) {
                 return Err(EngineError::Config(format!(
                     "engine.parameters: {name} = {wanted:?} can't be used: the existing data was created \
@@ -117,7 +119,7 @@ fn refusal_message((name, value): (&String, &String), line: &str) -> String {
 
 /// Returns the message of a log line, without the time and the level:
 /// `2026-12-18 19:27:47 0 [ERROR] mariadbd: unknown variable 'max_conections=5'`.
-fn message(line: &str) -> String {
+pub(super) fn message(line: &str) -> String {
     trine_platform::strip_os_error_codes(line.rsplit("] ").next().unwrap_or(line).trim())
 }
 

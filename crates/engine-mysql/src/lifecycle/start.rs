@@ -238,7 +238,8 @@ impl Mysql {
 
     /// Writes the settings and the credentials. Returns how to start the database with `more` arguments.
     pub(crate) fn launch_spec(&self, more: Vec<String>) -> Result<LaunchSpec, EngineError> {
-        let text = settings::render(&self.config, &self.paths);
+        let parameters = self.note_start()?;
+        let text = settings::render(&self.config, &parameters, &self.paths);
         trine_engine_core::common::files::write_readable(&self.paths.settings(), &text)?;
         self.write_credentials()?;
         self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;
@@ -340,7 +341,7 @@ impl Mysql {
         if let Some(line) = text.lines().rfind(|l| l.contains(crate::observe::inspect::DISK_FULL_MESSAGE)) {
             return EngineError::DiskFull { path: self.paths.dir.clone(), what: line.to_owned() };
         }
-        if let Some(why) = refused_setting(&self.config.parameters, &text) {
+        if let Some(why) = refused_setting(&self.parameters(), &text) {
             return EngineError::Config(why);
         }
         // No client has been let in yet, so no client has caused any of these lines.

@@ -16,7 +16,7 @@ use crate::private_run::PrivateRun;
 const FILE: &str = "postgresql.auto.conf";
 
 /// Leaves out the settings that the cluster decides.
-pub(super) fn read(data: &Path) -> Result<Settings, EngineError> {
+pub(crate) fn read(data: &Path) -> Result<Settings, EngineError> {
     match safe_fs::read(&data.join(FILE)) {
         Ok(text) => Ok(settings_in(&strip_auto_conf(&String::from_utf8_lossy(&text)).0)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Settings::new()),
@@ -25,7 +25,7 @@ pub(super) fn read(data: &Path) -> Result<Settings, EngineError> {
 }
 
 impl Postgres {
-    pub(super) fn write_altered(&self, data: &Path, settings: &Settings) -> Result<(), EngineError> {
+    pub(crate) fn write_altered(&self, data: &Path, settings: &Settings) -> Result<(), EngineError> {
         self.account.write(&data.join(FILE), text_of(settings).as_bytes())
     }
 

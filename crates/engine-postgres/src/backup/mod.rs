@@ -3,7 +3,7 @@
 //! The log is read from the WAL files, so it needs neither a WAL sender nor `archive_command`. A user's own
 //! archive works beside the store.
 
-mod altered;
+pub(crate) mod altered;
 mod check;
 mod file_reader;
 mod files;

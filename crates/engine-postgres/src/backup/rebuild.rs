@@ -18,6 +18,7 @@ use trine_store::{LogHistory, LogReader};
 use super::recover::check_reached;
 use super::wal::{WalLayout, to_index};
 use crate::binaries::{PgBinaries, data_major};
+use crate::config::limits::{self, Limits};
 use crate::control_data::{ControlData, lsn};
 use crate::paths::{remove_tree, sync_all};
 use crate::private_run::{PrivateRun, SMALL_BUFFERS};
@@ -78,8 +79,21 @@ impl Postgres {
         };
         self.restore_settings(&private, &mut log).await?;
         let target = format!("recovery_target_timeline={}", log.history.epoch.0);
-        let overrides = [&STANDBY_SETTINGS[..], &[target.as_str()]].concat();
-        let end = private.while_running(&overrides, async |session| self.replay_all(&session).await).await?;
+        let mut floor: Limits = settings.iter().cloned().collect();
+        let end = loop {
+            let raised: Vec<String> = floor.iter().map(|(name, least)| format!("{name}={least}")).collect();
+            let mut overrides = [&STANDBY_SETTINGS[..], &[target.as_str()]].concat();
+            overrides.extend(raised.iter().map(String::as_str));
+            let end =
+                private.while_running(&overrides, async |session| self.replay_all(&session).await).await;
+            // The replay ends where the cluster had higher limits for a while.
+            let higher =
+                limits::above(ControlData::read(&binaries, account, data).await?.min_settings, &floor);
+            if higher.is_empty() {
+                break end?;
+            }
+            floor.extend(higher);
+        };
         remove_tree(&private.folder)?;
         // The links stay locked until it is known which primary the copy follows.
         self.lock_tablespaces(data, true)?;

@@ -131,7 +131,7 @@ impl Postgres {
     /// may be from a time at which the cluster had higher settings than at the backup.
     pub(super) fn recovery_settings(&self, control: ControlData) -> Vec<(String, u32)> {
         let raise = |(key, value): (String, u32)| {
-            let own = self.config.parameters.get(&key).and_then(|own| own.trim().parse().ok());
+            let own = self.parameters().get(&key).and_then(|own| own.trim().parse().ok());
             (key, value.max(own.unwrap_or(0)))
         };
         control.min_settings.into_iter().map(raise).collect()

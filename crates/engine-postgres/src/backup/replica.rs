@@ -12,7 +12,6 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::timeout;
 use trine_engine_core::common::files::{give_tree, remove_tree, sync_all, write_readable};
-use trine_engine_core::common::safe_fs;
 use trine_engine_core::{CopyState, EngineError, ReplicaDatabase, ReplicaProgress};
 use trine_platform::BoxStream;
 use trine_protocol::{Epoch, Position};
@@ -22,7 +21,7 @@ use super::tablespace_filter::TablespaceFilter;
 use super::wal::WalLayout;
 use super::wal_feed::WalFeed;
 use crate::binaries::{PgBinaries, data_major};
-use crate::config::{LiveSettings, settings_in};
+use crate::config::LiveSettings;
 use crate::control_data::{ControlData, parse_lsn};
 use crate::session::PgSession;
 use crate::{Postgres, hba};
@@ -83,14 +82,7 @@ impl PostgresReplica {
         self.write_hba("trust")?;
         // An older version has locked them.
         pg.lock_tablespaces(&pg.paths.data, false)?;
-        // The log does not contain `alter system`, so the base backup may have values that are too low now.
-        let altered = safe_fs::read_to_string(&pg.paths.data.join("postgresql.auto.conf"));
-        let altered = settings_in(&altered.unwrap_or_default());
-        let raised = pg.control().await?.min_settings.into_iter().filter_map(|(key, least)| {
-            (altered.get(&key)?.parse::<u32>().ok()? < least).then(|| format!("{key}={least}"))
-        });
-        let settings = SETTINGS.into_iter().map(str::to_owned).chain(raised);
-        spec.args.extend(settings.flat_map(|setting| ["-c".to_owned(), setting]));
+        spec.args.extend(SETTINGS.into_iter().flat_map(|setting| ["-c", setting]).map(str::to_owned));
         pg.guard.spawn(&spec).await
     }
 
@@ -98,7 +90,7 @@ impl PostgresReplica {
     fn write_hba(&self, method: &str) -> Result<(), EngineError> {
         let pg = &*self.postgres;
         let admin = pg.account.is_other().then_some(pg.account.name.as_str());
-        let of_node = hba::render(&pg.config.hba, admin);
+        let of_node = hba::render(&pg.tuning().settings.hba, admin);
         let local: String = of_node.split_inclusive('\n').filter(|line| !line.starts_with("host")).collect();
         let text = format!("local all trine {method}\n{local}");
         write_readable(&pg.paths.conf.join("pg_hba.conf"), &text)

@@ -98,10 +98,11 @@ impl Postgres {
         }
         self.keep_defaults(data, settings.clone())?;
         let mut present = of_data::defaults(data);
-        present.extend(self.config.parameters.clone());
+        present.extend(self.parameters());
         notes.extend(settings.iter().map(|(key, value)| {
             let fate = match present.get(key) {
                 Some(present) if present == value => "kept",
+                None if crate::config::limits::is_limit(key) => "kept, unless the default is higher",
                 _ if is_managed(key) => "ignored: the cluster decides it",
                 _ => "ignored: write it to [engine.parameters] to keep it",
             };

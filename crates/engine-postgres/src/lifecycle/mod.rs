@@ -2,5 +2,7 @@
 
 pub(super) mod adopt;
 pub(super) mod bootstrap;
+mod lower;
+mod reconfigure;
 pub(super) mod start;
 pub(super) mod start_errors;

@@ -17,7 +17,8 @@ use trine_engine_core::{CopyState, EngineError, ProcessState, copy_state_after};
 
 use super::start_errors::{RECOVERY_MARKER, StartFailure, classify_failure};
 use crate::binaries::data_major;
-use crate::config::{self, LiveSettings};
+use crate::config::LiveSettings;
+use crate::config::limits::{self, Limits};
 use crate::control_data::ControlData;
 use crate::paths::{remove_file, remove_tree, sync_dir};
 use crate::{Postgres, hba, timeline};
@@ -32,6 +33,7 @@ impl Postgres {
         if found {
             let text = fs::read_to_string(self.paths.conf.join("live.conf")).unwrap_or_default();
             let live = LiveSettings::parse(&text).unwrap_or_else(LiveSettings::unknown);
+            self.tuning().followed_at = Some(0);
             *self.live.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = live;
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
         }
@@ -86,17 +88,29 @@ impl Postgres {
 
     /// Starts the database as a standby with the settings `live`, or waits for a database that already runs.
     pub(crate) async fn start_as(&self, live: &LiveSettings) -> Result<(), EngineError> {
-        if self.database_pid().is_err() && !self.guard.attach(vec![self.paths.data.clone()]).await? {
-            let mark = self.log_length();
-            self.log_mark.store(mark, Ordering::Relaxed);
-            let spec = self.prepare(live).await?;
-            self.link_tablespaces();
-            self.guard.spawn(&spec).await?;
+        loop {
+            let runs =
+                self.database_pid().is_ok() || self.guard.attach(vec![self.paths.data.clone()]).await?;
+            if !runs {
+                self.log_mark.store(self.log_length(), Ordering::Relaxed);
+                *self.deadline() = None;
+                self.tuning().followed_at.take_if(|_| live.link.is_none());
+                let spec = self.prepare(live).await?;
+                self.link_tablespaces();
+                self.guard.spawn(&spec).await?;
+            }
+            let Err(error) = self.wait_until_up().await else { return Ok(()) };
+            // The database that ran may have been stopping, or the replay may have come to a higher limit.
+            let may_start_now = self.database_pid().is_err()
+                && (runs
+                    || self.control().await.is_ok_and(|control| self.raise_floor(&control.min_settings)));
+            if !may_start_now {
+                return Err(error);
+            }
         }
-        self.wait_until_up().await
     }
 
-    async fn wait_until_up(&self) -> Result<(), EngineError> {
+    pub(super) async fn wait_until_up(&self) -> Result<(), EngineError> {
         let is_refusal = |e: &EngineError| e.refused_login().is_some() || e.refused_session().is_some();
         match startup::first_session(&self.guard, || self.new_session(), is_refusal).await {
             Ok(Some(session)) => {
@@ -139,18 +153,24 @@ impl Postgres {
         timeline::remove_diverged(&self.paths.wal(), &control, &self.paths.kept.join("histories"))?;
         self.remove_credentials(live)?;
         self.copy_certificates(&self.paths.sockets)?;
-        let conf = |name: &str| self.paths.conf.join(name);
-        let main = config::render(&self.config, &self.paths, binaries.major, &control.min_settings);
-        write_readable(&conf("postgresql.conf"), &main)?;
+        self.inherit_limits(&control.min_settings)?;
+        self.raise_floor(&control.min_settings);
         let admin = self.account.is_other().then_some(self.account.name.as_str());
-        write_readable(&conf("pg_hba.conf"), &hba::render(&self.config.hba, admin))?;
-        write_readable(&conf("pg_ident.conf"), &hba::render_ident(admin))?;
+        write_readable(&self.paths.conf.join("pg_ident.conf"), &hba::render_ident(admin))?;
         self.write_admin_password()?;
         self.write_live(live)?;
         self.forget_extensions()?;
         self.strip_auto_conf()?;
         self.account.write(&self.paths.data.join("standby.signal"), b"")?;
         remove_file(&self.paths.data.join("recovery.signal"))?;
+        let floor = self.tuning().floor.clone();
+        self.launch_spec(floor)
+    }
+
+    /// Writes the user's settings, and returns how to start the database with at least these limits.
+    pub(super) fn launch_spec(&self, floor: Limits) -> Result<LaunchSpec, EngineError> {
+        let (binaries, conf) = (self.binaries()?, |name: &str| self.paths.conf.join(name));
+        self.note_start(self.write_settings()?)?;
         remove_file(&self.paths.data.join(RECOVERY_MARKER))?;
         remove_stale_pid_file(&self.paths.data)?;
         for socket in [self.paths.socket(self.config.port), self.paths.admin_socket(self.config.port)] {
@@ -164,6 +184,11 @@ impl Postgres {
         args.extend(file("hba_file", "pg_hba.conf"));
         args.extend(file("ident_file", "pg_ident.conf"));
         args.push(self.log_level_argument());
+        // An argument also overrides `ALTER SYSTEM`.
+        for (setting, least) in limits::above(floor, &self.wanted_limits()?) {
+            tracing::info!(setting, least, "raised a setting: the primary of this data has a higher value");
+            args.push(format!("--{setting}={least}"));
+        }
         Ok(LaunchSpec {
             socket: self.paths.run.join("guard.sock"),
             lock: self.paths.run.join("guard.lock"),
@@ -205,7 +230,9 @@ impl Postgres {
 
     pub(crate) async fn stop(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
-        self.stop_locked().await
+        self.stop_locked().await?;
+        self.tuning().floor.clear();
+        Ok(())
     }
 
     pub(crate) async fn checkpoint(&self) -> Result<(), EngineError> {

@@ -10,19 +10,20 @@ use std::collections::BTreeMap;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, write_readable};
 use trine_engine_core::common::misspelling::suggestion;
+use trine_engine_core::common::parameters::{Parameters, refusal};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 
 use crate::Postgres;
 use crate::binaries::data_major;
-use crate::config::{self, LiveSettings};
+use crate::config;
 use crate::replication::follow::without_prefix;
 
 /// The file that PostgreSQL writes into the data directory when only the recovery is left to do.
 pub(crate) const RECOVERY_MARKER: &str = "postmaster.opts";
 
 /// Texts in the messages of the startup process that show that the data is not the reason for the failure.
-const ENVIRONMENT_ERRORS: [&str; 12] = [
+const ENVIRONMENT_ERRORS: [&str; 15] = [
     "No space left on device",
     "Disk quota exceeded",
     "Read-only file system",
@@ -35,6 +36,9 @@ const ENVIRONMENT_ERRORS: [&str; 12] = [
     "insufficient parameter settings",
     "hot standby is not possible",
     "not registered",
+    "too many replication slots",
+    " exists, but ",
+    "maximum number of prepared transactions",
 ];
 
 /// The settings that may ask for more memory than there is. PostgreSQL does not say which setting is the
@@ -122,17 +126,14 @@ fn message(line: &str) -> String {
     trine_platform::strip_os_error_codes(words.split(" in file \"").next().unwrap_or(words).trim())
 }
 
-fn refusal(name: &str, value: &str, why: &str) -> EngineError {
-    EngineError::Config(format!("engine.parameters: {name} = {value:?} can't be used: {why}"))
-}
-
 impl Postgres {
-    /// Checks that PostgreSQL itself accepts the user's settings. Called before there is any data.
-    pub(crate) async fn validate_settings(&self) -> Result<(), EngineError> {
+    /// Checks that PostgreSQL itself accepts the user's settings. Needs no data.
+    pub(crate) async fn validate_settings(&self, parameters: &Parameters) -> Result<(), EngineError> {
+        let _lock = self.trial_lock.lock().await;
         let binaries = self.binaries()?;
+        let chosen = self.chosen(parameters)?;
         let path = self.paths.conf.join("trial.conf");
-        write_readable(&path, &config::render(&self.config, &self.paths, binaries.major, &[]))?;
-        self.write_live(&LiveSettings::default())?;
+        write_readable(&path, &config::render(&self.config, &self.paths, binaries.major, &chosen))?;
         let tool = Tool {
             program: binaries.program("postgres"),
             account: &self.account,
@@ -144,7 +145,7 @@ impl Postgres {
         let mut args = vec!["-C".to_owned(), "data_directory".to_owned()];
         for setting in [
             format!("config_file={file}"),
-            format!("data_directory={}", self.paths.data.display()),
+            format!("data_directory={}", self.paths.tools.display()),
             format!("hba_file={file}"),
             format!("ident_file={file}"),
         ] {
@@ -153,9 +154,9 @@ impl Postgres {
         let said = tool.run(&args, |_| {}).await?;
         remove_file(&path)?;
         if said.ok {
-            return self.check_reserved_connections();
+            return Self::check_reserved_connections(&chosen);
         }
-        let Some((name, value, why)) = setting_in_error(&self.config.parameters, &said.text) else {
+        let Some((name, value, why)) = setting_in_error(parameters, &said.text) else {
             let why = trine_platform::strip_os_error_codes(&said.last_lines());
             return Err(EngineError::Config(format!("engine.parameters can't be used: {why}")));
         };
@@ -173,8 +174,8 @@ impl Postgres {
     }
 
     /// PostgreSQL compares these settings only in a real start.
-    fn check_reserved_connections(&self) -> Result<(), EngineError> {
-        let number = |name| config::chosen(&self.config.parameters, name).trim().parse::<u32>().ok();
+    fn check_reserved_connections(chosen: &Parameters) -> Result<(), EngineError> {
+        let number = |name: &str| chosen.get(name)?.trim().parse::<u32>().ok();
         match (number("max_connections"), number("superuser_reserved_connections")) {
             (Some(most), Some(reserved)) if most <= reserved => {
                 let why = format!("it must be above superuser_reserved_connections, which is {reserved}");
@@ -186,7 +187,7 @@ impl Postgres {
 
     /// The error for the setting that PostgreSQL has refused, according to its messages in `log`.
     pub(crate) fn refused_setting(&self, log: &str) -> Option<EngineError> {
-        if let Some((name, value, why)) = setting_in_error(&self.config.parameters, log) {
+        if let Some((name, value, why)) = setting_in_error(&self.parameters(), log) {
             return Some(refusal(name, value, &why));
         }
         data_major(&self.paths.data)?;

@@ -12,6 +12,7 @@ use trine_engine_core::finding::{DIAGNOSIS_TIMEOUT, STATEMENT_TIMEOUT_S};
 use trine_engine_core::{EngineError, Finding, Versions};
 
 use crate::Postgres;
+use crate::backup::altered;
 use crate::config::{FIXED, LiveSettings, sync_names};
 use crate::session::PgSession;
 use crate::standby_names::StandbyNameSuffix;
@@ -36,8 +37,10 @@ const USER_SLOTS: &str = "select case slot_type when 'logical' then format('%s (
 const OLD_PREPARED: &str = "select format('%s (%s in %s)', gid, owner, database) from pg_prepared_xacts \
     where prepared < now() - interval '1 hour' order by 1";
 
-/// Settings in a file that take effect only after a restart.
-const PENDING: &str = "select name from pg_settings where pending_restart order by 1";
+/// Settings in a file that take effect only after a restart. PostgreSQL keeps the flag of a setting that was
+/// added to a file and removed again.
+const PENDING: &str = "select name from pg_settings where pending_restart \
+    and (setting <> boot_val or name in (select name from pg_file_settings)) order by 1";
 
 /// The version of the server, and the versions of what text is sorted by: the locales of the C library, and
 /// ICU. Some locales, such as `C`, have no version.
@@ -81,6 +84,7 @@ impl Postgres {
         };
         let mut found = settings_findings(FIXED, &now);
         found.extend(pending_findings(texts(&session, PENDING).await?));
+        found.extend(altered_findings(altered::read(&self.paths.data)?.into_keys().collect()));
         found.extend(self.tablespace_findings()?);
         found.extend(self.extension_finding());
         found.extend(archive_findings(&query(&session, ARCHIVE).await?));
@@ -173,6 +177,17 @@ fn settings_findings(fixed: &[(&str, &str, &str)], now: &BTreeMap<String, String
         )
     };
     fixed.iter().filter_map(differs).collect()
+}
+
+fn altered_findings(settings: Vec<String>) -> Option<Finding> {
+    Finding::note(
+        "settings that were changed by ALTER SYSTEM",
+        settings,
+        "They apply only on this node, and hide the cluster's values. After a failover clients get the other \
+         node's settings.",
+        "to keep one: `trine set engine.parameters.NAME=VALUE`. To drop one, on this node: alter system \
+         reset NAME; select pg_reload_conf()",
+    )
 }
 
 fn pending_findings(settings: Vec<String>) -> Option<Finding> {

@@ -25,7 +25,8 @@ const TIME_LIMITS: &str = "set statement_timeout = '1s'; set lock_timeout = '100
 /// The figures that cost little, in one row. The fifth column is the end of the log.
 const FIGURES: &str = "select current_setting('server_version'), \
     extract(epoch from pg_postmaster_start_time())::float8, \
-    exists (select from pg_settings where pending_restart), \
+    exists (select from pg_settings where pending_restart \
+        and (setting <> boot_val or name in (select name from pg_file_settings))), \
     current_setting('max_connections')::int8, \
     (case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) \
         else pg_current_wal_lsn() end - '0/0'::pg_lsn)::int8, \

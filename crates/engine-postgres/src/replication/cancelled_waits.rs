@@ -62,7 +62,7 @@ impl Postgres {
         let altered = self.paths.data.join("postgresql.auto.conf");
         let altered = trine_engine_core::common::safe_fs::read_to_string(&altered).unwrap_or_default();
         let altered = config::settings_in(&altered);
-        let wanted = altered.get(KEY).or(self.config.parameters.get(KEY)).map(|v| v.trim().to_lowercase());
+        let wanted = altered.get(KEY).or(self.parameters().get(KEY)).map(|v| v.trim().to_lowercase());
         let level = wanted.filter(|level| !["error", "log"].contains(&level.as_str()));
         format!("--{KEY}={}", level.as_deref().unwrap_or("warning"))
     }

@@ -64,6 +64,15 @@ impl Postgres {
             self.write_live(&live)?;
             self.reload()?;
         }
+        if self.is_below_floor(session).await? {
+            self.notice(format!(
+                "{} restarts: its primary has raised a limit such as max_connections",
+                self.config.me
+            ));
+            // The agent starts it again.
+            self.stop_locked().await?;
+            return Ok(FollowOutcome::Connecting);
+        }
         let streams = async {
             while !self.is_streaming(session).await? {
                 sleep(POLL_INTERVAL).await;
@@ -109,6 +118,7 @@ impl Postgres {
         history: &EpochHistory,
     ) -> Result<LiveSettings, EngineError> {
         self.lock_tablespaces_for(history)?;
+        self.tuning().followed_at = Some(history.end);
         let folder = format!("link-{}", self.clock.wall().as_nanos());
         let path = self.paths.sockets.join(&folder);
         self.account.make_dir(&path)?;

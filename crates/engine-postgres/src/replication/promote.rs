@@ -61,9 +61,10 @@ impl Postgres {
         this: &Arc<Self>,
         epoch: Epoch,
         members: &BTreeSet<NodeName>,
+        is_planned: bool,
     ) -> Result<(), EngineError> {
         let _lock = this.operation_lock.lock().await;
-        let session = this.session().await?;
+        let mut session = this.session().await?;
         let identity = if let Some(primary) = this.primary_state(&session).await? {
             this.check_timeline(epoch, &primary)?;
             this.update_slots(&session, members).await?;
@@ -82,6 +83,11 @@ impl Postgres {
                 sleep(POLL_INTERVAL).await;
             };
             this.check_timeline(epoch, &primary)?;
+            // A database that has just started has little to write.
+            let has_followed = this.tuning().followed_at.is_some();
+            if is_planned || !has_followed {
+                session = this.lower_limits(session).await?;
+            }
             primary.identity
         };
         this.paths.identity.remember(identity);

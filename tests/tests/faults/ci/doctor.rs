@@ -149,7 +149,7 @@ fn postgres() {
         must_name(&found, "warning", "wal_receiver_timeout", &standby)?;
         must_name(&found, "note", "tool (physical)", &primary)?;
         must_name(&found, "note", "max_files_per_process", &standby)?;
-        ensure!(found.findings.len() == 5, "{found:#?}");
+        ensure!(found.findings.len() == 6, "{found:#?}");
         show(s)?;
         sql.rows("select pg_drop_replication_slot('tool')")?;
         sql.rows("alter role app reset synchronous_commit")?;

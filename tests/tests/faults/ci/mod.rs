@@ -27,6 +27,7 @@ mod notifications;
 mod one_server;
 mod other_engines;
 mod package;
+mod parameters;
 mod rebuild_room;
 mod relay_flush;
 mod replica;

@@ -1,0 +1,97 @@
+//! The five limits that a standby must not have lower than the primary that wrote its log.
+//!
+//! Every database starts as a standby, with at least the values in its control file: the floor. Only the
+//! start of a primary lowers the floor: see `lifecycle/lower.rs`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use trine_engine_core::EngineError;
+use trine_engine_core::common::safe_fs;
+
+use super::file::{Settings, settings_in, text_of};
+use crate::Postgres;
+use crate::backup::altered;
+use crate::session::PgSession;
+
+/// Values of the limits, by their names.
+pub(crate) type Limits = BTreeMap<String, u32>;
+
+const DEFAULTS: [(&str, u32); 5] = [
+    ("max_connections", 100),
+    ("max_locks_per_transaction", 64),
+    ("max_prepared_transactions", 0),
+    ("max_wal_senders", 16),
+    ("max_worker_processes", 8),
+];
+
+/// The higher defaults that the data has come with.
+const INHERITED_FILE: &str = "trine.limits.conf";
+
+pub(crate) fn is_limit(name: &str) -> bool {
+    DEFAULTS.iter().any(|(limit, _)| *limit == name)
+}
+
+pub(super) fn defaults(data: &Path) -> Settings {
+    let inherited = settings_in(&safe_fs::read_to_string(&data.join(INHERITED_FILE)).unwrap_or_default());
+    DEFAULTS.iter().map(|(name, value)| ((*name).to_owned(), value.to_string())).chain(inherited).collect()
+}
+
+/// Reads only the plain form: to PostgreSQL, 0100 is 64.
+pub(crate) fn number(value: &str) -> Option<u32> {
+    value.trim().parse::<u32>().ok().filter(|number| number.to_string() == value.trim())
+}
+
+/// The limits in `floor` that are above those in `limits`.
+pub(crate) fn above(floor: impl IntoIterator<Item = (String, u32)>, limits: &Limits) -> Limits {
+    floor.into_iter().filter(|(name, least)| limits.get(name).is_some_and(|value| value < least)).collect()
+}
+
+/// The limits of the running database.
+pub(crate) async fn running(session: &PgSession) -> Result<Limits, EngineError> {
+    let names = DEFAULTS.map(|(name, _)| name).to_vec();
+    let asked = "select name, current_setting(name) from unnest($1::text[]) name";
+    let rows = session.client.query(asked, &[&names]).await.map_err(EngineError::sql("report its limits"))?;
+    Ok(rows.iter().filter_map(|row| Some((row.get(0), number(row.get(1))?))).collect())
+}
+
+impl Postgres {
+    /// The limits of a start without a floor.
+    pub(crate) fn wanted_limits(&self) -> Result<Limits, EngineError> {
+        let mut all = defaults(&self.paths.data);
+        all.extend(self.parameters().into_iter().chain(altered::read(&self.paths.data)?));
+        all.retain(|name, _| is_limit(name));
+        Ok(all.into_iter().filter_map(|(name, value)| Some((name, number(&value)?))).collect())
+    }
+
+    /// Adopted data that has served 1000 clients must not fall to 100 unless somebody asks for it.
+    pub(crate) fn inherit_limits(&self, floor: &[(String, u32)]) -> Result<(), EngineError> {
+        let path = self.paths.data.join(INHERITED_FILE);
+        if path.exists() {
+            return Ok(());
+        }
+        let (own, altered) = (self.parameters(), altered::read(&self.paths.data)?);
+        let mut higher = above(floor.iter().cloned(), &self.wanted_limits()?);
+        higher.retain(|name, _| !own.contains_key(name) && !altered.contains_key(name));
+        let higher = higher.into_iter().map(|(name, value)| (name, value.to_string())).collect();
+        self.account.write(&path, text_of(&higher).as_bytes())
+    }
+
+    /// Raises the floor of the next start, and returns whether it has risen. The control file alone is not
+    /// enough: a start may replay several changes, of which each raises another limit.
+    pub(crate) fn raise_floor(&self, to: &[(String, u32)]) -> bool {
+        let floor = &mut self.tuning().floor;
+        let before = floor.clone();
+        for (name, value) in to {
+            floor.entry(name.clone()).and_modify(|least| *least = (*least).max(*value)).or_insert(*value);
+        }
+        *floor != before
+    }
+
+    /// Whether the replay has paused because the primary has raised a limit.
+    pub(crate) async fn is_below_floor(&self, session: &PgSession) -> Result<bool, EngineError> {
+        let paused = session.client.query_one("select pg_is_wal_replay_paused()", &[]).await;
+        let paused: bool = paused.map_err(EngineError::sql("report how far it has replayed"))?.get(0);
+        Ok(paused && !above(self.control().await?.min_settings, &running(session).await?).is_empty())
+    }
+}
