@@ -52,6 +52,7 @@ package() {
         pgbouncer) apt=pgbouncer  dnf=pgbouncer    apk=pgbouncer  pacman=pgbouncer ;;
         curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
+        openssl)   apt=openssl    dnf=openssl      apk=openssl    pacman=openssl ;;
         pgbackrest) apt=pgbackrest dnf=pgbackrest  apk=pgbackrest pacman= ;;
         etcd)      apt=etcd-server dnf=etcd        apk=etcd       pacman=etcd ;;
         sysbench)  apt=sysbench   dnf=sysbench     apk=sysbench   pacman=sysbench ;;
@@ -148,6 +149,7 @@ for what in "$@"; do
                 have musl-gcc || need musl
                 have keytool || need java
                 have pgbouncer || need pgbouncer
+                have openssl || need openssl
                 if [ "$manager" = apt ]; then
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
                     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime

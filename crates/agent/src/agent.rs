@@ -49,6 +49,7 @@ use crate::reconciler::run_reconciler;
 use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
 use crate::rollout::{run_loader, run_rollout, with_stored_specification};
+use crate::rotation::{open_rotation, run_rotation};
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
 use servers::{Listeners, serve};
@@ -134,7 +135,8 @@ async fn run_on_this_machine(
         claim,
     };
     loop {
-        match start(config.clone(), secrets.clone(), machine.clone(), shutdown.clone()).await {
+        let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
+        match start(config.clone(), secrets, machine.clone(), shutdown.clone()).await {
             // The engine may still have files of the old copy open, so only a new process moves the copy.
             Err(AgentError::Restart(RestartReason::Restored { incarnation })) => {
                 IncarnationSwitch { incarnation, origin: None }.record(&config)?;
@@ -165,6 +167,8 @@ pub async fn start(
     let Machine { heartbeat, host_root, claim, .. } = machine;
     let (config, specification) = with_stored_specification(config, &*disk)?;
     let configuring = Configuring::of(engine.clone());
+    let rotating = crate::node::Rotating::of(engine.clone());
+    let rotation = open_rotation(&config, &secrets, &rotating)?;
     let identity = identity(&config)?;
     // Everything that can fail because of a wrong configuration comes before the database is touched.
     let notifier = Notifier::new(config.notification_targets(&secrets)?, clock.clone(), network.clone());
@@ -252,6 +256,7 @@ pub async fn start(
         task_metrics: TaskMetrics::new(&metrics, &config),
         metrics,
         metrics_history: SeriesHistory::default(),
+        rotation,
         secrets: watch::Sender::new(Arc::new(secrets)),
         name: config.node.clone(),
         rollout: watch::Sender::default(),
@@ -296,6 +301,7 @@ pub async fn start(
     task("loading", Box::pin(run_loader(node.clone(), configuring, disk.clone(), specification)));
     task("rollout", Box::pin(run_rollout(node.clone())));
     task("alarms", Box::pin(run_trouble_monitor(node.clone())));
+    task("rotation", Box::pin(run_rotation(node.clone(), rotating, disk.clone())));
     task("routes", Box::pin(run_router(node.clone())));
     let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
     task("extensions", Box::pin(run_extension_list(Administering::of(engine.clone()), configs, inspections)));

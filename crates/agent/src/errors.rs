@@ -17,6 +17,9 @@ pub enum AgentError {
     /// The node's certificates can't be used.
     #[error("can't use the certificates of this node")]
     Identity(#[source] trine_transport::IdentityError),
+    /// A file of a rotation can't be used. The text names it.
+    #[error("{0}")]
+    Rotation(String),
     /// The certificate belongs to another node.
     #[error("the certificate {path} belongs to {found}, but this node is {expected} in trine.toml")]
     WrongCertificate {

@@ -14,6 +14,7 @@
 //! | `dns/` | the cluster's names in DNS |
 //! | `ports.rs` | serves the ports, apart from the other tasks |
 //! | `operator/` | handles operator requests, runs drills, and shows the state of the cluster |
+//! | `rotation/` | brings new passwords, tokens and certificates into force |
 //! | `replicas/` | registers read replicas, keeps them in the reader's route, and scales them |
 //! | `store/` | ships the log to the store, and makes base backups |
 //! | `alarms/` | finds and investigates troubles while this node leads consensus |
@@ -52,6 +53,7 @@ mod reconciler;
 mod replicas;
 mod restart;
 mod rollout;
+mod rotation;
 mod shutdown;
 mod store;
 #[cfg(test)]

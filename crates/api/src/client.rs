@@ -3,6 +3,7 @@
 mod applications;
 mod error;
 mod members;
+mod rotation;
 mod sender;
 mod tokens;
 

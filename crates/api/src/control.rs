@@ -43,6 +43,38 @@ pub trait Control: NodeHealth {
     /// Waits for an event with a number greater than `after`. The future may be dropped at any time.
     async fn new_events(&self, after: u64);
 
+    /// Replaces a password or the token.
+    ///
+    /// # Errors
+    /// [`ApiError`].
+    async fn rotate_secret(
+        &self,
+        _request: crate::SecretRotation,
+        _actor: Actor,
+    ) -> Result<crate::Rotated, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Returns the nodes' certificates.
+    ///
+    /// # Errors
+    /// [`ApiError`].
+    async fn certificates(&self) -> Result<crate::ClusterCertificates, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Replaces certificates. Returns when the nodes use them.
+    ///
+    /// # Errors
+    /// [`ApiError`].
+    async fn rotate_certificates(
+        &self,
+        _request: crate::CertificateRotation,
+        _actor: Actor,
+    ) -> Result<crate::Rotated, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Returns connection strings with the user, the password and every node's address. Only for callers with
     /// the token.
     ///

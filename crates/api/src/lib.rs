@@ -52,6 +52,10 @@ pub use json::replicas::{
 };
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
 pub use json::rollout::RolloutStatus;
+pub use json::rotation::{
+    CertificateRotation, CertificateView, ClusterCertificates, NodeTlsFiles, Rotated, SecretKind,
+    SecretRotation,
+};
 pub use json::settings::{DatabaseSettingsView, SettingsView};
 pub use json::specification::{
     RevisionView, SettingChange, SettingEffect, SettingSource, SettingView, SettingsPlan, SettingsRequest,

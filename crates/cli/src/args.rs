@@ -11,6 +11,7 @@ mod local;
 mod observe;
 mod operate;
 mod replica;
+mod rotate;
 mod setup;
 mod solo;
 mod store;
@@ -40,6 +41,7 @@ pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
 };
 pub(crate) use replica::ReplicaArgs;
+pub(crate) use rotate::{Account, IssuerArgs, NewSecretArgs, RotateCommand};
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
 pub(crate) use solo::SoloArgs;
 pub(crate) use store::{
@@ -81,6 +83,9 @@ pub(crate) enum CliCommand {
     Check(CheckArgs),
     /// Create new certificates for a node: for a new address, or because its database has none
     Cert(CertArgs),
+    /// Replace a password, the API token, certificates or the CA while the cluster serves
+    #[command(subcommand)]
+    Rotate(RotateCommand),
     /// Run this machine's node
     #[command(long_about = AGENT_HELP)]
     Agent(AgentArgs),

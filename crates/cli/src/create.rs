@@ -217,8 +217,8 @@ pub(crate) fn cert(args: &CertArgs) -> CliResult {
     }
     create_certificates(&authority, &args.node, &args.addresses, &args.out)?;
     print::line(format!(
-        "Created the certificates of {} in {}.\nNext: copy them to tls/ in the node's folder, keep the file \
-         modes, and restart its agent.",
+        "Created the certificates of {} in {}.\nNext: copy them to tls/ in the node's folder, and keep the \
+         file modes. A running agent loads them by itself.",
         args.node,
         args.out.display()
     ));

@@ -34,6 +34,7 @@ mod replica_link;
 mod replica_status;
 mod requests;
 mod rollout;
+mod rotate;
 mod settings;
 mod since;
 mod solo;
@@ -119,6 +120,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Local(LocalCommand::RemoveReplica(args)) => local::remove_replica(&args).await,
         CliCommand::Token(command) => token::token(&command).await,
         CliCommand::ReplicaToken(args) => replica_link::show_token(&args).await,
+        CliCommand::Rotate(command) => rotate::rotate(&command).await,
         CliCommand::Check(args) => check::check(&args).await,
         CliCommand::Adopt(args) => daemon::adopt(&args).await,
         CliCommand::Status(args) => status::status(&args).await,

@@ -1,5 +1,8 @@
 //! A read replica's link to its cluster, and `trine replica-token`.
 
+use std::time::Duration;
+
+use trine_api::Client;
 use trine_config::typed;
 use trine_replica::{ClusterLink, ClusterLinkError, ReplicaSettings};
 
@@ -8,6 +11,9 @@ use crate::create::io_failure;
 use crate::failure::{CliResult, Failure, error_chain};
 use crate::{connect, print};
 
+/// The pause between two looks at the files of the token and the CA.
+const REREAD_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Opens the link to the cluster. `None`: the replica serves only its own port.
 pub(crate) async fn open(args: &ReplicaArgs, settings: &ReplicaSettings) -> CliResult<Option<ClusterLink>> {
     let Some(ca) = &args.ca else { return Ok(None) };
@@ -15,12 +21,34 @@ pub(crate) async fn open(args: &ReplicaArgs, settings: &ReplicaSettings) -> CliR
     let (api, token_file) = (args.api.clone(), args.token_file.clone());
     let target = ClusterArgs { api, token_file, ca: Some(ca.clone()), ..ClusterArgs::default() };
     let client = connect::to_cluster(&target)?.client;
-    ClusterLink::open(settings, client, &ca_pem).await.map(Some).map_err(|error| match error {
+    let link = ClusterLink::open(settings, client, &ca_pem).await.map_err(|error| match error {
         ClusterLinkError::Listen { .. } => Failure::failed(error_chain(&error)),
         ClusterLinkError::Refused(_) => Failure::wrong_use(error_chain(&error)),
         _ => Failure::wrong_use(format!("--ca {}: {}", ca.display(), error_chain(&error)))
             .hint("use tls/ca.pem of a node whose backups are in --store"),
-    })
+    })?;
+    let renew = link.renewal();
+    let reader = std::thread::Builder::new().spawn(move || follow_files(&target, renew));
+    reader.map_err(|e| Failure::with_cause("can't start", &e))?;
+    Ok(Some(link))
+}
+
+/// Gives the link the token and the CA whenever their files change.
+fn follow_files(target: &ClusterArgs, renew: impl Fn(Client, &str) -> Result<(), ClusterLinkError>) {
+    let mut known = [None, None];
+    loop {
+        std::thread::sleep(REREAD_INTERVAL);
+        let found = [&target.ca, &target.token_file].map(|file| typed::read_text(file.as_ref()?).ok());
+        if let [Some(ca), _] = &found
+            && found != known
+        {
+            let cluster = connect::to_cluster(target).map_err(|failure| failure.message);
+            if let Err(error) = cluster.and_then(|c| renew(c.client, ca).map_err(|e| error_chain(&e))) {
+                tracing::warn!(error, "the replica goes on with its earlier --ca and --token-file");
+            }
+        }
+        known = found;
+    }
 }
 
 /// `trine replica-token`.

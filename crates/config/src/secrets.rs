@@ -74,7 +74,7 @@ impl Secrets {
             ("superuser_password", &secrets.superuser_password),
             ("app_password", &secrets.app_password),
         ] {
-            if value.len() < 8 || value.chars().any(char::is_control) {
+            if !Self::allows(value) {
                 return Err(ConfigError::Value {
                     path: path.to_owned(),
                     line: text.lines().position(|l| l.trim_start().starts_with(key)).map_or(1, |n| n + 1),
@@ -87,16 +87,29 @@ impl Secrets {
         Ok(secrets)
     }
 
+    /// Whether `value` may be a password or a token.
+    #[must_use]
+    pub fn allows(value: &str) -> bool {
+        value.len() >= 8 && !value.chars().any(char::is_control)
+    }
+
+    /// The text of a secrets file.
+    ///
+    /// # Errors
+    /// The secrets can't be written in TOML.
+    pub fn to_text(&self) -> io::Result<String> {
+        let head =
+            "# Only the owner may read this file (mode 0600). All nodes of a cluster have the same file.";
+        Ok(format!("{head}\n{}", toml::to_string(self).map_err(io::Error::other)?))
+    }
+
     /// Writes a new secrets file that only its owner can read. An existing file is not changed.
     ///
     /// # Errors
     /// The error of the operating system; `AlreadyExists` if the file exists.
     pub fn create(&self, path: &Path) -> io::Result<()> {
-        let text = toml::to_string(self).map_err(io::Error::other)?;
+        let text = self.to_text()?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-        file.write_all(
-            b"# Only the owner may read this file (mode 0600). All nodes of a cluster have the same file.\n",
-        )?;
         file.write_all(text.as_bytes())?;
         file.sync_all()
     }

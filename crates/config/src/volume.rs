@@ -8,6 +8,14 @@ use super::fields::Fields;
 use super::{ConfigError, EngineKind, PARAMETERS, VolumeSection};
 
 impl VolumeSection {
+    /// Whether the database is known to keep the password of `app` in its data.
+    #[must_use]
+    pub fn stores_password(&self) -> bool {
+        self.preset
+            .as_deref()
+            .is_some_and(|name| trine_description::PRESETS_WITH_STORED_PASSWORD.contains(&name))
+    }
+
     /// Whether the table `[database]` changes or replaces the preset.
     #[must_use]
     pub fn is_customized(&self) -> bool {

@@ -13,6 +13,7 @@ mod commit_times;
 pub mod common;
 pub mod compare;
 mod container_error;
+mod credentials;
 mod error;
 pub mod fetched_backup;
 pub mod finding;
@@ -48,6 +49,7 @@ pub use trine_protocol::{CopyState, PendingRestart, SyncSetting};
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
 pub use commit_times::CommitTimes;
 pub use container_error::ContainerError;
+pub use credentials::{Credentials, SharedCredentials};
 pub use error::{EngineError, copy_state_after};
 pub use fetched_backup::FetchedBackup;
 pub use finding::{Finding, Severity};
@@ -509,6 +511,28 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`EngineError::NotRunning`], or an error of the database or the disk.
     async fn allow_extensions(&self, _names: &[String]) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Uses these credentials for every later login and start. Returns the restart that they need.
+    fn set_credentials(&self, _credentials: &Credentials) -> Option<PendingRestart> {
+        None
+    }
+
+    /// Gives a running database the certificates and the superuser's password of the credentials.
+    ///
+    /// # Errors
+    /// The database is busy, or does not answer. The agent tries again.
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// On the open primary: gives `app` the password of the credentials, through the log. With `keeps_old`,
+    /// the present one stays valid until a call without it, if the database can have two.
+    ///
+    /// # Errors
+    /// The database refuses, or does not answer. The agent tries again.
+    async fn set_app_password(&self, _keeps_old: bool) -> Result<(), EngineError> {
         Ok(())
     }
 

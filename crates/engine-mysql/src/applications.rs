@@ -103,9 +103,7 @@ impl Mysql {
         password: &str,
     ) -> Result<(), EngineError> {
         // The agent's own user could still write after this node has handed over.
-        let mut session =
-            MysqlSession::open(&self.paths.socket(), self.info(), ADMIN, &self.config.superuser_password)
-                .await?;
+        let mut session = self.log_in_as(ADMIN).await?;
         session.run(ACTION, "set session lock_wait_timeout = 5, names utf8mb4").await?;
         let grant = |rights: &str, database: &str, user: &str| {
             format!("grant {rights} on {}.* to {}", quoted(&pattern(database)), account(user))

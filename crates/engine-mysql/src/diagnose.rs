@@ -353,7 +353,7 @@ fn refused_client_findings(refusal: Option<String>) -> Option<Finding> {
         "clients can't log in as `trine endpoints` says",
         refusal.into_iter().collect(),
         "The password of the user app differs from app_password in secrets.toml, or the user may not log in.",
-        "write the new password into secrets.toml on every node and restart the agents, standbys first; or: \
+        "give the cluster the new password with `trine rotate password app --from FILE`; or: \
          alter user app identified by '…' account unlock",
     )
 }

@@ -14,10 +14,10 @@ use trine_engine_core::common::parameters::in_time;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, DatabaseSettings, Engine, EngineError, EpochHistory,
-    FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements, OffsetUnit,
-    PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions,
-    ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
+    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements,
+    OffsetUnit, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase,
+    ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
@@ -335,8 +335,23 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.client_login_error().await }).await
     }
 
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        if self.inner.credentials.replace(credentials).superuser != credentials.superuser {
+            self.inner.running().receiver_has_old_password = true;
+        }
+        None
+    }
+
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.load_credentials().await }).await
+    }
+
+    async fn set_app_password(&self, keeps_old: bool) -> Result<(), EngineError> {
+        self.run(move |this| async move { this.set_app_password(keeps_old).await }).await
+    }
+
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(MysqlProbe::new(self.inner.info(), &self.inner.config.app_password)))
+        Some(Arc::new(MysqlProbe::new(self.inner.info(), self.inner.credentials.clone())))
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {

@@ -18,7 +18,7 @@ use trine_engine_core::common::replay_monitor::ReplayMonitor;
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::history::DivergedLog;
-use trine_engine_core::{EngineError, PeerConnector, Role, SyncSetting};
+use trine_engine_core::{EngineError, PeerConnector, Role, SharedCredentials, SyncSetting};
 use trine_platform::Clock;
 use trine_protocol::{Epoch, Moment, NodeName};
 
@@ -78,6 +78,8 @@ pub(super) struct Mysql {
     pub(super) barriers: Barriers,
     pub(super) gate: PrimaryGate,
     pub(super) logins: LoginCheck,
+    /// These count, not the passwords of `config`.
+    pub(super) credentials: SharedCredentials,
     /// The standbys that this node lets in while it is the primary.
     pub(super) standby_registry: StandbyRegistry,
     /// If commits wait although a standby has them: the end of the log, and since when this is seen.
@@ -123,6 +125,8 @@ pub(super) struct RunningState {
     pub(super) commit_delay: std::time::Duration,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
+    /// Whether the password has changed since the receiver was set up.
+    pub(super) receiver_has_old_password: bool,
 }
 
 /// The state of `memory_tables/`.
@@ -150,6 +154,7 @@ impl Mysql {
             parameters: watch::Sender::new(config.parameters.clone()),
             applied_lock: Mutex::default(),
             trial_lock: AsyncMutex::default(),
+            credentials: SharedCredentials::new(&config.superuser_password, &config.app_password),
             config,
             account,
             paths,
@@ -246,9 +251,7 @@ impl Mysql {
     }
 
     pub(super) async fn new_session(&self) -> Result<MysqlSession, EngineError> {
-        let session =
-            MysqlSession::open(&self.paths.socket(), self.info(), USER, &self.config.superuser_password)
-                .await?;
+        let session = self.log_in_as(USER).await?;
         Ok(session.register(&self.agent_sessions, self.database_pid()?))
     }
 

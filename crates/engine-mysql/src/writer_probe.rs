@@ -12,7 +12,7 @@ use mysql_async::{Conn, Error, OptsBuilder, Row};
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
-use trine_engine_core::{EngineError, ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+use trine_engine_core::{EngineError, ProbeAnswer, ProbeError, ProbeTls, SharedCredentials, WriterProbe};
 use trine_platform::BoxStream;
 
 use super::dialect_info::DialectInfo;
@@ -31,17 +31,17 @@ const MAX_POLLS: usize = 7;
 /// would add a transaction to the binary log. Instead, the client asks whether commits wait for a standby.
 pub(super) struct MysqlProbe {
     info: &'static DialectInfo,
-    password: String,
+    credentials: SharedCredentials,
 }
 
 impl MysqlProbe {
-    pub(super) fn new(info: &'static DialectInfo, app_password: &str) -> Self {
-        Self { info, password: app_password.to_owned() }
+    pub(super) fn new(info: &'static DialectInfo, credentials: SharedCredentials) -> Self {
+        Self { info, credentials }
     }
 
     async fn ask(&self, port: u16, connected: &AtomicBool) -> Result<ProbeAnswer, Error> {
         let options = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(port);
-        let options = options.user(Some("app")).pass(Some(&*self.password));
+        let options = options.user(Some("app")).pass(Some(&*self.credentials.get().app));
         // With these values, the driver need not ask the server for them first. With its socket, the driver
         // would bypass the endpoint.
         let options = options.prefer_socket(false).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(60));

@@ -20,10 +20,10 @@ use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, DatabaseSettings, Engine, EngineError, EpochHistory,
-    FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest,
-    PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed,
-    SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
+    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector,
+    PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped,
+    Sealed, SharedCredentials, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
@@ -67,6 +67,7 @@ impl PostgresEngine {
         let name_suffix = StandbyNameSuffix::load(&paths.conf)?;
         let settings = DatabaseSettings { parameters: config.parameters.clone(), hba: config.hba.clone() };
         let inner = Postgres {
+            credentials: SharedCredentials::new(&config.superuser_password, &config.app_password),
             config,
             account,
             paths,
@@ -387,8 +388,23 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { this.client_login_error().await }).await
     }
 
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        self.inner.credentials.replace(credentials);
+        None
+    }
+
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.load_credentials().await }).await
+    }
+
+    async fn set_app_password(&self, _keeps_old: bool) -> Result<(), EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.set_app_password().await }).await
+    }
+
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(PostgresProbe::new(&self.inner.config.app_password)))
+        Some(Arc::new(PostgresProbe(self.inner.credentials.clone())))
     }
 
     async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {

@@ -10,6 +10,7 @@ mod binaries;
 mod commit_times;
 mod config;
 mod control_data;
+mod credentials;
 mod engine;
 mod extensions;
 mod hba;
@@ -44,7 +45,7 @@ use trine_engine_core::common::replay_monitor::ReplayMonitor;
 use trine_engine_core::common::tool::ToolOutput;
 use trine_engine_core::guard::{GuardClient, GuardCommand};
 use trine_engine_core::history::DivergedLog;
-use trine_engine_core::{EngineError, PeerConnector};
+use trine_engine_core::{EngineError, PeerConnector, SharedCredentials};
 use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName};
 
@@ -145,6 +146,8 @@ struct Postgres {
     barriers: Barriers,
     gate: PrimaryGate,
     logins: LoginCheck,
+    /// These count, not the passwords of `config`.
+    credentials: SharedCredentials,
     /// Locked while subscriptions are corrected.
     subscription_lock: AsyncMutex<()>,
     /// Locked while the user's archive is being completed. `archive_run` counts how often this was begun.
@@ -224,8 +227,10 @@ impl Postgres {
     }
 
     async fn new_session_in(&self, database: &str) -> Result<PgSession, EngineError> {
-        PgSession::open(&self.paths.sockets, self.config.port, &self.config.superuser_password, database)
-            .await
+        let login = |password: String| async move {
+            PgSession::open(&self.paths.sockets, self.config.port, &password, database).await
+        };
+        self.credentials.log_in(|error| error.refused_login().is_some(), login).await
     }
 
     fn return_session(&self, session: PgSession) {

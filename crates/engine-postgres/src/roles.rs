@@ -140,10 +140,14 @@ impl Postgres {
         } else {
             String::new()
         };
-        self.change_roles(session, &(back + &statements(&self.config.superuser_password))).await
+        self.change_roles(session, &(back + &statements(&self.credentials.get().superuser))).await
     }
 
-    async fn change_roles(&self, session: &PgSession, statements: &str) -> Result<(), EngineError> {
+    pub(super) async fn change_roles(
+        &self,
+        session: &PgSession,
+        statements: &str,
+    ) -> Result<(), EngineError> {
         // This is one transaction. No client hears of the commit, so it may be lost with this primary. The
         // next primary then corrects the roles again.
         let alone = "set local synchronous_commit = local;\nset local lock_timeout = '500ms';\n";
@@ -171,7 +175,7 @@ impl Postgres {
         });
     }
 
-    async fn check_roles(&self) -> Result<(), EngineError> {
+    pub(super) async fn check_roles(&self) -> Result<(), EngineError> {
         // The check uses a connection that is already open: if the agent's role was changed, the agent may
         // get no other connection.
         let session = self.session().await?;
@@ -187,13 +191,14 @@ impl Postgres {
             return Ok(());
         }
         self.repair_roles(session).await?;
-        match self.new_session().await {
+        let password = &self.credentials.get().superuser;
+        match PgSession::open(&self.paths.sockets, self.config.port, password, "postgres").await {
             Err(e) if e.refused_login().is_some() => {
                 tracing::warn!(
                     error = %e.chain(),
                     "the database refuses the agent's role: setting its password again"
                 );
-                self.change_roles(session, &statements(&self.config.superuser_password)).await
+                self.change_roles(session, &statements(&self.credentials.get().superuser)).await
             }
             _ => Ok(()),
         }
@@ -204,7 +209,7 @@ impl Postgres {
     pub(super) async fn client_login_error(&self) -> Option<String> {
         self.database_pid().ok()?;
         let (sockets, port) = (&self.paths.sockets, self.config.port);
-        let login = PgSession::login(sockets, port, ("app", &self.config.app_password), "app").await;
+        let login = PgSession::login(sockets, port, ("app", &self.credentials.get().app), "app").await;
         login.err()?.refused_login().map(str::to_owned)
     }
 
@@ -225,7 +230,7 @@ impl Postgres {
             self.client_login_error().await.into_iter().collect(),
             "The password of the role app differs from app_password in secrets.toml, or the role may not log \
              in.",
-            "write the new password into secrets.toml on every node and restart the agents, standbys first; \
+            "give the cluster the new password with `trine rotate password app --from FILE`; \
              or: alter role app login valid until 'infinity' password '…'",
         );
         let rows =

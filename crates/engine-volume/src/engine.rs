@@ -11,10 +11,10 @@ use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory,
-    FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector, PeerRequest,
-    ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped, Role, Sealed, SyncSetting,
-    Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Credentials, Engine, EngineError,
+    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector,
+    PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped,
+    Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
@@ -328,6 +328,11 @@ impl Engine for VolumeEngine {
     async fn commit_times(&self) -> Option<CommitTimes> {
         let times = self.inner.volume().ok()?.take_sync_times()?;
         Some(CommitTimes { local: Some(times.local), replication: times.replication })
+    }
+
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        let is_new = credentials.app != self.inner.config.spec.placeholders.password;
+        is_new.then(|| PendingRestart::Agent("the new password".to_owned()))
     }
 
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {

@@ -273,7 +273,7 @@ metrics! {
         api_requests: Counter[path, code] (if "there were requests")
             "The requests to the API, by the first two parts of their path. `other`: there is no such path";
         certificate_expiry_time_seconds: Gauge[which]
-            "The end of the certificate's validity, in seconds since the Unix epoch";
+            "When the certificate of the `node`, `database` or `ca` expires, in seconds since the Unix epoch";
         collector_age_seconds: Gauge[collector]
             "The age of the figures of the `machine` and of the `database`, which are read in the background";
         process_cpu_seconds: Counter[] kept "The processor time of the agent";

@@ -134,6 +134,12 @@ pub enum ProblemKind {
     /// A hook of the autoscaling fails, or a new read replica has not reported. The leader of consensus
     /// reports this.
     Autoscaling,
+    /// A certificate expires within 30 days.
+    CertificateExpiry,
+    /// A certificate expires within 7 days, or has expired.
+    CertificateExpiryClose,
+    /// The node refuses the files in its `tls/`.
+    CertificateFiles,
     /// A kind that this version does not know.
     #[serde(other)]
     Other,

@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use trine_agent::StoreClaim;
+use trine_config::Secrets;
 use trine_platform::{Clock, error_chain};
 use trine_protocol::{Epoch, Moment, Position};
-use trine_store::Store;
+use trine_store::{Store, StoreError};
 
-use crate::record::{ClaimRecord, ServedLog};
+use crate::record::{ClaimRecord, ServedLog, SoloSecrets};
 use crate::rules::ClaimHolder;
 
 /// How often the claim is renewed during one lease.
@@ -35,6 +36,7 @@ pub(crate) struct PromotionRequest {
 /// The claim of this instance.
 #[derive(Debug)]
 pub(crate) struct ClaimKeeper {
+    store: Store,
     clock: Arc<dyn Clock>,
     first_epoch: Epoch,
     max_lag: Option<Duration>,
@@ -78,8 +80,15 @@ impl ClaimKeeper {
             problem: None,
             origin: String::new(),
         });
-        let keeper =
-            Arc::new(Self { clock, first_epoch, max_lag, state, renew_now: Notify::new(), promotions });
+        let keeper = Arc::new(Self {
+            store: store.clone(),
+            clock,
+            first_epoch,
+            max_lag,
+            state,
+            renew_now: Notify::new(),
+            promotions,
+        });
         tokio::spawn(keeper.clone().renew(store, holder, lease));
         (keeper, requests)
     }
@@ -235,6 +244,10 @@ impl StoreClaim for ClaimKeeper {
         let is_own = |served: &ServedLog| served.stored.epoch >= self.first_epoch;
         self.publish(begin, |record| record.served.as_ref().is_some_and(is_own)).await;
         self.state.borrow().origin.clone()
+    }
+
+    async fn store_secrets(&self, secrets: Secrets) -> Result<(), StoreError> {
+        self.store.change_secrets(|old| SoloSecrets { secrets, ..old }).await
     }
 
     fn record_stored(&self, stored: Position, is_complete: bool) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::base::{BASES, ListedData};
-use crate::claims::SECRETS;
+use crate::claims::secrets_name;
 use crate::damage_notes::DamageNotes;
 use crate::descriptor::DESCRIPTOR;
 use crate::log::{EPOCHS, LOG, PieceName, PieceSpan};
@@ -40,6 +40,7 @@ pub struct StoreAuditor {
     parts: BTreeMap<PieceName, usize>,
     /// The secrets of a group of one, encrypted.
     secrets: Option<Bytes>,
+    secrets_version: u64,
 }
 
 impl StoreAuditor {
@@ -112,16 +113,20 @@ impl StoreAuditor {
     /// # Errors
     /// The secrets were lost before the first call, or the storage fails.
     pub async fn keep_secrets(&mut self, store: &Store) -> Result<Option<StoreError>, StoreError> {
-        let read = store.read_raw(SECRETS, None).await;
-        match (read.and_then(|object| store.decrypt(SECRETS, &object).map(|_| object)), self.secrets.clone())
-        {
+        let newest = store.secrets_version().await?;
+        if newest > self.secrets_version {
+            (self.secrets_version, self.secrets) = (newest, None);
+        }
+        let name = &secrets_name(self.secrets_version);
+        let read = store.read_raw(name, None).await;
+        match (read.and_then(|object| store.decrypt(name, &object).map(|_| object)), self.secrets.clone()) {
             (Ok(object), _) => {
                 self.secrets = Some(object);
                 Ok(None)
             }
             (Err(loss), Some(object)) => {
-                let loss = store.free_name(SECRETS, loss).await?;
-                store.create_raw(SECRETS, object).await.map(|_| Some(loss))
+                let loss = store.free_name(name, loss).await?;
+                store.create_raw(name, object).await.map(|_| Some(loss))
             }
             (Err(error), None) => Err(error),
         }

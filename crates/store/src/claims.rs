@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use crate::{Store, StoreError};
 
 pub(crate) const CLAIMS: &str = "claims";
-pub(crate) const SECRETS: &str = "secrets/solo";
+const SECRETS: &str = "secrets/solo";
 /// Empty objects with the numbers of some claims. This folder sorts before the claims.
 const SIGNPOSTS: &str = "claims/0-signposts";
 /// How many claims lie between two signposts.
@@ -74,10 +74,29 @@ impl Store {
     /// # Errors
     /// The object is damaged, or the storage fails.
     pub async fn read_secrets<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
-        match self.read_json(SECRETS).await {
+        match self.read_json(&secrets_name(self.secrets_version().await?)).await {
             Err(error) if error.is_missing() => Ok(None),
             read => read.map(Some),
         }
+    }
+
+    /// Stores changed secrets as a new object, so that a crash leaves the earlier ones.
+    ///
+    /// # Errors
+    /// The store has no secrets, somebody else has changed them meanwhile, or the storage fails.
+    pub async fn change_secrets<T: Serialize + DeserializeOwned>(
+        &self,
+        change: impl FnOnce(T) -> T,
+    ) -> Result<(), StoreError> {
+        let version = self.secrets_version().await?;
+        let changed = change(self.read_json(&secrets_name(version)).await?);
+        self.create_json(&secrets_name(version.saturating_add(1)), &changed).await
+    }
+
+    /// How often the secrets have changed.
+    pub(crate) async fn secrets_version(&self) -> Result<u64, StoreError> {
+        let objects = self.list("secrets", "").await?;
+        Ok(objects.iter().filter_map(|o| o.name.strip_prefix("solo-")?.parse().ok()).max().unwrap_or(0))
     }
 
     /// Stores `secrets`, unless the store has some. Returns those that the store has afterwards.
@@ -93,6 +112,10 @@ impl Store {
             Err(error) => Err(error),
         }
     }
+}
+
+pub(crate) fn secrets_name(version: u64) -> String {
+    if version == 0 { SECRETS.to_owned() } else { format!("{SECRETS}-{version}") }
 }
 
 fn claim_name(number: u64) -> String {

@@ -87,7 +87,8 @@ impl Authority {
         Ok(Self { cluster_id: cluster_id.to_owned(), cert_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Loads an authority from the two texts that [`Authority::to_pem`] returned.
+    /// Loads an authority from the two texts that [`Authority::to_pem`] returned. While an authority is being
+    /// replaced, each text has two parts, and the first key signs.
     ///
     /// # Errors
     /// One of the texts is not PEM, or the key does not belong to the certificate.
@@ -100,7 +101,9 @@ impl Authority {
         }
         let cluster_id = facts.cluster_id.ok_or(AuthorityError::Certificate(CertificateError::NoCluster))?;
         let key = KeyPair::from_pem(key_pem).map_err(AuthorityError::Key)?;
-        if key.subject_public_key_info() != facts.public_key {
+        let all = CertificateDer::pem_slice_iter(cert_pem.as_bytes()).map_while(Result::ok);
+        let mut all = all.filter_map(|der| CertificateInfo::parse(&der).ok());
+        if !all.any(|facts| facts.public_key == key.subject_public_key_info()) {
             return Err(AuthorityError::KeyMismatch);
         }
         // The subject depends only on the cluster's id, so it need not be copied from the certificate.

@@ -4,9 +4,10 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -14,6 +15,7 @@ use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, CertificateInfo};
+use crate::shown_certificate::ShownCertificate;
 use crate::{ALPN_GREETING, ALPN_RPC, ALPN_STREAM};
 
 /// The identity that this node presents to other nodes, and the authority that it trusts.
@@ -26,6 +28,8 @@ pub struct Identity {
     pub(crate) rpc: Arc<ClientConfig>,
     pub(crate) stream: Arc<ClientConfig>,
     https: Arc<ServerConfig>,
+    shown: Arc<ShownCertificate>,
+    successor: RwLock<Option<Arc<Self>>>,
 }
 
 /// Names one of the three PEM texts of an identity, with its path if the text was read from a file.
@@ -75,7 +79,10 @@ pub enum IdentityError {
         source: rustls_pki_types::pem::Error,
     },
     /// The certificate has expired.
-    #[error("{file} has expired on {when} (this machine's clock may be wrong)")]
+    #[error(
+        "{file} has expired on {when} (this machine's clock may be wrong): make new certificates with \
+         `trine cert`, and copy them to tls/"
+    )]
     Expired {
         /// The file.
         file: PemFile,
@@ -181,6 +188,19 @@ impl Identity {
         self
     }
 
+    /// Makes new connections use `successor`, also on ports that are open already. The successor has no
+    /// session tickets, so no peer gets past its authorities by resuming a session.
+    pub fn replace(&self, successor: Self) {
+        self.shown.set(successor.shown.get());
+        *self.successor.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(successor));
+    }
+
+    /// This identity, or the one that has last [replaced](Self::replace) it.
+    #[must_use]
+    pub fn current(self: &Arc<Self>) -> Arc<Self> {
+        self.successor.read().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(self).clone()
+    }
+
     /// The name of the application protocol of calls.
     pub(crate) fn rpc_protocol(&self) -> &[u8] {
         self.rpc.alpn_protocols.first().map_or(ALPN_RPC, Vec::as_slice)
@@ -261,27 +281,25 @@ impl Identity {
             let (key, certificate, source) = (key_file.clone(), cert_file.clone(), Box::new(e));
             IdentityError::KeyMismatch { key, certificate, source }
         };
+        let shown = ShownCertificate::new(CertifiedKey::from_der(chain, key, &provider).map_err(misfit)?);
         let new = &[&rustls::version::TLS13];
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(new)
             .map_err(IdentityError::Setup)?
             .with_client_cert_verifier(clients)
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(misfit)?;
+            .with_cert_resolver(shown.clone());
         server.alpn_protocols = vec![ALPN_RPC.to_vec(), ALPN_STREAM.to_vec(), ALPN_GREETING.to_vec()];
         let mut https = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(IdentityError::Setup)?
             .with_no_client_auth()
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(misfit)?;
+            .with_cert_resolver(shown.clone());
         https.alpn_protocols = vec![b"http/1.1".to_vec()];
         let mut rpc = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(new)
             .map_err(IdentityError::Setup)?
             .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
-            .map_err(misfit)?;
+            .with_client_cert_resolver(shown.clone());
         let mut stream = rpc.clone();
         rpc.alpn_protocols = vec![ALPN_RPC.to_vec()];
         stream.alpn_protocols = vec![ALPN_STREAM.to_vec()];
@@ -297,6 +315,8 @@ impl Identity {
             rpc: Arc::new(rpc),
             stream: Arc::new(stream),
             https: Arc::new(https),
+            shown,
+            successor: RwLock::default(),
         })
     }
 }

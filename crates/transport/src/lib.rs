@@ -19,10 +19,12 @@ mod identity;
 mod migrating_stream;
 mod peer_connection;
 mod peers;
+pub mod pem;
 mod replica_acceptor;
 mod replica_link;
 mod server;
 mod service;
+mod shown_certificate;
 
 pub use authority::{Authority, AuthorityError};
 pub use certificate::CertificateError;

@@ -208,7 +208,8 @@ impl Peers {
         let open = async {
             let mut stream = self.resolver.connect(&peer.address).await?;
             trine_platform::expect_keepalive(&mut *stream);
-            let mut tls = handshake(stream, self.identity.stream.clone(), &self.identity, node).await?;
+            let mut tls =
+                handshake(stream, self.identity.current().stream.clone(), &self.identity, node).await?;
             if tls.get_ref().1.alpn_protocol() != Some(self.identity.stream_protocol()) {
                 return Err(ConnectError::protocol(&[self.identity.stream_protocol()]));
             }
@@ -230,7 +231,7 @@ impl Peers {
         let peer = self.peer(node)?;
         let read = async {
             let stream = self.resolver.connect(&peer.address).await?;
-            let tls = self.identity.encrypt_as_client(stream, node, &[ALPN_GREETING]).await?;
+            let tls = self.identity.current().encrypt_as_client(stream, node, &[ALPN_GREETING]).await?;
             let mut answer = Vec::new();
             tls.take(MAX_PREFACE as u64).read_to_end(&mut answer).await?;
             Ok(answer)
@@ -301,7 +302,7 @@ impl Peer {
         let (report, attempt) = watch::channel(None);
         *state = State::Connecting(attempt.clone());
         drop(state);
-        let (peer, identity, resolver) = (self.clone(), peers.identity.clone(), peers.resolver.clone());
+        let (peer, identity, resolver) = (self.clone(), peers.identity.current(), peers.resolver.clone());
         // The attempt has its own task, so it continues for other calls when the call that began it gives up.
         let runtime = peers.runtime.clone().unwrap_or_else(Handle::current);
         runtime.spawn(async move {

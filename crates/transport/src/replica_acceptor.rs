@@ -6,9 +6,11 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
+use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -17,6 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use trine_platform::{BoxStream, expect_keepalive};
 
 use crate::certificate::{CertificateInfo, peer_name};
+use crate::shown_certificate::ShownCertificate;
 use crate::{ALPN_REPLICA, CertificateError};
 
 /// The name in a replica's certificate. Nodes do not check it.
@@ -33,7 +36,8 @@ const REFUSED: u8 = b'-';
 /// not signed this certificate, so no peer port accepts it.
 #[derive(Clone)]
 pub struct ReplicaAcceptor {
-    tls: TlsAcceptor,
+    tls: Arc<RwLock<TlsAcceptor>>,
+    shown: Arc<ShownCertificate>,
     certificate: String,
     cluster_id: String,
 }
@@ -61,29 +65,27 @@ impl ReplicaAcceptor {
     /// # Errors
     /// [`ReplicaAcceptorError`].
     pub fn new(ca_pem: &str) -> Result<Self, ReplicaAcceptorError> {
-        fn setup(error: impl std::error::Error + Send + Sync + 'static) -> ReplicaAcceptorError {
-            ReplicaAcceptorError::Setup(Box::new(error))
-        }
         let ca = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(CertificateError::NotPem)?;
         let info = CertificateInfo::parse(&ca)?;
         if !info.is_authority {
             return Err(ReplicaAcceptorError::NotAnAuthority);
         }
         let cluster_id = info.cluster_id.ok_or(CertificateError::NoCluster)?;
-        let mut roots = RootCertStore::empty();
-        roots.add(ca).map_err(setup)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let nodes = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
         let own = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]).map_err(setup)?;
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-        let mut tls = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(setup)?
-            .with_client_cert_verifier(nodes.build().map_err(setup)?)
-            .with_single_cert(vec![own.cert.der().clone()], key.into())
-            .map_err(setup)?;
-        tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
-        Ok(Self { tls: TlsAcceptor::from(Arc::new(tls)), certificate: own.cert.pem(), cluster_id })
+        let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key.into(), &default_provider());
+        let shown = ShownCertificate::new(key.map_err(setup)?);
+        let tls = Arc::new(RwLock::new(acceptor(ca_pem, shown.clone())?));
+        Ok(Self { tls, shown, certificate: own.cert.pem(), cluster_id })
+    }
+
+    /// Makes this acceptor and its clones accept the nodes of these authorities, and no others.
+    ///
+    /// # Errors
+    /// [`ReplicaAcceptorError`].
+    pub fn trust(&self, ca_pem: &str) -> Result<(), ReplicaAcceptorError> {
+        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = acceptor(ca_pem, self.shown.clone())?;
+        Ok(())
     }
 
     /// The replica's certificate, in PEM. The nodes need it for their [links](crate::ReplicaLink).
@@ -104,7 +106,8 @@ impl ReplicaAcceptor {
     /// # Errors
     /// The other side is not the agent of a node of this cluster, or the connection has ended.
     pub async fn accept(&self, tcp: BoxStream) -> io::Result<Option<RequestedSession>> {
-        let mut tls = self.tls.accept(tcp).await?;
+        let acceptor = self.tls.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut tls = acceptor.accept(tcp).await?;
         // The authority has also signed the certificates of the databases.
         peer_name(tls.get_ref().1.peer_certificates(), &self.cluster_id).map_err(io::Error::other)?;
         expect_keepalive(&mut **tls.get_mut().0);
@@ -116,6 +119,25 @@ impl ReplicaAcceptor {
         request.refuse().await;
         Ok(None)
     }
+}
+
+fn acceptor(ca_pem: &str, shown: Arc<ShownCertificate>) -> Result<TlsAcceptor, ReplicaAcceptorError> {
+    let (mut roots, provider) = (RootCertStore::empty(), Arc::new(default_provider()));
+    for ca in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
+        roots.add(ca.map_err(CertificateError::NotPem)?).map_err(setup)?;
+    }
+    let nodes = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+    let mut tls = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(setup)?
+        .with_client_cert_verifier(nodes.build().map_err(setup)?)
+        .with_cert_resolver(shown);
+    tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
+    Ok(TlsAcceptor::from(Arc::new(tls)))
+}
+
+fn setup(error: impl std::error::Error + Send + Sync + 'static) -> ReplicaAcceptorError {
+    ReplicaAcceptorError::Setup(Box::new(error))
 }
 
 impl RequestedSession {

@@ -227,8 +227,10 @@ impl Shared {
 
     async fn handshake(&self, stream: BoxStream) -> Result<(NodeName, Purpose, Tls), HandshakeError> {
         let stream = stream.move_to_runtime().map_err(HandshakeError::Tls)?;
-        let mut tls =
-            TlsAcceptor::from(self.identity.server.clone()).accept(stream).await.map_err(|error| {
+        let mut tls = TlsAcceptor::from(self.identity.current().server.clone())
+            .accept(stream)
+            .await
+            .map_err(|error| {
                 if is_protocol_mismatch(&error) {
                     HandshakeError::Protocol
                 } else {

@@ -85,8 +85,12 @@ pub(super) fn serve(
     listeners.peer.serve("peers", tasks, |listener| {
         PeerServer::run(listener, identity.clone(), service, relays, calls, stop)
     });
-    let tls = trine_api::tls_unless_loopback(config.listen, &config.node_cert(), &config.node_key())
+    let mut tls = trine_api::tls_unless_loopback(config.listen, &config.node_cert(), &config.node_key())
         .map_err(|e| AgentError::Api(e.to_string()))?;
+    if let Some(tls) = &mut tls {
+        // This one follows a rotation.
+        Arc::make_mut(tls).cert_resolver = identity.https().cert_resolver.clone();
+    }
     let control = Arc::new(NodeControl(node.clone()));
     if let Some(port) = listeners.health {
         let own_address = config.me.address.ip().unwrap_or(config.listen);

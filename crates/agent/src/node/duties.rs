@@ -145,6 +145,14 @@ duty! {
 }
 
 duty! {
+    /// Changes the passwords and certificates of the database. Only the task for rotations has it.
+    Rotating:
+    fn set_credentials(credentials: &trine_engine_core::Credentials) -> Option<PendingRestart>;
+    async fn load_credentials() -> Result<(), EngineError>;
+    async fn set_app_password(keeps_old: bool) -> Result<(), EngineError>;
+}
+
+duty! {
     /// Measures the database. Only the task for the metrics has it.
     Measuring:
     async fn measure() -> Option<Measurements>;

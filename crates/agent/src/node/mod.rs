@@ -14,6 +14,7 @@ mod notifier;
 mod position_history;
 mod replica_registry;
 mod report_store;
+mod rotation_state;
 mod route_table;
 mod serving;
 mod store_claim;
@@ -52,8 +53,8 @@ pub(crate) use cluster_view::{ClusterView, FullReport};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
 pub(crate) use duties::{
-    Administering, Configuring, Connections, Fencing, Measuring, Observation, Replication, Trimming,
-    Verifying,
+    Administering, Configuring, Connections, Fencing, Measuring, Observation, Replication, Rotating,
+    Trimming, Verifying,
 };
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
@@ -62,6 +63,7 @@ pub(crate) use notifier::Notifier;
 pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
+pub(crate) use rotation_state::{RotationState, SecretHistory, SecretSet, SecretSetId, SecretsRecord};
 pub(crate) use route_table::RouteTable;
 pub(crate) use serving::Serving;
 pub use store_claim::StoreClaim;
@@ -85,6 +87,7 @@ pub(crate) struct Node {
     /// How far this node is with the specification.
     pub(crate) rollout: watch::Sender<RolloutReport>,
     pub(crate) secrets: watch::Sender<Arc<Secrets>>,
+    pub(crate) rotation: RotationState,
     pub(crate) clock: Arc<dyn Clock>,
     /// The timer of the periodic tasks.
     pub(crate) ticks: Ticks,

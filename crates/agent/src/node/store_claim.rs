@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use trine_config::Secrets;
 use trine_protocol::{Epoch, Moment, Position};
+use trine_store::StoreError;
 
 /// The right of one instance to lead, which it holds in the store. The agent of such an instance runs a
 /// cluster of one node, and obeys the claim in addition to its own vote.
@@ -32,6 +34,11 @@ pub trait StoreClaim: Send + Sync + fmt::Debug + 'static {
     /// Returns when clients may be served. The store can restore the log up to `stored`. The result says for
     /// people where the data has come from.
     async fn allow_clients(&self, stored: Position) -> String;
+
+    /// Stores new secrets for the next start, and for the next instance.
+    async fn store_secrets(&self, _secrets: Secrets) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Notes that the store has the log up to `stored`. `is_complete`: no client was told of a later commit,
     /// and none will be.

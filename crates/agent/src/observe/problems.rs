@@ -230,6 +230,7 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     if let Some(text) = node.store.problems.borrow().values().next() {
         all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
     }
+    all.extend(node.rotation.problems.borrow().iter().cloned());
     all.extend(node.replicas.problems.borrow().iter().cloned());
     let overdue = node.notifier.overdue.borrow().join(", ");
     if !overdue.is_empty() {

@@ -52,6 +52,26 @@ impl Control for NodeControl {
         let _ = self.0.consensus.state().wait_for(|s| s.last_event > after).await;
     }
 
+    async fn rotate_secret(
+        &self,
+        request: trine_api::SecretRotation,
+        actor: Actor,
+    ) -> Result<trine_api::Rotated, ApiError> {
+        super::secrets::rotate(&self.0, request, actor).await
+    }
+
+    async fn certificates(&self) -> Result<trine_api::ClusterCertificates, ApiError> {
+        super::certificates::list(&self.0).await
+    }
+
+    async fn rotate_certificates(
+        &self,
+        request: trine_api::CertificateRotation,
+        actor: Actor,
+    ) -> Result<trine_api::Rotated, ApiError> {
+        super::certificates::rotate(&self.0, request, actor).await
+    }
+
     async fn uris(&self) -> Result<Uris, ApiError> {
         let config = &self.0.config();
         let state = self.0.state();

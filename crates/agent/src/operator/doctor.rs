@@ -80,7 +80,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     found.extend(timeout(DISK_TIMEOUT, kept).await.ok().and_then(Result::ok).and_then(rewound_data));
     found.extend(shared_certificate(node));
     found.extend(super::notifications::overdue_finding(node));
-    let (address, identity) = (&node.config().me.address, node.peers.identity());
+    let (address, identity) = (&node.config().me.address, node.peers.identity().current());
     found.extend(missing_addresses(node.me(), &node.config().certified_addresses(), identity.addresses()));
     if let Ok(ip) = node.peers.ip_address(node.me()).await {
         found.extend(foreign_address(address, ip));
@@ -319,8 +319,7 @@ fn shared_certificate(node: &Node) -> Option<Finding> {
         places: vec![node.config().node_key().display().to_string()],
         more: 0,
         why: "Anybody who controls the database's user can act as this node.".to_owned(),
-        remedy: "create new certificates with `trine cert`, copy them to tls/, and restart the agent."
-            .to_owned(),
+        remedy: "run `trine rotate certificate`, or copy the files of `trine cert` to tls/.".to_owned(),
     })
 }
 
@@ -341,7 +340,7 @@ pub(crate) fn missing_addresses(
         why: "Clients that check the certificate refuse the node there.".to_owned(),
         remedy: format!(
             "run `trine cert --ca CA --node {me}{options} --out DIR` with the folder of the cluster's CA, \
-             copy the files from DIR to tls/ in the node's folder, and restart its agent."
+             and copy the files from DIR to tls/ in the node's folder."
         ),
     })
 }

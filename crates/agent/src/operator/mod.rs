@@ -1,6 +1,7 @@
 //! Handles operator requests, and shows the state of the cluster.
 
 mod availability;
+mod certificates;
 mod control;
 mod data_loss;
 mod doctor;
@@ -15,6 +16,7 @@ mod patroni;
 mod preview;
 mod request;
 mod rollout;
+mod secrets;
 mod status;
 mod store_log;
 mod survivors;

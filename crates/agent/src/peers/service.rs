@@ -23,6 +23,7 @@ use crate::operator::{
     await_revision, await_writes, check_successor, check_switchover, end_own_database, own_findings,
     own_position, read_own_position, start_verification, switchover_blocker,
 };
+use crate::rotation::{secret_sets, tls_files};
 use crate::store::{accept_order, next_sample};
 
 /// A primary's answer to a node that wants to follow it.
@@ -177,6 +178,10 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             let page = events_for_peer(node, after).await;
             response_body(&page.map_err(|e| CallRefused::Failed(e.to_string()))?)
         }
+        "secrets/find" => response_body(&node.rotation.history.lock().await.find(parse(&body)?)),
+        "secrets/offer" => response_body(&secret_sets::offer(node, parse(&body)?).await),
+        "certificates/view" => response_body(&tls_files::view(node)),
+        "certificates/install" => response_body(&tls_files::install(node, parse(&body)?).await),
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
         "store/checkpoint" => {
             crate::store::move_log_on(node).await.map_err(|e| CallRefused::Failed(e.chain()))?;

@@ -86,7 +86,9 @@ impl Loader {
         let mut report = RolloutReport { revision: wanted.revision, epoch, ..RolloutReport::default() };
         let loaded = self.load(wanted).await;
         match self.start_failure(state).map_or(loaded, Err) {
-            Ok(None) => report.restart = self.hidden_parameter(state).await,
+            Ok(None) => {
+                report.restart = self.node.rotation.pending(state).or(self.hidden_parameter(state).await)
+            }
             Ok(restart) => report.restart = restart,
             Err(LoadError::Rejected(why)) => report.rejected = Some(why),
             Err(LoadError::Failed(why)) => {

@@ -118,6 +118,7 @@ impl TestNode {
             task_metrics: TaskMetrics::new(&metrics, &config),
             metrics,
             metrics_history: SeriesHistory::default(),
+            rotation: crate::node::RotationState::default(),
             secrets: watch::Sender::new(Arc::new(Secrets {
                 api_token: "test-token".to_owned(),
                 superuser_password: "not used".to_owned(),

@@ -13,6 +13,7 @@ pub(crate) mod preview;
 pub(crate) mod replicas;
 pub(crate) mod requests;
 pub(crate) mod rollout;
+pub(crate) mod rotation;
 pub(crate) mod settings;
 pub(crate) mod specification;
 pub(crate) mod status;

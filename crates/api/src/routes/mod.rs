@@ -12,6 +12,7 @@ mod notifications;
 mod refusals;
 mod replicas;
 mod requests;
+mod rotation;
 mod table;
 mod tokens;
 
@@ -68,6 +69,9 @@ fn routes() -> Routes {
         .route("/v1/drills", get(drills::drills, "listDrills", "The latest drills of all nodes"))
         .route("/v1/drills", post(drills::record, "recordDrill", "Store a finished drill; returns its id"))
         .route("/v1/drills/{id}", get(drills::drill, "getDrill", "One drill"))
+        .route("/v1/secrets", post(rotation::secret, "rotateSecret", "Replace a password or the token"))
+        .route("/v1/certificates", get(rotation::list, "listCertificates", "The nodes' certificates"))
+        .route("/v1/certificates", post(rotation::install, "rotateCertificates", "Replace certificates"))
         .route("/v1/notify/test", post(notifications::test, "testNotifications", "Send a test alarm"))
         .route("/v1/applications", get(applications::list, "listApplications", "The users and databases"))
         .route(

@@ -18,5 +18,6 @@ pub(crate) use cluster::LocalCluster;
 pub(crate) use down::{down, running_process, stop_all};
 pub(crate) use node::{kill, kill_node, replace_state, start, start_node};
 pub(crate) use ports::problems as port_problems;
+pub(crate) use replica::renew_replica_tokens;
 pub(crate) use scale::{remove_replica, scale, start_replica};
 pub(crate) use up::{NODES, start_restored, up, up_with_data};

@@ -71,6 +71,12 @@ pub(super) fn start(cluster: &LocalCluster, replica: &LocalNode) -> CliResult<Op
     replica.start_with(&std::iter::once("--replica".into()).chain(options).collect::<Vec<_>>()).map(Some)
 }
 
+/// Gives the replicas the token that belongs to a new `api_token`.
+pub(crate) fn renew_replica_tokens(cluster: &LocalCluster, api_token: &str) -> CliResult {
+    let token = trine_api::replica_token(api_token, &cluster.record.cluster_id);
+    cluster.replicas().iter().try_for_each(|replica| write(&replica.dir.join(TOKEN_FILE), &token))
+}
+
 /// Drains and stops replicas, and deletes their folders.
 pub(super) async fn remove(replicas: &[&LocalNode]) -> CliResult {
     down::stop(replicas, STOP_TIMEOUT).await?;

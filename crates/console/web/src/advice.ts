@@ -86,6 +86,9 @@ const ADVICE: Record<string, Advice> = {
     "writer-endpoint": {
         todo: "The text says why clients can't connect. See whether all connections are in use.",
     },
+    "certificate-expiry": { todo: "Run the command that the text names, with the folder of the CA." },
+    "certificate-expiry-close": { todo: "Run the command that the text names now: NODE will be cut off." },
+    "certificate-files": { todo: "Correct the files in tls/ on NODE before its agent restarts." },
     "dns-update-fails": {
         todo: "Check the other DNS server and the key. Until then, clients may not find the primary.",
     },

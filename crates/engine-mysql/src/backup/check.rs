@@ -20,7 +20,8 @@ impl Mysql {
     /// Returns the names of the checks that have found nothing.
     pub(super) async fn check_restored(&self, data: &Path) -> Result<Vec<&'static str>, EngineError> {
         let mut server = self.start_private_run(data, Purpose::UserData, &self.replay_arguments())?;
-        let mut session = self.private_session_as(&mut server, USER, &self.config.superuser_password).await?;
+        let mut session =
+            self.private_session_as(&mut server, USER, &self.credentials.get().superuser).await?;
         let checked = check_tables(&mut session).await;
         // Nobody uses the copy afterwards, so it needs no clean stop.
         let _ = server.kill().await;

@@ -95,7 +95,8 @@ impl Mysql {
         self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;
         let mut server = self.start_private_run(data, Purpose::UserData, &self.replay_arguments())?;
         let (socket, private_log) = (self.paths.private_socket(), self.private_log());
-        let mut session = self.private_session_as(&mut server, USER, &self.config.superuser_password).await?;
+        let mut session =
+            self.private_session_as(&mut server, USER, &self.credentials.get().superuser).await?;
         if let Err(error) = self.replay(&mut session, data, log, progress).await {
             // The caller removes the folder, so nothing may write to it any more.
             let _ = server.kill().await;

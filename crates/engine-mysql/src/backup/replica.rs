@@ -108,7 +108,7 @@ impl ReplicaDatabase for MysqlReplica {
         let mut session = mysql.session().await?;
         session.run(ACTION, applier.reset).await?;
         mysql.make_placeholders(&mut session).await?;
-        if let Err(error) = mysql.cache_password("app", &mysql.config.app_password).await {
+        if let Err(error) = mysql.cache_password("app", &mysql.credentials.get().app).await {
             tracing::warn!(
                 error = error.chain(),
                 "without the password of app (--password-file), its first login needs TLS or the public key"

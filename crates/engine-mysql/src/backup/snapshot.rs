@@ -146,7 +146,7 @@ impl MysqlBackups {
             }
             Dialect::MySql => {
                 // The session is not one of the agent's own, so a seal may end it.
-                let (socket, password) = (mysql.paths.socket(), &mysql.config.superuser_password);
+                let (socket, password) = (mysql.paths.socket(), &mysql.credentials.get().superuser);
                 let mut cloning = MysqlSession::open(&socket, mysql.info(), USER, password).await?;
                 // A rebuild sets its own limit.
                 let limit = format!("set global clone_max_data_bandwidth = {}", rate >> 20);

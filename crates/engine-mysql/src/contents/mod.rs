@@ -116,7 +116,7 @@ impl Mysql {
         self.database_pid()?;
         let (socket, dialect) = (self.paths.socket(), self.config.dialect);
         let mut session =
-            MysqlSession::open(&socket, self.info(), USER, &self.config.superuser_password).await?;
+            MysqlSession::open(&socket, self.info(), USER, &self.credentials.get().superuser).await?;
         let limit = match dialect {
             Dialect::MariaDb => format!("max_statement_time = {STATEMENT_TIMEOUT_S}"),
             Dialect::MySql => format!("max_execution_time = {}", STATEMENT_TIMEOUT_S * 1000),

@@ -41,7 +41,7 @@ const LAST_BYTES: i64 = 1 << 30;
 impl Mysql {
     /// The primary's side: forwards the connection of the other node's database to this node's database.
     pub(crate) async fn serve_clone(&self, to: &NodeName, stream: BoxStream) -> io::Result<()> {
-        self.cache_password(USER, &self.config.superuser_password).await.map_err(io::Error::other)?;
+        self.cache_password(USER, &self.credentials.get().superuser).await.map_err(io::Error::other)?;
         let mut database = UnixStream::connect(self.paths.socket()).await?;
         let (mut from_database, mut to_database) = database.split();
         let (mut from_other, mut to_other) = tokio::io::split(stream);
@@ -193,7 +193,7 @@ impl Mysql {
             let clone = format!(
                 "clone instance from {USER}@'127.0.0.1':{port} identified by {} data directory = {} require \
                  no ssl",
-                literal(&self.config.superuser_password),
+                literal(&self.credentials.get().superuser),
                 literal(&data.display().to_string())
             );
             loop {

@@ -174,7 +174,7 @@ impl Mysql {
     async fn lock_tables(&self) -> Result<(MysqlSession, Vec<String>, u64), EngineError> {
         self.must_be_primary(ACTION)?;
         // The session is not one of the agent's own, so a switchover or a seal may end it.
-        let (socket, password) = (self.paths.socket(), &self.config.superuser_password);
+        let (socket, password) = (self.paths.socket(), &self.credentials.get().superuser);
         let mut session = MysqlSession::open(&socket, self.info(), USER, password).await?;
         let changes = table_changes(&mut session).await?;
         let mut names = table_names(&mut session, ENGINES).await?;

@@ -73,16 +73,18 @@ impl Dialect {
         };
         let create = format!("create user if not exists {account} identified {method}");
         let alter = format!("alter user {account} identified {method}");
-        match self {
-            // If a plugin validates passwords, MariaDB refuses each hash in its strict mode.
-            Self::MariaDb => vec![
-                "set @strict = @@strict_password_validation, global strict_password_validation = 0".into(),
-                create,
-                alter,
-                "set global strict_password_validation = @strict".into(),
-            ],
-            Self::MySql => vec![create, alter],
+        let discard = (self == Self::MySql).then(|| format!("alter user {account} discard old password"));
+        self.allowing_hashes([create, alter].into_iter().chain(discard).collect())
+    }
+
+    /// If a plugin validates passwords, MariaDB refuses each hash in its strict mode.
+    pub(crate) fn allowing_hashes(self, mut statements: Vec<String>) -> Vec<String> {
+        if self == Self::MariaDb {
+            let lift = "set @strict = @@strict_password_validation, global strict_password_validation = 0";
+            statements.insert(0, lift.into());
+            statements.push("set global strict_password_validation = @strict".into());
         }
+        statements
     }
 
     pub(super) const fn info(self) -> &'static DialectInfo {

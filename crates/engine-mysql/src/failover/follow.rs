@@ -34,6 +34,7 @@ impl Mysql {
                 Ok(end) => end,
                 Err(why) => return Ok(FollowOutcome::Diverged(why)),
             };
+            this.running().receiver_has_old_password = false;
             Self::connect_to(this, &mut session, upstream, history, end).await?;
             this.running().following = wanted;
         } else if let Some(why) = this.check_following(&mut session).await? {
@@ -82,6 +83,11 @@ impl Mysql {
                 tracing::warn!("somebody has stopped the receiver and the applier: the database restarts");
                 self.guard.kill();
             }
+            self.running().following = None;
+            return Ok(None);
+        }
+        // A new password takes a new setup. Commits would wait for that, so a connected receiver stays.
+        if status.applies && self.running().receiver_has_old_password {
             self.running().following = None;
             return Ok(None);
         }

@@ -67,7 +67,7 @@ impl Mysql {
         session.run(ACTION, "flush local privileges").await?;
         let begin = format!("{BEGIN_SESSION_CALL}; {}", self.user_init_connect());
         session.run(ACTION, &format!("set global init_connect = {}", literal(&begin))).await?;
-        if let Err(e) = self.cache_password("app", &self.config.app_password).await {
+        if let Err(e) = self.cache_password("app", &self.credentials.get().app).await {
             tracing::debug!(error = %e.chain(), "the database refuses the user app of secrets.toml");
         }
         Ok(())

@@ -51,7 +51,7 @@ impl Mysql {
     /// receivers, whatever state they are in.
     pub(crate) fn account_statements(&self) -> Vec<String> {
         let info = self.info();
-        let password = &self.config.superuser_password;
+        let password = &self.credentials.get().superuser;
         let own = |name: &str, right: &str| {
             let mut all = self.config.dialect.password_statements(&format!("{name}@localhost"), password);
             all.extend([
@@ -95,10 +95,7 @@ impl Mysql {
     /// Returns the first of the cluster's accounts that the database refuses, and the database's error.
     pub(crate) async fn refused_account(&self) -> Option<(&'static str, EngineError)> {
         for user in [USER, ADMIN, REPLICATION] {
-            let login =
-                MysqlSession::open(&self.paths.socket(), self.info(), user, &self.config.superuser_password)
-                    .await;
-            if let Err(error) = login
+            if let Err(error) = self.log_in_as(user).await
                 && is_login_refused(&error)
             {
                 return Some((user, error));
@@ -112,7 +109,7 @@ impl Mysql {
     pub(crate) async fn client_login_error(&self) -> Option<String> {
         self.database_pid().ok()?;
         let login =
-            MysqlSession::open(&self.paths.socket(), self.info(), "app", &self.config.app_password).await;
+            MysqlSession::open(&self.paths.socket(), self.info(), "app", &self.credentials.get().app).await;
         let error = login.err().filter(|e| is_login_refused(e) && !e.is_out_of_connections())?;
         match error {
             EngineError::MySql { source: Error::Server(e), .. } => Some(e.message),

@@ -105,7 +105,7 @@ impl Mysql {
         all.push("create database if not exists app".into());
         for host in hosts {
             let app = format!("app@{}", literal(host));
-            all.extend(self.config.dialect.password_statements(&app, &self.config.app_password));
+            all.extend(self.config.dialect.password_statements(&app, &self.credentials.get().app));
             all.extend([
                 format!("alter user {app} password expire never"),
                 format!("grant all on app.* to {app}"),

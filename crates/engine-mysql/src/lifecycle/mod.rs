@@ -6,6 +6,7 @@ pub(super) mod apparmor;
 pub(super) mod bootstrap;
 pub(super) mod events;
 pub(super) mod maintenance;
+mod passwords;
 pub(super) mod private_run;
 mod reconfigure;
 pub(super) mod settings_check;

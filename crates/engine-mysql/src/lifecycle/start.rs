@@ -191,7 +191,7 @@ impl Mysql {
             self.apply_relay_log().await?;
         }
         // This fails if somebody has given the user another password, or has dropped the user.
-        if let Err(e) = self.cache_password("app", &self.config.app_password).await {
+        if let Err(e) = self.cache_password("app", &self.credentials.get().app).await {
             tracing::debug!(error = %e.chain(), "the database refuses the user app of secrets.toml");
         }
         Ok(())
@@ -270,10 +270,9 @@ impl Mysql {
     }
 
     /// Writes the credentials for the database's own tools, and for administrators. Command lines must not
-    /// have a password, because everybody can read them. Called only at a start: two nodes may be fetching
-    /// copies at the same time.
-    fn write_credentials(&self) -> Result<(), EngineError> {
-        let quoted = self.config.superuser_password.replace('\\', "\\\\").replace('"', "\\\"");
+    /// have a password, because everybody can read them.
+    pub(super) fn write_credentials(&self) -> Result<(), EngineError> {
+        let quoted = self.credentials.get().superuser.replace('\\', "\\\\").replace('"', "\\\"");
         let socket = self.paths.socket();
         let client = |user: &str| {
             format!("[client]\nuser = {user}\npassword = \"{quoted}\"\nsocket = {}\n", socket.display())

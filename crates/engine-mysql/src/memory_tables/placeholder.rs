@@ -200,7 +200,7 @@ impl Mysql {
     }
 
     /// Sets whether the agent can write to a standby. Clients never can.
-    pub(super) async fn allow_local_writes(
+    pub(crate) async fn allow_local_writes(
         &self,
         session: &mut MysqlSession,
         on: bool,

@@ -32,7 +32,7 @@ impl Mysql {
              master_use_gtid = slave_pos",
             literal(&address.ip().to_string()),
             address.port(),
-            literal(&self.config.superuser_password)
+            literal(&self.credentials.get().superuser)
         );
         // This statement takes no hash, and unlike MySQL, MariaDB would log it with the password.
         session.run("follow the new primary", "set session sql_log_off = 1, slow_query_log = 0").await?;

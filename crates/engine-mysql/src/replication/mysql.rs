@@ -50,17 +50,19 @@ impl Mysql {
     ) -> Result<(), EngineError> {
         const ACTION: &str = "follow the new primary";
         let (host, port) = (literal(&address.ip().to_string()), address.port());
-        let place = format!("change replication source to source_host = {host}, source_port = {port}");
+        let place = format!(
+            "change replication source to source_host = {host}, source_port = {port}, source_password = {}",
+            literal(&self.credentials.get().superuser)
+        );
         if self.replication_status(session).await?.is_some_and(|s| s.applies) {
             session.run(ACTION, &place).await?;
             return session.run(ACTION, self.info().start_receiver).await;
         }
         self.mysql_stop_following(session).await?;
         let change = format!(
-            "{place}, source_user = '{REPLICATION}', source_password = {}, source_connect_retry = 1, \
+            "{place}, source_user = '{REPLICATION}', source_connect_retry = 1, \
              source_retry_count = 4294967295, source_heartbeat_period = 1, source_ssl = 0, \
-             get_source_public_key = 1, source_auto_position = 1",
-            literal(&self.config.superuser_password)
+             get_source_public_key = 1, source_auto_position = 1"
         );
         session.run(ACTION, &change).await?;
         session.run(ACTION, "start replica").await

@@ -67,7 +67,7 @@ impl Mysql {
             this.threads.spawn(async move { engine.commit_for_standby(hello.epoch).await });
         }
         let pass = async {
-            this.cache_password(REPLICATION, &this.config.superuser_password)
+            this.cache_password(REPLICATION, &this.credentials.get().superuser)
                 .await
                 .map_err(io::Error::other)?;
             let mut database = UnixStream::connect(this.paths.socket()).await?;

@@ -110,7 +110,7 @@ impl Postgres {
         }));
         private.make_superuser().await?;
         let last_start = safe_fs::read(&data.join(LAST_START));
-        let set_up = private.set_up(&self.config.superuser_password, &self.config.app_password).await;
+        let set_up = private.set_up(&self.credentials.get().superuser, &self.credentials.get().app).await;
         // Another attempt must not take the private run for the directory's own.
         let put_back = last_start.map_or(Ok(()), |text| self.account.write(&data.join(LAST_START), &text));
         set_up.and(put_back)?;

@@ -45,7 +45,7 @@ impl Postgres {
             .to_vec();
         args.extend(["--auth=scram-sha-256".into(), format!("--locale={}", utf8_locale().await)]);
         let password = self.paths.sockets.join("initdb");
-        self.account.write(&password, format!("{}\n", self.config.superuser_password).as_bytes())?;
+        self.account.write(&password, format!("{}\n", self.credentials.get().superuser).as_bytes())?;
         args.extend([format!("--pwfile={}", password.display()), format!("--pgdata={}", data.display())]);
         let said = tool.run(&args, |_| {}).await;
         crate::paths::remove_file(&password)?;
@@ -53,7 +53,7 @@ impl Postgres {
         self.keep_defaults(data, read_with_includes(&data.join("postgresql.conf")).0)?;
         let folder = self.paths.private();
         let private = PrivateRun { binaries: &binaries, account: &self.account, data, folder, settings: &[] };
-        private.set_up(&self.config.superuser_password, &self.config.app_password).await?;
+        private.set_up(&self.credentials.get().superuser, &self.credentials.get().app).await?;
         remove_tree(&private.folder)?;
         sync_all(data).await?;
         let control = ControlData::read(&binaries, &self.account, data).await?;

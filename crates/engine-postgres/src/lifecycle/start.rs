@@ -203,27 +203,6 @@ impl Postgres {
         })
     }
 
-    /// Writes the administrators' password, if they need one: see [`hba::render`].
-    fn write_admin_password(&self) -> Result<(), EngineError> {
-        let path = self.paths.admin_password();
-        if self.account.is_other() {
-            return remove_file(&path);
-        }
-        let password = self.config.superuser_password.replace('\\', "\\\\").replace(':', "\\:");
-        self.account.write_without_sync(&path, format!("*:*:*:trine_admin:{password}\n").as_bytes())
-    }
-
-    /// Copies the node's certificates to a folder where the database's user can read them.
-    pub(crate) fn copy_certificates(&self, folder: &Path) -> Result<(), EngineError> {
-        let all =
-            [(&self.config.ca, "ca.pem"), (&self.config.cert, "node.pem"), (&self.config.key, "node.key")];
-        for (from, name) in all {
-            let content = fs::read(from).map_err(EngineError::io("read", from))?;
-            self.account.write_without_sync(&folder.join(name), &content)?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn log_length(&self) -> u64 {
         fs::metadata(&self.paths.log).map_or(0, |m| m.len())
     }

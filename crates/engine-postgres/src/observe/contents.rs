@@ -203,9 +203,9 @@ impl Postgres {
 
     async fn content_reader(&self) -> Result<PgContentReader, EngineError> {
         let (sockets, port) = (self.paths.sockets.clone(), self.config.port);
-        let password = self.config.superuser_password.clone();
+        let password = self.credentials.get().superuser.clone();
         let session = PgSession::open(&sockets, port, &password, "postgres").await?;
-        let app_password = self.config.app_password.clone();
+        let app_password = self.credentials.get().app.clone();
         Ok(PgContentReader { sockets, port, password, app_password, session, current: None })
     }
 }

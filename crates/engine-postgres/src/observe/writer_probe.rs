@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use tokio_postgres::{Config, Error, NoTls, SimpleQueryMessage};
-use trine_engine_core::{EngineError, ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
+use trine_engine_core::{EngineError, ProbeAnswer, ProbeError, ProbeTls, SharedCredentials, WriterProbe};
 use trine_platform::BoxStream;
 
 /// The options of a probe's session, whatever the role `app` is set to.
@@ -26,16 +26,7 @@ const PROTOCOLS: &[&[u8]] = &[b"postgresql"];
 
 /// A client with the role `app`.
 #[derive(Debug)]
-pub(crate) struct PostgresProbe(Config);
-
-impl PostgresProbe {
-    pub(crate) fn new(app_password: &str) -> Self {
-        let mut config = Config::new();
-        config.user("app").password(app_password).dbname("app");
-        config.application_name("trine_probe").options(OPTIONS);
-        Self(config)
-    }
-}
+pub(crate) struct PostgresProbe(pub(crate) SharedCredentials);
 
 #[async_trait]
 impl WriterProbe for PostgresProbe {
@@ -48,7 +39,10 @@ impl WriterProbe for PostgresProbe {
         if let Some(tls) = tls {
             endpoint = tls.encrypt(endpoint, PROTOCOLS).await?;
         }
-        let (client, connection) = match self.0.connect_raw(endpoint, NoTls).await {
+        let mut config = Config::new();
+        config.user("app").password(&self.0.get().app).dbname("app");
+        config.application_name("trine_probe").options(OPTIONS);
+        let (client, connection) = match config.connect_raw(endpoint, NoTls).await {
             Ok(session) => session,
             Err(error) => return refusal(error),
         };

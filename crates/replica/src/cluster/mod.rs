@@ -6,6 +6,7 @@ mod reporter;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trine_api::{ApiError, Client, ReplicaReport, ReplicaState};
 use trine_engine_core::OffsetUnit;
@@ -22,6 +23,7 @@ use reporter::Reporter;
 /// port.
 pub struct ClusterLink {
     port: NodePort,
+    acceptor: ReplicaAcceptor,
     reporter: Reporter,
 }
 
@@ -86,17 +88,27 @@ impl ClusterLink {
             is_last: false,
         };
         let address = config.listen_address(config.ports.peer);
-        let port = NodePort::open(address, acceptor).await;
+        let port = NodePort::open(address, acceptor.clone()).await;
         let port = port.map_err(|source| ClusterLinkError::Listen { address, source })?;
         let (unit, clock) = (OffsetUnit::of_store(descriptor), settings.clock.clone());
-        let reporter = Reporter { client, first_report, unit, clock };
+        let reporter = Reporter { client: watch::Sender::new(client), first_report, unit, clock };
         reporter.check().await.map_err(ClusterLinkError::Refused)?;
-        Ok(Self { port, reporter })
+        Ok(Self { port, acceptor, reporter })
+    }
+
+    /// Returns a function that gives the running link another client and CA, as after a rotation.
+    pub fn renewal(&self) -> impl Fn(Client, &str) -> Result<(), ClusterLinkError> + Send + Sync + use<> {
+        let (clients, acceptor) = (self.reporter.client.clone(), self.acceptor.clone());
+        move |client: Client, ca_pem: &str| {
+            acceptor.trust(ca_pem)?;
+            clients.send_replace(client);
+            Ok(())
+        }
     }
 
     /// Runs until `stop` is cancelled, and then tells the nodes that the replica has stopped.
     pub async fn run(self, handle: ReplicaHandle, stop: CancellationToken) {
-        let Self { port, reporter } = self;
+        let Self { port, reporter, .. } = self;
         tokio::join!(stop.run_until_cancelled(port.serve(&handle)), reporter.run(&handle, &stop));
     }
 }

@@ -25,7 +25,7 @@ const MAX_PROBLEM_BYTES: usize = 300;
 
 /// Reports to all nodes. Each node has a task of its own, so that a node that hangs delays no other.
 pub(super) struct Reporter {
-    pub(super) client: Client,
+    pub(super) client: watch::Sender<Client>,
     /// The report of a replica that has done nothing yet.
     pub(super) first_report: ReplicaReport,
     pub(super) unit: OffsetUnit,
@@ -35,7 +35,7 @@ pub(super) struct Reporter {
 /// The task for one node.
 struct NodeReporter {
     url: String,
-    client: Client,
+    client: watch::Receiver<Client>,
     reports: watch::Receiver<ReplicaReport>,
     /// Takes the URLs of the other nodes.
     found: mpsc::UnboundedSender<Vec<String>>,
@@ -48,7 +48,8 @@ impl Reporter {
     pub(super) async fn check(&self) -> Result<(), ApiError> {
         let report = ReplicaReport { is_last: true, ..self.first_report.clone() };
         let mut checked = Ok(());
-        for client in self.client.urls().filter_map(|url| self.client.for_url(url).ok()) {
+        let all = self.client.borrow().clone();
+        for client in all.urls().filter_map(|url| all.for_url(url).ok()) {
             match client.report_replica(&report).await {
                 Ok(_) => return Ok(()),
                 Err(ClientError::Refused(why))
@@ -66,15 +67,13 @@ impl Reporter {
     pub(super) async fn run(&self, handle: &ReplicaHandle, stop: &CancellationToken) {
         let reports = watch::Sender::new(self.first_report.clone());
         let (found, mut urls) = mpsc::unbounded_channel::<Vec<String>>();
-        let _ = found.send(self.client.urls().map(str::to_owned).collect());
+        let _ = found.send(self.client.borrow().urls().map(str::to_owned).collect());
         let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
         let start_tasks = async {
             while let Some(urls) = urls.recv().await {
                 for url in urls {
-                    if known.len() < MAX_URLS
-                        && known.insert(url.clone())
-                        && let Ok(client) = self.client.for_url(&url)
-                    {
+                    if known.len() < MAX_URLS && known.insert(url.clone()) {
+                        let client = self.client.subscribe();
                         let (reports, found) = (reports.subscribe(), found.clone());
                         let (handle, clock) = (handle.clone(), self.clock.clone());
                         tasks.spawn(NodeReporter { url, client, reports, found, handle, clock }.run());
@@ -131,7 +130,8 @@ impl NodeReporter {
         loop {
             let report = self.reports.borrow_and_update().clone();
             let asked = self.clock.now();
-            let outcome = self.client.report_replica(&report).await.map(|instructions| {
+            let Ok(client) = self.client.borrow().for_url(url) else { return };
+            let outcome = client.report_replica(&report).await.map(|instructions| {
                 if instructions.drain {
                     self.handle.drain();
                 }

@@ -34,6 +34,7 @@ mod replica;
 mod replica_routing;
 mod replica_volume;
 pub(crate) mod restore;
+mod rotation;
 mod secrets;
 mod semisync_adopt;
 mod semisync_repairs;

@@ -84,8 +84,6 @@ impl ReadTime {
 }
 
 async fn update_all(node: Arc<Node>, engine: Measuring, host: Option<HostReader>, status: StatusFn) {
-    let expiry = node.peers.identity().expiry();
-    node.metrics.certificate_expiry_time_seconds.set(["node"], expiry as f64);
     let collected = Collected {
         database: watch::Sender::default(),
         database_at: ReadTime::now(&node),

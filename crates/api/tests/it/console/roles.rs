@@ -58,6 +58,9 @@ const ROUTES: &[(&str, Rights)] = &[
     ("GET /v1/tokens", Admin),
     ("POST /v1/replicas", Admin),
     ("POST /v1/tokens", Admin),
+    ("POST /v1/secrets", Admin),
+    ("GET /v1/certificates", Admin),
+    ("POST /v1/certificates", Admin),
     ("POST /v1/write-alone", Admin),
     // The last one, because it ends the sessions.
     ("POST /v1/logout", Anybody),

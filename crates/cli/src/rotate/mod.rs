@@ -1,0 +1,22 @@
+//! `trine rotate`.
+
+mod ca_files;
+mod certificates;
+mod secret;
+
+use trine_api::SecretKind;
+
+use crate::args::{Account, RotateCommand};
+use crate::failure::CliResult;
+
+pub(crate) async fn rotate(command: &RotateCommand) -> CliResult {
+    match command {
+        RotateCommand::Password { account: Account::App, new } => {
+            secret::rotate(SecretKind::AppPassword, new).await
+        }
+        RotateCommand::Password { new, .. } => secret::rotate(SecretKind::SuperuserPassword, new).await,
+        RotateCommand::Token(new) => secret::rotate(SecretKind::ApiToken, new).await,
+        RotateCommand::Certificate { nodes, issuer } => certificates::rotate_nodes(nodes, issuer).await,
+        RotateCommand::Ca { prepare, issuer } => certificates::rotate_ca(*prepare, issuer).await,
+    }
+}
