@@ -2,6 +2,7 @@
 //! cause faults on its nodes.
 
 mod commands;
+mod members;
 mod nodes;
 mod options;
 

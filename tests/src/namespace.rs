@@ -212,7 +212,7 @@ pub struct Switch {
     /// The namespace and the address of each machine, by the machine's name.
     machines: BTreeMap<String, (Namespace, String)>,
     /// The namespace of the bridge. Dropped last.
-    _hub: Namespace,
+    hub: Namespace,
 }
 
 impl Switch {
@@ -224,22 +224,29 @@ impl Switch {
         let hub = Namespace::new("hub")?;
         ip(&format!("-n {} link add br0 type bridge", hub.name()))?;
         ip(&format!("-n {} link set br0 up", hub.name()))?;
-        let mut made = BTreeMap::new();
-        for (name, address) in machines {
-            let ns = Namespace::new(name)?;
-            ip(&format!(
-                "-n {} link add name p-{name} type veth peer name eth0 netns {}",
-                hub.name(),
-                ns.name()
-            ))?;
-            ip(&format!("-n {} link set p-{name} master br0 up", hub.name()))?;
-            // Without `nodad`, the address could not be used for a second.
-            let network = if address.contains(':') { "64 nodad" } else { "24" };
-            ip(&format!("-n {} addr add {address}/{network} dev eth0", ns.name()))?;
-            ip(&format!("-n {} link set eth0 up", ns.name()))?;
-            made.insert(name.clone(), (ns, address.clone()));
+        let mut switch = Self { machines: BTreeMap::new(), hub };
+        machines.iter().try_for_each(|(name, address)| switch.plug_in(name, address))?;
+        Ok(switch)
+    }
+
+    /// Adds a machine. One of this name that is there already gets the new address.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn plug_in(&mut self, name: &str, address: &str) -> Result<()> {
+        if let Some((_, known)) = self.machines.get_mut(name) {
+            address.clone_into(known);
+            return self.change_address(name, address);
         }
-        Ok(Self { machines: made, _hub: hub })
+        let (hub, ns) = (self.hub.name(), Namespace::new(name)?);
+        ip(&format!("-n {hub} link add name p-{name} type veth peer name eth0 netns {}", ns.name()))?;
+        ip(&format!("-n {hub} link set p-{name} master br0 up"))?;
+        // Without `nodad`, the address could not be used for a second.
+        let network = if address.contains(':') { "64 nodad" } else { "24" };
+        ip(&format!("-n {} addr add {address}/{network} dev eth0", ns.name()))?;
+        ip(&format!("-n {} link set eth0 up", ns.name()))?;
+        self.machines.insert(name.to_owned(), (ns, address.to_owned()));
+        Ok(())
     }
 
     /// Lets the commands of all machines see this file as `/etc/hosts`. Changes of the file count at once.

@@ -198,6 +198,20 @@ pub fn scenario_with(
     body: impl FnOnce(&Scenario) -> Result<()>,
     after: impl FnOnce(&Scenario, &[WriterReport]) -> Result<()>,
 ) {
+    run_scenario(name, options, |s| body(s), after);
+}
+
+/// Like [`scenario`], for a body that changes the members.
+pub fn scenario_mut(name: &str, options: &Options, body: impl FnOnce(&mut Scenario) -> Result<()>) {
+    run_scenario(name, options, body, |_, _| Ok(()));
+}
+
+fn run_scenario(
+    name: &str,
+    options: &Options,
+    body: impl FnOnce(&mut Scenario) -> Result<()>,
+    after: impl FnOnce(&Scenario, &[WriterReport]) -> Result<()>,
+) {
     let _lock = lock_machine().expect("the tests' directory");
     let cluster = match Cluster::up(name, options) {
         Ok(c) => c,
@@ -205,7 +219,7 @@ pub fn scenario_with(
     };
     let mut s = Scenario { cluster, writers: RefCell::default() };
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        body(&s)?;
+        body(&mut s)?;
         let reports = s.finish()?;
         for (r, number) in reports.iter().zip(1..) {
             let text = serde_json::to_string(&r.summary()).unwrap_or_default();

@@ -54,6 +54,9 @@ pub struct NodeOutput {
     /// The process id of the agent, while the agent runs.
     #[serde(default)]
     pub agent_pid: Option<u32>,
+    /// Whether the node has a vote.
+    #[serde(default)]
+    pub voter: bool,
     /// The process id of the guard.
     #[serde(default)]
     pub guard_pid: Option<u32>,

@@ -191,6 +191,7 @@ pub async fn start(
         let addresses = config.members.iter().map(|m| (m.name.clone(), m.socket_address(config.ports.peer)));
         let peers =
             Arc::new(Peers::new(identity.clone(), network.clone(), addresses.collect::<BTreeMap<_, _>>()));
+        crate::rollout::set_peers(&peers, &specification, config.ports.peer);
         let raft = consensus(&config, start_mode, &disk, &peers).await?;
         Ok::<_, AgentError>((peers, raft))
     };
@@ -288,6 +289,7 @@ pub async fn start(
     if awaits_new_vote {
         task("vote", Box::pin(never_ends(announce_new_vote(node.clone(), disk.clone()))));
     }
+    task("members", Box::pin(crate::rollout::run_members(node.clone(), specification.clone())));
     task("generation", Box::pin(run_peer_checks(node.clone())));
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
     task("log", Box::pin(run_log_trimmer(node.clone(), Trimming::of(engine.clone()))));

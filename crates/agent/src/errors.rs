@@ -109,6 +109,7 @@ pub enum AgentError {
     TaskEnded(String),
     /// This node has lost its vote, or consensus has stopped.
     #[error("{}", match .0 {
+        trine_consensus::Membership::Failed(why) if why == trine_transport::REVOKED => why.clone(),
         trine_consensus::Membership::Failed(why) => format!("consensus has stopped: {why}"),
         _ => "this node has lost its vote (trine node replace). To let it join again, move its state folder \
               away and start its agent; keep the data".to_owned(),

@@ -85,6 +85,16 @@ impl Recorder {
         }
     }
 
+    /// Adds minutes that the caller saves itself, as far as they are [in memory](Self::covers).
+    pub fn adopt(&mut self, minutes: &[(u64, MinuteRecord)]) {
+        for (minute, record) in minutes {
+            if self.covers(*minute) {
+                let new = RecordedMinute { is_saved: true, ..RecordedMinute::default() };
+                self.minutes.entry(*minute).or_insert(new).record.merge(record);
+            }
+        }
+    }
+
     /// The record that contains this second, for a change, and the second's bit.
     fn second(&mut self, second: u64) -> (&mut MinuteRecord, u64) {
         let minute = self.minutes.entry(second / 60).or_default();

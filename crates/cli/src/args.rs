@@ -8,6 +8,7 @@ mod cluster;
 mod database;
 mod endpoints;
 mod local;
+mod members;
 mod observe;
 mod operate;
 mod replica;
@@ -33,6 +34,7 @@ pub(crate) use endpoints::{Driver, EndpointsArgs};
 pub(crate) use local::{
     DownArgs, LocalCommand, LocalNodeArgs, LocalReplicaArgs, ScaleArgs, StartNodeArgs, UpArgs,
 };
+pub(crate) use members::{AddNodeArgs, JoinArgs, MemberChangeArgs, NewMachineArgs, RemoveNodesArgs};
 pub(crate) use observe::{
     AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EventsArgs,
     NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,
@@ -164,7 +166,7 @@ pub(crate) enum CliCommand {
     /// Open the database's own shell on this machine's node, as a superuser
     #[command(long_about = SQL_HELP)]
     Sql(SqlArgs),
-    /// Rebuild or replace one node
+    /// Add, remove, replace or rebuild nodes
     #[command(subcommand)]
     Node(NodeCommand),
     /// Compare the content of all copies with each other

@@ -79,7 +79,7 @@ fn to_urls(target: &ClusterArgs, urls: &[String], node: Option<&Config>) -> CliR
 }
 
 /// The folder with a node's token and CA. It may still be where `trine init` has created it.
-fn folder_of(node: &Config) -> &Path {
+pub(crate) fn folder_of(node: &Config) -> &Path {
     let is_complete = |folder: &&Path| folder.join(SECRETS_FILE).exists() && folder.join("tls").exists();
     node.file.parent().filter(is_complete).unwrap_or(&node.dir)
 }

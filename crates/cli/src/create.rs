@@ -200,7 +200,7 @@ pub(crate) fn complete_store_key(ca: &Path, config: &Config, dir: &Path) -> CliR
 }
 
 /// Reads the cluster's CA from the folder that `trine init` has created.
-fn load_ca(folder: &Path) -> CliResult<Authority> {
+pub(crate) fn load_ca(folder: &Path) -> CliResult<Authority> {
     let read = |name: &str| {
         let path = folder.join(name);
         trine_config::typed::read_text(&path).map_err(|e| io_failure("read", &path, &e))

@@ -25,6 +25,7 @@ mod init;
 mod local;
 mod local_time;
 mod log;
+mod members;
 mod notify;
 mod place;
 mod print;
@@ -149,7 +150,10 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Resume(args) => requests::resume(&args).await,
         CliCommand::Cancel(args) => requests::cancel(&args).await,
         CliCommand::Node(NodeCommand::Rebuild(args)) => requests::rebuild(&args).await,
-        CliCommand::Node(NodeCommand::Replace(args)) => requests::replace(&args).await,
+        CliCommand::Node(NodeCommand::Replace(args)) => members::replace(&args).await,
+        CliCommand::Node(NodeCommand::Add(args)) => members::add(&args).await,
+        CliCommand::Node(NodeCommand::Join(args)) => members::join(&args).await,
+        CliCommand::Node(NodeCommand::Remove(args)) => members::remove(&args).await,
         CliCommand::Agent(_)
         | CliCommand::CloneFiles(_)
         | CliCommand::Init(_)

@@ -30,6 +30,8 @@ pub(crate) struct JoinTask {
     pub(crate) id: u64,
     pub(crate) me: NodeName,
     pub(crate) voter: bool,
+    /// Whether the leader has given this node its role since the start.
+    pub(crate) is_accepted: bool,
     pub(crate) was_voter: watch::Receiver<bool>,
     pub(crate) state: watch::Receiver<Arc<ClusterState>>,
     pub(crate) signals: Signals,
@@ -38,7 +40,7 @@ pub(crate) struct JoinTask {
 
 impl JoinTask {
     /// Runs until this node can no longer be in the group.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         let mut membership = self.signals.membership.subscribe();
         if *self.was_voter.borrow() {
             // The log on disk confirms the vote within a moment. Until then there is no need to ask.
@@ -57,6 +59,7 @@ impl JoinTask {
             }
             match self.request_join().await {
                 Some(JoinResponse::Done) => {
+                    self.is_accepted = true;
                     // This node's own log confirms the role a moment later.
                     let _ = timeout(LEADER_LOST_AFTER, membership.wait_for(|s| self.is_settled(s))).await;
                 }
@@ -95,7 +98,7 @@ impl JoinTask {
     fn is_settled(&self, membership: &Membership) -> bool {
         match membership {
             Membership::Voter => true,
-            Membership::Learner => !self.voter,
+            Membership::Learner => self.is_accepted,
             Membership::Joining | Membership::Replaced | Membership::Failed(_) => false,
         }
     }

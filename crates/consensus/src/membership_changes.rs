@@ -10,17 +10,20 @@ use openraft::{BasicNode, ChangeMembers};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use trine_protocol::{ClusterState, NodeName};
+use trine_protocol::{Change, ClusterState, MemberStep, NodeName, RolloutStep};
 use trine_transport::CallRefused;
 
 use crate::messages::{JoinRequest, JoinResponse};
-use crate::types::{Raft, next_index};
+use crate::types::{Raft, name_of, next_index};
 
 /// The longest time for one step of a change. A step is a commit that a majority has on disk.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the leader waits for a new member to catch up before it answers that the member should ask again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause before the leader tries again to give the votes that the state names.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Changes the voters, one change at a time. If another node is the leader, the methods only report that.
 pub(crate) struct MembershipChanges {
@@ -47,8 +50,7 @@ impl From<ChangeError> for CallRefused {
             }
             ChangeError::Impossible(why) => Self::Failed(why),
             ChangeError::NotMember(name) => Self::NotAllowed(format!(
-                "{name} is not a member: a cluster keeps the members of its creation. Remove {name} from \
-                 [[members]] in every trine.toml"
+                "{name} is not a member: an edit of [[members]] adds no node. Use `trine node add`"
             )),
         }
     }
@@ -82,6 +84,10 @@ impl MembershipChanges {
         if self.is_stranger(&join.name) && !has_vote && !self.is_of_other_group(join) {
             return Err(ChangeError::NotMember(join.name.clone()));
         }
+        let state = self.state.borrow().clone();
+        if state.specification.machines.vacant.contains(&join.name) {
+            return Err(ChangeError::InProgress);
+        }
         match self.with_membership(|m| m.membership().get_node(&join.id).map(|n| n.addr.clone())) {
             Some(name) if name != join.name.as_str() => {
                 return Err(ChangeError::Impossible(format!("the id {} belongs to node {name}", join.id)));
@@ -97,11 +103,14 @@ impl MembershipChanges {
                 step(self.raft.add_learner(join.id, node, false)).await?;
             }
         }
-        if !join.voter {
-            return Ok(JoinResponse::Done);
-        }
         self.finish_joint().await?;
         let (voters, older) = self.with_membership(|m| (target_voters(m), ids_of(m, &join.name, join.id)));
+        // With a specification, a node only takes over the vote of its name here: see `follow_state`.
+        let gets_vote = if state.specifies_members() { !voters.is_disjoint(&older) } else { join.voter };
+        if !gets_vote {
+            self.remove_learners(&older - &voters).await?;
+            return Ok(JoinResponse::Done);
+        }
         if !voters.contains(&join.id) {
             self.wait_until_caught_up(join.id).await?;
         }
@@ -112,6 +121,69 @@ impl MembershipChanges {
         }
         self.remove_learners(self.with_membership(|m| ids_of(m, &join.name, join.id))).await?;
         Ok(JoinResponse::Done)
+    }
+
+    /// While this node leads, gives the votes to the voters that the state names.
+    pub(crate) async fn follow_state(self: Arc<Self>, mut leader: watch::Receiver<Option<NodeName>>) {
+        let (mut states, mut group) = (self.state.clone(), self.raft.server_metrics());
+        let _ = states.wait_for(|state| state.specifies_members()).await;
+        loop {
+            let is_due = self.raft.metrics().borrow().state.is_leader() && !self.has_voters_of_state();
+            if is_due {
+                let _one = self.one_at_a_time.lock().await;
+                let _ = self.adopt_voters().await;
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = states.changed() => {}
+                Ok(()) = leader.changed() => {}
+                Ok(()) = group.changed() => sleep(RETRY_PAUSE).await,
+                () = sleep(RETRY_PAUSE), if is_due => {}
+                else => return,
+            }
+        }
+    }
+
+    /// All votes change at once: a group of one that grew node by node would depend on the second one.
+    async fn adopt_voters(&self) -> Result<(), ChangeError> {
+        self.confirm_leader().await?;
+        self.finish_joint().await?;
+        let (state, voters) = (self.state.borrow().clone(), self.with_membership(target_voters));
+        let mut goal = BTreeSet::new();
+        for name in state.next_voters() {
+            let ids = self.with_membership(|m| ids_of(m, name, 0));
+            if let Some(id) = ids.intersection(&voters).next() {
+                goal.insert(*id);
+            } else if let Some(id) = ids.first()
+                && self.wait_until_caught_up(*id).await.is_ok()
+            {
+                goal.insert(*id);
+            }
+        }
+        if goal == voters || 2 * goal.len() <= state.next_voters().count() {
+            return Ok(());
+        }
+        info!(?goal, "the voters of consensus change");
+        // A node that loses its vote stays as a learner: it still has to seal the next epoch.
+        step(self.raft.change_membership(ChangeMembers::ReplaceAllVoters(goal), true)).await
+    }
+
+    fn voter_names(&self) -> BTreeSet<NodeName> {
+        self.with_membership(|m| m.voter_ids().filter_map(|id| name_of(m, id)).collect())
+    }
+
+    fn has_voters_of_state(&self) -> bool {
+        let is_joint = self.with_membership(|m| m.membership().get_joint_config().len() > 1);
+        !is_joint && self.voter_names().iter().eq(self.state.borrow().next_voters())
+    }
+
+    /// Returns `true` if the change shuts out a node while the group still has votes that the state has
+    /// taken. The rules count only on the voters of the state, so the group could lose its majority for good.
+    pub(crate) fn must_wait(&self, change: &Change) -> bool {
+        let Change::Roll { step: RolloutStep::Members(step), .. } = change else { return false };
+        let state = self.state.borrow().clone();
+        matches!(step, MemberStep::Drop(_) | MemberStep::Retire(_))
+            && !self.voter_names().is_subset(&state.next_voters().cloned().collect())
     }
 
     /// Returns `true` if the cluster is created, and has no member of this name.
@@ -172,7 +244,10 @@ impl MembershipChanges {
             self.with_membership(|m| (m.membership().get_joint_config().len() > 1).then(|| target_voters(m)));
         match joint {
             Some(goal) => {
-                step(self.raft.change_membership(ChangeMembers::ReplaceAllVoters(goal), false)).await
+                // An id without a successor belongs to a member that stays as a learner.
+                let has_twins = self.with_membership(|m| m.voter_ids().count()) > self.voter_names().len();
+                let retain = !has_twins && self.state.borrow().specifies_members();
+                step(self.raft.change_membership(ChangeMembers::ReplaceAllVoters(goal), retain)).await
             }
             None => Ok(()),
         }

@@ -53,7 +53,7 @@ pub struct RaftConsensus {
     signals: Signals,
     leader_contact: LeaderContact,
     silent_after: Duration,
-    tasks: [AbortHandle; 3],
+    tasks: [AbortHandle; 4],
 }
 
 /// A request that only the leader can carry out.
@@ -136,6 +136,7 @@ impl RaftConsensus {
             id,
             me: config.me.clone(),
             voter: config.voter,
+            is_accepted: false,
             was_voter: was_voter.subscribe(),
             state: view.state.clone(),
             signals: signals.clone(),
@@ -161,7 +162,13 @@ impl RaftConsensus {
             signals: signals.clone(),
             silent_after,
         };
-        let tasks = [tokio::spawn(observer.run()), tokio::spawn(join_task.run()), tokio::spawn(gate.run())];
+        let votes = membership_changes.clone().follow_state(signals.leader.subscribe());
+        let tasks = [
+            tokio::spawn(votes),
+            tokio::spawn(observer.run()),
+            tokio::spawn(join_task.run()),
+            tokio::spawn(gate.run()),
+        ];
         let tasks = tasks.map(|t| t.abort_handle());
         Ok(Arc::new(Self {
             me: config.me,
@@ -238,6 +245,9 @@ impl RaftConsensus {
     async fn execute(&self, request: &LeaderRequest) -> Result<LeaderResponse, RequestError> {
         let not_leader = || RequestError::NotDone("this node is not the leader any more".to_owned());
         match request {
+            LeaderRequest::Propose(command) if self.membership_changes.must_wait(&command.change) => {
+                Ok((Some(ApplyOutcome::Refused("the voters of consensus still change".to_owned())), 0))
+            }
             LeaderRequest::Propose(command) => match self.raft.client_write((**command).clone()).await {
                 Ok(done) => Ok((done.data, done.log_id.index + 1)),
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(not_leader()),

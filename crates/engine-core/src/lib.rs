@@ -234,6 +234,19 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
 
+    /// On any node: accepts only these nodes at the database's own port, each with certificates that were
+    /// issued at its time or later, and ends the sessions of all others. An engine that replicates through
+    /// the agents has nothing to do.
+    ///
+    /// # Errors
+    /// [`EngineError::NotRunning`], or an error of the database. The next start uses the list in any case.
+    async fn admit_only(
+        &self,
+        _members: &std::collections::BTreeMap<NodeName, u64>,
+    ) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// On any node: removes the oldest log that no holder needs, if the disk needs the room. `None`: the
     /// database does this by itself, and needs no further calls.
     async fn trim_log(&self, _holders: Vec<LogHolder>) -> Option<LogRoom> {

@@ -104,6 +104,7 @@ impl PostgresEngine {
             extension_problems: Mutex::default(),
             roles_checked: Mutex::new(None),
             peers: OnceLock::new(),
+            admitted: Mutex::default(),
         };
         Ok(Self { inner: Arc::new(inner), threads: Arc::new(Threads::start()?) })
     }
@@ -230,6 +231,14 @@ impl Engine for PostgresEngine {
         self.threads
             .run(async move { Postgres::promote(&this, epoch, &members, sealed.is_planned()).await })
             .await
+    }
+
+    async fn admit_only(
+        &self,
+        members: &std::collections::BTreeMap<NodeName, u64>,
+    ) -> Result<(), EngineError> {
+        let (this, members) = (self.inner(), members.clone());
+        self.threads.run(async move { this.admit_only(&members).await }).await
     }
 
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {

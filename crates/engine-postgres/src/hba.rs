@@ -95,11 +95,13 @@ pub(super) fn render(lines: &[String], admin: Option<&str>) -> String {
     )
 }
 
-/// The text of `pg_ident.conf`: every certificate of the cluster's CA belongs to a node. For `admin`, see
-/// [`render`].
-pub(super) fn render_ident(admin: Option<&str>) -> String {
+/// The text of `pg_ident.conf`. Without patterns for `names`, every certificate of the cluster's CA belongs
+/// to a node. For `admin`, see [`render`].
+pub(super) fn render_ident(admin: Option<&str>, names: &[String]) -> String {
+    let names = names.iter().map(String::as_str).chain(names.is_empty().then_some("^.*$"));
+    let nodes: String = names.map(|name| format!("trine /{name} trine_replication\n")).collect();
     let admin = admin.map(|name| format!("trine_admin \"{name}\" trine_admin\n")).unwrap_or_default();
-    format!("# Written by trine at every start.\ntrine /^.*$ trine_replication\n{admin}")
+    format!("# Written by trine at every start.\n{nodes}{admin}")
 }
 
 #[cfg(test)]
@@ -117,9 +119,9 @@ mod tests {
             line(&render(&own, Some("postgres"))).unwrap(),
             "local all trine_admin peer map=trine_admin"
         );
-        assert!(render_ident(Some("postgres")).ends_with("\ntrine_admin \"postgres\" trine_admin\n"));
+        assert!(render_ident(Some("postgres"), &[]).ends_with("\ntrine_admin \"postgres\" trine_admin\n"));
         assert_eq!(line(&render(&own, None)).unwrap(), "local all trine_admin scram-sha-256");
-        assert!(!render_ident(None).contains("trine_admin"));
+        assert!(!render_ident(None, &[]).contains("trine_admin"));
     }
 
     #[test]

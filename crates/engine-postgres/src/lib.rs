@@ -167,6 +167,8 @@ struct Postgres {
     roles_checked: Mutex<Option<Moment>>,
     /// The engines of the other nodes, for comparisons of the copies.
     peers: OnceLock<Arc<dyn PeerConnector>>,
+    /// Regular expressions for the common names of the members' certificates. Empty: any name.
+    admitted: Mutex<Vec<String>>,
 }
 
 impl Postgres {

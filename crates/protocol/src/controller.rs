@@ -426,7 +426,7 @@ fn sync_rule(
         target.standbys.iter().filter(|n| fresh.get(*n).is_some_and(|r| is_streaming(r, state.epoch)));
     let early = !led.opened && !target.standbys.is_empty() && streaming.count() >= target.acks;
     if rule != *target && !pointless && is_there && !early {
-        let because = rule_change_reason(target.standbys.iter().collect(), eligible.iter().collect());
+        let because = rule_change_reason(state, target.standbys.iter().collect(), eligible.iter().collect());
         changes.push(Change::ChangeRule { epoch: state.epoch, rule, because });
     }
     match (short, state.alarms.contains_key(TOO_FEW_STANDBYS)) {
@@ -493,7 +493,8 @@ fn have_voters_changed(
     let now: BTreeSet<&NodeName> = state.voters().collect();
     let then: BTreeSet<&NodeName> = state.next_voters().collect();
     let well = |n: &NodeName| *n == led.primary || fresh.get(n).is_some_and(|r| is_streaming(r, state.epoch));
-    now != then && then.iter().all(|n| well(n))
+    // The rollout does this with a switchover, which need not wait for the end of a lease.
+    !state.specifies_members() && now != then && then.iter().all(|n| well(n))
 }
 
 /// Returns a standby that may lead, streams, and has entries of the present epoch. A standby with little room
@@ -547,7 +548,7 @@ fn switchover_target(
     let best =
         eligible.iter().filter_map(|n| fit(n).ok().map(|applied| (n, applied))).min_by_key(|(n, applied)| {
             let priority = state.members.get(*n).map_or(0, |m| m.priority);
-            (differing.contains_key(*n), std::cmp::Reverse((priority, *applied)))
+            (differing.contains_key(*n), state.is_leaving(n), std::cmp::Reverse((priority, *applied)))
         });
     match best {
         Some((n, _)) if differing.contains_key(n) => Err(format!(
@@ -615,8 +616,10 @@ fn evidence_of(fresh: &BTreeMap<NodeName, &NodeReport>) -> Evidence {
     fresh.iter().map(|(n, r)| (format!("report of {n}"), about(r))).collect()
 }
 
-fn rule_change_reason(old: BTreeSet<&NodeName>, new: BTreeSet<&NodeName>) -> String {
+fn rule_change_reason(state: &ClusterState, old: BTreeSet<&NodeName>, new: BTreeSet<&NodeName>) -> String {
     let mut parts: Vec<String> = new.difference(&old).map(|n| format!("{n} is streaming")).collect();
-    parts.extend(old.difference(&new).map(|n| format!("{n} is not streaming")));
+    let why =
+        |n| if state.next_voters().any(|voter| voter == n) { "is not streaming" } else { "has no vote" };
+    parts.extend(old.difference(&new).map(|n| format!("{n} {}", why(*n))));
     parts.join(", ")
 }

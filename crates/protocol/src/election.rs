@@ -116,9 +116,10 @@ pub(crate) fn elect_without(
         let priority = state.members.get(*n).map_or(0, |m| m.priority);
         let lag = reports.get(*n).map_or(u64::MAX, |r| r.replay_lag);
         let has_room = reports.get(*n).is_some_and(|r| !r.short_of_room);
+        let rank = (!state.is_leaving(n), state.next_voters().any(|voter| voter == *n), priority);
         let last = (std::cmp::Reverse(lag), std::cmp::Reverse((*n).clone()));
         // A node of priority 0 loses even if it is the preferred node.
-        (priority > 0, prefer.as_ref() == Some(*n), !differing.contains_key(*n), has_room, priority, last)
+        (priority > 0, prefer.as_ref() == Some(*n), !differing.contains_key(*n), has_room, rank, last)
     });
     let Some(primary) = best.cloned() else { return ElectionResult::Wait(missing) };
     let may_lead = |n: &NodeName| state.members.get(n).is_some_and(|m| m.priority > 0);

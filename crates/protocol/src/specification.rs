@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Actor, ClusterSettings, ClusterState, Member, NodeName};
+use crate::{Actor, ClusterSettings, ClusterState, Machines, Member, NodeName};
 
 /// Keys of `trine.toml`, such as `sync.acks`, with their values in the syntax of TOML.
 pub type Values = BTreeMap<String, String>;
@@ -25,6 +25,8 @@ pub struct Specification {
     pub settings: Option<ClusterSettings>,
     /// The wanted members. `None`: those of the creation, at the addresses in the nodes' files.
     pub members: Option<BTreeMap<NodeName, Member>>,
+    /// Which machine may use each name.
+    pub machines: Machines,
     /// The latest revisions that have changed values, oldest first.
     pub history: VecDeque<Revision>,
     /// The newest revision of values that `history` no longer has.
@@ -58,6 +60,8 @@ pub struct SpecificationEdit {
     pub records: BTreeMap<String, Option<String>>,
     /// The settings of the rules, if they change.
     pub settings: Option<ClusterSettings>,
+    /// A member that is to get another machine. It needs `members`.
+    pub replaces: Option<NodeName>,
     /// All wanted members, if they change.
     pub members: Option<BTreeMap<NodeName, Member>>,
 }
@@ -100,6 +104,8 @@ pub struct NodeSpecification {
     pub revision: u64,
     /// The values of this revision.
     pub values: Values,
+    /// Which machine may use each name.
+    pub machines: Machines,
     /// The present members. `None`: the file names them.
     pub members: Option<BTreeMap<NodeName, Member>>,
 }
@@ -153,6 +159,7 @@ impl ClusterState {
             version: (self.generation, wanted.steps),
             revision,
             values: wanted.values_at(revision),
+            machines: wanted.machines.clone(),
             members: wanted.members.as_ref().map(|_| self.members.clone()),
         }
     }

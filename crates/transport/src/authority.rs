@@ -7,7 +7,7 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, DnsName};
+use rustls_pki_types::{CertificateDer, DnsName, UnixTime};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
 
@@ -22,11 +22,14 @@ use crate::certificate::{CertificateError, CertificateInfo, cluster_uri, databas
 ///
 /// Each node has two certificates: one for its agent, and one for its database, which is accepted for
 /// replication only. Both use ECDSA P-256, are for servers and for clients, and have the node's name as
-/// common name.
+/// common name. Both have their time of issue, for [`Revocations`](crate::Revocations). In the certificate of
+/// a database it follows the name after an `@`, because PostgreSQL looks only there.
 pub struct Authority {
     cluster_id: String,
     cert_pem: String,
     issuer: Issuer<'static, KeyPair>,
+    /// `None`: the machine's clock.
+    time_ms: Option<u64>,
 }
 
 /// Why an authority could not be created, loaded or used.
@@ -84,7 +87,12 @@ impl Authority {
         let key = KeyPair::generate().map_err(AuthorityError::MakeKey)?;
         let params = Self::params(cluster_id)?;
         let cert_pem = params.self_signed(&key).map_err(AuthorityError::MakeCertificate)?.pem();
-        Ok(Self { cluster_id: cluster_id.to_owned(), cert_pem, issuer: Issuer::new(params, key) })
+        Ok(Self {
+            cluster_id: cluster_id.to_owned(),
+            cert_pem,
+            issuer: Issuer::new(params, key),
+            time_ms: None,
+        })
     }
 
     /// Loads an authority from the two texts that [`Authority::to_pem`] returned. While an authority is being
@@ -108,13 +116,25 @@ impl Authority {
         }
         // The subject depends only on the cluster's id, so it need not be copied from the certificate.
         let issuer = Issuer::new(Self::params(&cluster_id)?, key);
-        Ok(Self { cluster_id, cert_pem: cert_pem.to_owned(), issuer })
+        Ok(Self { cluster_id, cert_pem: cert_pem.to_owned(), issuer, time_ms: None })
     }
 
     /// Returns the certificate and the private key, both as PEM.
     #[must_use]
     pub fn to_pem(&self) -> (String, String) {
         (self.cert_pem.clone(), self.issuer.key().serialize_pem())
+    }
+
+    /// The time of issue that a certificate gets now, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn time_ms(&self) -> u64 {
+        self.time_ms.unwrap_or_else(|| UnixTime::now().as_secs().saturating_mul(1000))
+    }
+
+    /// Gives all certificates this time of issue.
+    #[must_use]
+    pub fn at_time(self, time_ms: u64) -> Self {
+        Self { time_ms: Some(time_ms), ..self }
     }
 
     /// The id of the cluster for which this authority issues certificates.
@@ -159,7 +179,12 @@ impl Authority {
         params.not_before = date_time_ymd(VALID_FROM_YEAR, 1, 1);
         params.not_after = date_time_ymd(VALID_UNTIL_YEAR, 1, 1);
         params.distinguished_name = rcgen::DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, node.as_str());
+        let issued = format!("@{:013}", self.time_ms());
+        let suffix = if uri == database_uri(&self.cluster_id) { issued.as_str() } else { "" };
+        params.distinguished_name.push(DnType::CommonName, format!("{node}{suffix}"));
+        if suffix.is_empty() {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, issued);
+        }
         params.subject_alt_names = vec![
             SanType::DnsName(node.as_str().try_into().map_err(failed)?),
             SanType::URI(uri.try_into().map_err(failed)?),

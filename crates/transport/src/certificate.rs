@@ -98,7 +98,7 @@ impl CertificateInfo {
         let addresses = general_names.filter_map(host_address).collect();
         let validity = cert.validity();
         Ok(Self {
-            common_name: common_name.to_owned(),
+            common_name: common_name.split('@').next().unwrap_or_default().to_owned(),
             cluster_id,
             addresses,
             is_database,
@@ -137,6 +137,17 @@ fn host_address(name: &GeneralName<'_>) -> Option<HostAddress> {
     };
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).map(HostAddress::Ip).ok()
+}
+
+/// Returns when the certificate at the other end of a handshake was issued, in milliseconds since the Unix
+/// epoch. 0: it does not say.
+pub(crate) fn issued_ms(chain: Option<&[CertificateDer<'_>]>) -> u64 {
+    let read = || {
+        let (_, cert) = X509Certificate::from_der(chain?.first()?).ok()?;
+        let unit = cert.subject().iter_organizational_unit().next()?;
+        unit.as_str().ok()?.strip_prefix('@')?.parse().ok()
+    };
+    read().unwrap_or(0)
 }
 
 /// Returns the name of the node at the other end of a finished handshake. TLS has already checked the

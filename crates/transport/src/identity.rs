@@ -23,6 +23,7 @@ pub struct Identity {
     name: NodeName,
     addresses: Vec<HostAddress>,
     expiry: i64,
+    revocations: crate::Revocations,
     cluster_id: String,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) rpc: Arc<ClientConfig>,
@@ -230,6 +231,12 @@ impl Identity {
         self.expiry
     }
 
+    /// The certificates that this node refuses, although its authority has issued them.
+    #[must_use]
+    pub fn revocations(&self) -> &crate::Revocations {
+        &self.revocations
+    }
+
     /// The id of this node's cluster.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
@@ -310,6 +317,7 @@ impl Identity {
             name,
             addresses: info.addresses,
             expiry: info.not_after.0,
+            revocations: crate::Revocations::default(),
             cluster_id: cluster_id.to_owned(),
             server: Arc::new(server),
             rpc: Arc::new(rpc),

@@ -22,6 +22,7 @@ mod peers;
 pub mod pem;
 mod replica_acceptor;
 mod replica_link;
+mod revocations;
 mod server;
 mod service;
 mod shown_certificate;
@@ -33,6 +34,7 @@ pub use identity::{Identity, IdentityError, PemFile};
 pub use peers::Peers;
 pub use replica_acceptor::{ReplicaAcceptor, ReplicaAcceptorError, RequestedSession};
 pub use replica_link::ReplicaLink;
+pub use revocations::{REVOKED, Revocations};
 pub use server::PeerServer;
 pub use service::{Service, parse, response_body};
 

@@ -27,7 +27,7 @@ use tracing::debug;
 use trine_platform::{BoxStream, HostPort, Resolver};
 use trine_protocol::NodeName;
 
-use crate::certificate::{CertificateError, peer_name};
+use crate::certificate::{CertificateError, issued_ms, peer_name};
 use crate::errors::{ConnectError, is_protocol_mismatch};
 use crate::{Identity, MAX_BODY};
 
@@ -213,6 +213,9 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     })?;
     let found =
         peer_name(tls.get_ref().1.peer_certificates(), identity.cluster_id()).map_err(ConnectError::Peer)?;
+    if identity.revocations().contains(&found, issued_ms(tls.get_ref().1.peer_certificates())) {
+        return Err(ConnectError::Tls(std::io::Error::other("the machine's certificate is revoked")));
+    }
     if found == *node {
         Ok(tls)
     } else {

@@ -107,6 +107,12 @@ impl Peers {
         self.peers.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
 
+    /// Returns `true` if the node has a known address.
+    #[must_use]
+    pub fn knows(&self, node: &NodeName) -> bool {
+        self.peer(node).is_ok()
+    }
+
     /// Returns the IP address at which this node reaches `node`.
     ///
     /// # Errors

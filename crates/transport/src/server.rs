@@ -27,11 +27,12 @@ use trine_platform::{
 };
 use trine_protocol::NodeName;
 
-use crate::certificate::{CertificateError, peer_name};
+use crate::certificate::{CertificateError, issued_ms, peer_name};
 use crate::errors::is_protocol_mismatch;
 use crate::migrating_stream::MigratingStream;
 use crate::{
-    ALPN_GREETING, ALPN_RPC, ALPN_STREAM, CallRefused, GREETING, Identity, MAX_BODY, MAX_PREFACE, Service,
+    ALPN_GREETING, ALPN_RPC, ALPN_STREAM, CallRefused, GREETING, Identity, MAX_BODY, MAX_PREFACE, REVOKED,
+    Service,
 };
 
 /// How long a new connection may take for the TLS handshake and, for a stream, the preface.
@@ -195,15 +196,21 @@ impl Shared {
             }
         };
         drop(pending);
+        let issued = result.as_ref().map_or(0, |(_, _, tls)| issued_ms(tls.get_ref().1.peer_certificates()));
         match result {
             Ok((node, Purpose::Calls, tls)) => {
                 // The stream is wrapped here, and not in the new task: it records the runtime that it leaves.
-                self.tasks.spawn_on(self.clone().serve(node, MigratingStream::new(tls)), &self.runtime);
+                self.tasks
+                    .spawn_on(self.clone().serve(node, issued, MigratingStream::new(tls)), &self.runtime);
             }
             Ok((node, Purpose::Stream(preface), mut tls)) => {
                 let _slot = slot;
                 trine_platform::expect_keepalive(&mut **tls.get_mut().0);
-                self.service.stream(node, preface, Box::new(MigratingStream::new(tls))).await;
+                tokio::select! {
+                    biased;
+                    () = self.identity.revocations().wait_for(&node, issued) => {}
+                    () = self.service.stream(node.clone(), preface, Box::new(MigratingStream::new(tls))) => {}
+                }
             }
             Ok((node, Purpose::Greeting, mut tls)) => {
                 let greet = async {
@@ -251,13 +258,15 @@ impl Shared {
         Ok((node, purpose, tls))
     }
 
-    async fn serve(self: Arc<Self>, node: NodeName, tls: MigratingStream) {
+    async fn serve(self: Arc<Self>, node: NodeName, issued: u64, tls: MigratingStream) {
         let from = Arc::new(node);
         let caller = from.clone();
         let service = self.service.clone();
+        let revocations = self.identity.revocations().clone();
         let handler = service_fn(move |request| {
             let (service, from) = (service.clone(), from.clone());
-            async move { Ok::<_, Infallible>(respond(&*service, &from, request).await) }
+            let is_revoked = revocations.contains(&from, issued);
+            async move { Ok::<_, Infallible>(respond(&*service, &from, is_revoked, request).await) }
         });
         let served = hyper::server::conn::http2::Builder::new(self.tasks.clone())
             .timer(TokioTimer::new())
@@ -296,11 +305,13 @@ pub(crate) async fn read_preface(
 async fn respond(
     service: &dyn Service,
     from: &NodeName,
+    is_revoked: bool,
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let method = head.uri.path().trim_start_matches('/');
-    let outcome = match Limited::new(body, MAX_BODY).collect().await {
+    let outcome = match Limited::new(body, if is_revoked { 0 } else { MAX_BODY }).collect().await {
+        _ if is_revoked => Err(CallRefused::NotAllowed(REVOKED.to_owned())),
         Ok(body) => service.call(from, method, body.to_bytes()).await,
         Err(e) => Err(CallRefused::BadRequest(format!("its body could not be read: {e}"))),
     };

@@ -52,7 +52,7 @@ impl Folders {
     /// # Errors
     /// The folders can't be created.
     pub fn create(path: &Path, nodes: usize) -> io::Result<Self> {
-        let authority = Authority::create(CLUSTER).map_err(io::Error::other)?;
+        let authority = Authority::create(CLUSTER).map_err(io::Error::other)?.at_time(u64::MAX);
         for i in 0..nodes {
             let Some(name) = name(i) else { continue };
             let tls = path.join(name.as_str()).join("tls");

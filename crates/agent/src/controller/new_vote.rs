@@ -33,8 +33,10 @@ pub(crate) async fn announce_new_vote(node: Arc<Node>, disk: Arc<dyn Disk>) {
     let cause = format!("{me} has gone back in time, as after the restore of a snapshot");
     let waits = format!("{cause}, and waits for a majority of the voters to give it a new vote");
     node.investigation.record_group_problem(me, Some(waits));
-    let wanted = if node.config().me.voter { Membership::Voter } else { Membership::Learner };
-    let _ = node.consensus.membership().wait_for(|now| *now == wanted).await;
+    let is_back = |now: &Membership| {
+        *now == Membership::Voter || (*now == Membership::Learner && !node.config().me.voter)
+    };
+    let _ = node.consensus.membership().wait_for(is_back).await;
     node.investigation.record_group_problem(me, None);
     let text = format!("{cause}: it has joined consensus again under a new identity");
     let event = Change::RecordEvent { kind: EventKind::Failure, text, evidence: Evidence::new() };

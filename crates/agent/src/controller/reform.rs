@@ -155,7 +155,7 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
 async fn readmit(node: &Node) {
     let state = node.state();
     let without_vote = state.members.get(node.me()).is_some_and(|m| !m.voter);
-    if without_vote && node.config().me.voter {
+    if without_vote && node.config().me.voter && !state.specifies_members() {
         let _ = node.propose(Change::Readmit { node: node.me().clone() }).await;
     }
 }

@@ -25,11 +25,12 @@ pub(crate) fn vote_problems(node: &Node) -> Vec<(NodeName, String)> {
         );
         all.push((name.clone(), text));
     }
+    if state.specifies_members() {
+        all.retain(|(name, _)| state.members.contains_key(name));
+        return all;
+    }
     for name in node.config().members.iter().map(|m| &m.name).filter(is_stranger) {
-        let text = format!(
-            "{name} is not a member, because a cluster keeps the members of its creation: remove it from \
-             [[members]]"
-        );
+        let text = format!("{name} is not a member: remove it from [[members]], or use `trine node add`");
         all.push((name.clone(), text));
     }
     for name in state.next_voters().filter(|name| !node.config().member(name).is_some_and(|m| m.voter)) {

@@ -67,6 +67,25 @@ impl Availability {
         Ok(())
     }
 
+    /// Writes those of another node's minutes to the disk that say something new. `range` contains them.
+    pub(crate) async fn adopt(
+        &self,
+        range: Range<u64>,
+        mut theirs: Vec<(u64, MinuteRecord)>,
+    ) -> Result<(), DiskError> {
+        let own = self.minutes(range).await?;
+        theirs.retain_mut(|(minute, record)| {
+            let place = own.binary_search_by_key(minute, |(minute, _)| *minute).ok();
+            place.and_then(|place| own.get(place)).is_none_or(|(_, known)| {
+                record.merge(known);
+                record != known
+            })
+        });
+        self.saved.append(theirs.clone()).await?;
+        self.recorder().adopt(&theirs);
+        Ok(())
+    }
+
     /// The minutes in this range, which must lie in one month.
     pub(crate) async fn minutes(&self, range: Range<u64>) -> Result<Vec<(u64, MinuteRecord)>, DiskError> {
         let (recent, is_complete) = {

@@ -84,6 +84,7 @@ duty! {
     async fn connect() -> io::Result<BoxStream>;
     async fn kill_session(request: KillRequest) -> Result<KillOutcome, EngineError>;
     async fn serve(from: &NodeName, request: PeerRequest, stream: BoxStream);
+    async fn admit_only(members: &std::collections::BTreeMap<NodeName, u64>) -> Result<(), EngineError>;
     async fn set_members(members: &BTreeSet<NodeName>) -> Result<(), EngineError>;
 }
 

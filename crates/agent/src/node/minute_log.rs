@@ -68,6 +68,7 @@ impl MinuteLog {
             self.disk.append(&file_name(month), &records)?;
             self.known().complete.insert(month);
         }
+        self.known().oldest.take_if(|oldest| minutes.iter().any(|(minute, _)| minute < oldest));
         Ok(())
     }
 

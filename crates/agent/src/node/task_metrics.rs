@@ -1,9 +1,10 @@
-//! The metrics that the tasks with real-time priority update. None of the methods takes a lock: a task that
+//! The metrics that the tasks with real-time priority update. No update waits for a lock: a task that
 //! renews a lease must not wait for a scrape.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use trine_config::Config;
@@ -55,30 +56,38 @@ pub(crate) struct TaskMetrics {
     pub(crate) late_heartbeats: Counter,
     /// The times of the small writes to the disk of the agent's own state.
     pub(crate) disk_probes: Histogram,
-    renewals: BTreeMap<NodeName, Renewals>,
+    renewals: RwLock<BTreeMap<NodeName, Renewals>>,
     fences: BTreeMap<FenceReason, Counter>,
 }
 
 impl TaskMetrics {
     pub(crate) fn new(metrics: &Metrics, config: &Config) -> Self {
-        let renewals = config.voters().map(|voter| {
-            let durations = metrics.lease_renewal_seconds.with([voter.name.as_str()]);
-            (voter.name.clone(), Renewals { durations, average: AtomicU64::new(0) })
-        });
         let fences = FenceReason::ALL.map(|reason| (reason, metrics.fences.with([reason.as_str()])));
-        Self {
+        let new = Self {
             commits: metrics.consensus_commit_seconds.with([]),
             lease_left: metrics.lease_left_seconds.with([]),
             late_heartbeats: metrics.heartbeats_late.with([]),
             disk_probes: metrics.probe_disk_seconds.with(["state"]),
-            renewals: renewals.collect(),
+            renewals: RwLock::default(),
             fences: fences.into(),
-        }
+        };
+        new.set_voters(metrics, config.voters().map(|voter| &voter.name));
+        new
+    }
+
+    /// Sets the nodes that may be asked to renew the lease.
+    pub(crate) fn set_voters<'a>(&self, metrics: &Metrics, voters: impl Iterator<Item = &'a NodeName>) {
+        let renewals = voters.map(|voter| {
+            let durations = metrics.lease_renewal_seconds.with([voter.as_str()]);
+            (voter.clone(), Renewals { durations, average: AtomicU64::new(0) })
+        });
+        *self.renewals.write().unwrap_or_else(PoisonError::into_inner) = renewals.collect();
     }
 
     /// Records how long a voter has taken to answer a request to renew the lease.
     pub(crate) fn record_renewal(&self, voter: &NodeName, duration: Duration) {
-        let Some(Renewals { durations, average }) = self.renewals.get(voter) else { return };
+        let Ok(renewals) = self.renewals.try_read() else { return };
+        let Some(Renewals { durations, average }) = renewals.get(voter) else { return };
         durations.observe(duration);
         let latest = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let before = average.load(Relaxed);
@@ -88,7 +97,8 @@ impl TaskMetrics {
     /// How long the other voters take to answer, in milliseconds, with one decimal. The average of about the
     /// last ten answers.
     pub(crate) fn round_trips_ms(&self, me: &NodeName) -> BTreeMap<NodeName, f64> {
-        let others = self.renewals.iter().filter(|(voter, _)| *voter != me);
+        let renewals = self.renewals.read().unwrap_or_else(PoisonError::into_inner);
+        let others = renewals.iter().filter(|(voter, _)| *voter != me);
         let known = others.filter_map(|(voter, renewals)| {
             let nanos = renewals.average.load(Relaxed);
             (nanos > 0).then(|| (voter.clone(), (nanos as f64 / 1e5).round() / 10.0))

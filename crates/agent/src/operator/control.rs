@@ -72,6 +72,14 @@ impl Control for NodeControl {
         super::certificates::rotate(&self.0, request, actor).await
     }
 
+    async fn change_members(
+        &self,
+        request: trine_api::MembersRequest,
+        actor: Actor,
+    ) -> Result<trine_api::MembersAnswer, ApiError> {
+        super::members::change(&self.0, actor, request).await
+    }
+
     async fn uris(&self) -> Result<Uris, ApiError> {
         let config = &self.0.config();
         let state = self.0.state();
@@ -192,7 +200,7 @@ impl Control for NodeControl {
                 propose(node, actor, Change::Pause { reason }).await.map(|_| accepted(None))
             }
             Request::Resume => propose(node, actor, Change::Resume).await.map(|_| accepted(None)),
-            Request::Replace { node: whose } => request::replace_node(node, &state, whose).await,
+            Request::Replace { node: whose } => request::replace_node(node, actor, &state, whose).await,
             Request::Verify => verify::request_verification(node).await,
             Request::EndDatabase { node: whose } => drill::end_database(node, &whose).await,
             Request::Acknowledge { trouble } => troubles::acknowledge(node, actor, trouble).await,

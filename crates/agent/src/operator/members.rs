@@ -2,17 +2,142 @@
 
 use std::collections::BTreeMap;
 
-use trine_protocol::{ClusterState, Member, NodeName};
+use trine_api::{ApiError, MemberChange, MembersAnswer, MembersRequest, Preview};
+use trine_platform::{HostAddress, error_chain};
+use trine_protocol::{Actor, Change, ClusterState, Member, NodeName, SpecificationEdit, votes_for};
 
+use super::member_preview::preview;
+use super::request::{check_change, check_member, read_state};
+use super::rollout::{revise, status};
 use crate::node::Node;
 
-/// The members on which an edit builds. Until the first such edit, only the files know the addresses.
+/// Each standby needs two of PostgreSQL's 16 senders while it makes a copy.
+const MAX_MEMBERS: usize = 9;
+
+pub(super) type Members = BTreeMap<NodeName, Member>;
+
+/// The members on which an edit builds. Until the first such edit, only the files know the addresses, and
+/// who has lost its vote only by a reform.
 pub(crate) fn wanted_members(node: &Node, state: &ClusterState) -> BTreeMap<NodeName, Member> {
     state.specification.members.clone().unwrap_or_else(|| {
         let mut members = state.members.clone();
         for in_file in &node.config().members {
-            members.entry(in_file.name.clone()).and_modify(|m| m.address = in_file.address.to_string());
+            if let Some(member) = members.get_mut(&in_file.name) {
+                member.address = in_file.address.to_string();
+                member.voter |= in_file.voter;
+            }
         }
         members
     })
+}
+
+pub(super) async fn change(
+    node: &Node,
+    actor: Actor,
+    request: MembersRequest,
+) -> Result<MembersAnswer, ApiError> {
+    if node.claim.is_some() {
+        return Err(ApiError::wrong_use("a group of one has no members: restore its store into a cluster"));
+    }
+    let state = read_state(node).await?;
+    let before = wanted_members(node, &state);
+    let (mut wanted, mut replaces, mut command) = (before.clone(), None, None);
+    let summary = match &request.change {
+        MemberChange::Invite { node: name } => return invite(node, &state, name),
+        MemberChange::Add { node: name, zone, address, priority, voter } => {
+            let (priority, voter) = (priority.unwrap_or(100), voter.unwrap_or(true));
+            let address = free_address(&state, &before, name, address)?;
+            let flags = if voter { "" } else { " --no-vote" };
+            command =
+                Some(format!("add {name} --zone {zone} --address {address} --priority {priority}{flags}"));
+            let summary = format!("add {name} at {address} in zone {zone}");
+            let member = Member { zone: zone.clone(), address, voter, priority };
+            check_addition(node, &state, name, &member)?;
+            wanted.insert(name.clone(), member);
+            summary
+        }
+        MemberChange::Remove { nodes } => {
+            for name in nodes {
+                check_member(&state, Some(name.clone()))?;
+                wanted.remove(name);
+            }
+            if nodes.is_empty() || wanted.is_empty() {
+                return Err(ApiError::wrong_use("name at least one node, and not all of them"));
+            }
+            format!("remove {}", nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", "))
+        }
+        MemberChange::Replace { node: name, address, zone } => {
+            check_member(&state, Some(name.clone()))?;
+            if state.primary() == Some(name) && !state.has_successor() {
+                let why = format!("no voter could take over from {name}: add a node, and then remove {name}");
+                return Err(ApiError::not_safe(why));
+            }
+            let member = wanted.get_mut(name);
+            let member = member.ok_or_else(|| ApiError::wrong_use(format!("{name} is being removed")))?;
+            member.address = free_address(&state, &before, name, address)?;
+            member.zone = zone.as_ref().unwrap_or(&member.zone).clone();
+            command = Some(format!("replace {name} --address {}", member.address));
+            replaces = Some(name.clone());
+            format!("replace the machine of {name} by one at {}", member.address)
+        }
+    };
+    let mut planned = state.specification_for(node.me());
+    planned.members = Some(wanted.clone());
+    let (after, title) = (state.specification.revision, summary.clone());
+    let members = Some(wanted.clone());
+    let edit = SpecificationEdit { after, summary, members, replaces, ..SpecificationEdit::default() };
+    check_change(node, &state, Change::Revise(edit.clone())).map_err(ApiError::not_safe)?;
+    if command.is_some() {
+        node.config().with_specification(&planned).map_err(|e| ApiError::wrong_use(error_chain(&e)))?;
+    }
+    Ok(MembersAnswer {
+        preview: Preview { title, ..preview(&state, &request.change, &wanted, &status(node, &state).away) },
+        revision: if request.dry_run { None } else { Some(revise(node, Some(actor), &state, edit).await?) },
+        voters: votes_for(wanted.values().filter(|member| member.voter).count()),
+        command: command.map(|words| format!("trine node {words} --ca-dir CA --out FILE")),
+        specification: None,
+    })
+}
+
+/// An addition may be repeated for a node that does not run, and it calls off a removal that is not done.
+fn check_addition(node: &Node, state: &ClusterState, name: &NodeName, new: &Member) -> Result<(), ApiError> {
+    let Some(present) = state.members.get(name) else {
+        if state.members.len() < MAX_MEMBERS {
+            return Ok(());
+        }
+        let why = format!("a cluster has at most {MAX_MEMBERS} nodes: use read replicas for more readers");
+        return Err(ApiError::wrong_use(why));
+    };
+    let is_awaited = !present.voter && status(node, state).away.contains(name);
+    if present.address == new.address && (is_awaited || state.is_leaving(name)) {
+        return Ok(());
+    }
+    Err(ApiError::wrong_use(format!(
+        "{name} is a member already, at {}. For another machine: trine node replace {name} --address ADDRESS",
+        present.address
+    )))
+}
+
+/// Returns an address in its usual spelling, unless a member has it, even one that is leaving.
+fn free_address(
+    state: &ClusterState,
+    wanted: &Members,
+    name: &NodeName,
+    text: &str,
+) -> Result<String, ApiError> {
+    let address = text.parse::<HostAddress>().map(|address| address.to_string());
+    let address = address.map_err(|why| ApiError::wrong_use(format!("{text:?} is not an address: {why}")))?;
+    let leaving = state.members.iter().filter(|(other, _)| state.is_leaving(other));
+    match wanted.iter().chain(leaving).find(|(other, member)| *other != name && member.address == address) {
+        Some((other, _)) => Err(ApiError::wrong_use(format!("{address} is the address of {other}"))),
+        None => Ok(address),
+    }
+}
+
+fn invite(node: &Node, state: &ClusterState, name: &NodeName) -> Result<MembersAnswer, ApiError> {
+    check_member(state, Some(name.clone()))?;
+    if state.is_leaving(name) || state.specification.machines.vacant.contains(name) {
+        return Err(ApiError::not_yet(status(node, state).step.unwrap_or_default()));
+    }
+    Ok(MembersAnswer { specification: Some(state.specification_for(name)), ..MembersAnswer::default() })
 }

@@ -9,6 +9,7 @@ mod drill;
 mod drill_list;
 mod drill_runner;
 mod health;
+mod member_preview;
 mod members;
 mod notifications;
 mod outline;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use trine_api::{Accepted, ApiError};
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, NO_PRIMARY, NodeName, OperatorRequest,
-    WAITS_FOR_APPLY,
+    Actor, ApplyOutcome, Change, ClusterState, Command, EventKind, Evidence, NO_PRIMARY, NodeName,
+    OperatorRequest, WAITS_FOR_APPLY,
 };
 
 use crate::node::Node;
@@ -152,6 +152,7 @@ async fn prepare_switchover(
 /// Removes the vote of the node `whose`, so that an empty machine can join under the same name.
 pub(crate) async fn replace_node(
     node: &Node,
+    actor: Option<Actor>,
     state: &ClusterState,
     whose: NodeName,
 ) -> Result<Accepted, ApiError> {
@@ -160,6 +161,8 @@ pub(crate) async fn replace_node(
         .remove_voter(&whose, Duration::from_secs(5))
         .await
         .map_err(|e| ApiError::failed(e.to_string()))?;
+    let (kind, text) = (EventKind::ConfigurationChange, format!("{whose} has lost its vote, to be replaced"));
+    let _ = node.propose_as(actor, Change::RecordEvent { kind, text, evidence: Evidence::new() }).await;
     Ok(Accepted {
         request: None,
         message: format!(

@@ -38,6 +38,11 @@ pub(crate) struct HistoryResponse {
 /// How long a request for the history waits for a promotion. Shorter than the timeout of the asking node.
 const PROMOTION_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// What any node may call whose certificate is not revoked. The leader may have become a member while this
+/// node was away. And only the leader can tell a node that it is no member.
+const OPEN_METHODS: [&str; 5] =
+    ["consensus/append", "consensus/snapshot", "consensus/vote", "consensus/hello", "consensus/join"];
+
 /// The service on the peer port. Renewals and the messages of consensus are answered on the runtime of the
 /// connections, the heartbeat. So are reports: they are only stored in memory, which costs less than the way
 /// to another thread and back. All other calls may take long, so they run on another runtime.
@@ -59,7 +64,7 @@ impl NodeService {
 impl Service for NodeService {
     async fn call(&self, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
         let node = &self.node;
-        if node.config().member(from).is_none() {
+        if !node.peers.knows(from) && !OPEN_METHODS.contains(&method) {
             return Err(CallRefused::Failed(format!("{from} is not a member of this cluster")));
         }
         match method {
@@ -94,11 +99,11 @@ impl Service for NodeService {
     }
 
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream) {
-        if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
-            if self.node.config().member(&from).is_some() {
-                self.node.connections.serve(&from, ask, stream).await;
-            }
+        if !self.node.peers.knows(&from) {
             return;
+        }
+        if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
+            return self.node.connections.serve(&from, ask, stream).await;
         }
         match serde_json::from_value(preface) {
             Ok(preface) => crate::endpoints::serve(&self.node, preface, stream).await,
@@ -136,6 +141,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "cluster/group" => response_body(&own_group(node)),
         "cluster/generation" => response_body(&node.state().generation),
         "cluster/await-revision" => response_body(&await_revision(&*node.consensus, parse(&body)?).await),
+        "cluster/specification" => response_body(&node.state().specification_for(from)),
         "engine/prepare-switchover" => {
             let to: Option<NodeName> = parse(&body)?;
             if let Some(why) = switchover_blocker(node).await {

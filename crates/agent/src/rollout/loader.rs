@@ -114,7 +114,9 @@ impl Loader {
 
     async fn load(&mut self, wanted: NodeSpecification) -> Result<Option<PendingRestart>, LoadError> {
         let stored = &self.stored;
-        if (&wanted.values, &wanted.members) != (&stored.values, &stored.members) {
+        if (&wanted.values, &wanted.members, &wanted.machines)
+            != (&stored.values, &stored.members, &stored.machines)
+        {
             let config = self.started_with.with_specification(&wanted);
             let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;
             // An agent could not even start with some of the values that its engine rejects.

@@ -164,6 +164,7 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut had_backup = cx.node.clock.now();
     loop {
+        takeover.set_standbys(cx.node.config().other_members().map(|member| member.name.clone()).collect());
         let Some(order) = next_order(&cx.node, takeover.shipper()) else { return };
         let answers = send_to_all(&cx.node, &order).await;
         let is_done = evaluate(cx, &mut takeover, &order, &answers).await;

@@ -53,6 +53,12 @@ impl Takeover {
         }
     }
 
+    /// Follows the members. A shipper that has left gives no answer, and is replaced for that.
+    pub(super) fn set_standbys(&mut self, standbys: Vec<NodeName>) {
+        self.failures.retain(|node, _| *node == self.primary || standbys.contains(node));
+        self.standbys = standbys;
+    }
+
     pub(super) fn shipper(&self) -> &NodeName {
         &self.shipper
     }

@@ -57,6 +57,9 @@ pub(crate) struct UpArgs {
     /// postgres]
     #[arg(long, value_parser = value::engine)]
     pub(crate) engine: Option<String>,
+    /// The number of nodes of a new cluster: 1, 3 or 5 [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=5))]
+    pub(crate) nodes: Option<u8>,
     /// Settings to merge into each node's trine.toml
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use trine_protocol::NodeName;
 
 use super::cluster::ClusterArgs;
+use super::members::{AddNodeArgs, JoinArgs, NewMachineArgs, RemoveNodesArgs};
 use super::value;
 
 /// A request to a cluster.
@@ -103,10 +104,16 @@ pub(crate) struct PauseArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
+    /// Add a node, and create the one file that its machine needs
+    Add(AddNodeArgs),
+    /// Make this machine a node, with the file of `trine node add`
+    Join(JoinArgs),
+    /// Remove nodes, whether they run or not
+    Remove(RemoveNodesArgs),
     /// Copy the primary's data to a node again; the old copy stays until the new one is complete
     Rebuild(NodeArgs),
-    /// Let a node join again with a new identity, after its state was lost or corrupted
-    Replace(NodeArgs),
+    /// Give a node another machine (--address), or let it join again after its state was lost
+    Replace(NewMachineArgs),
 }
 
 #[derive(Debug, Args)]

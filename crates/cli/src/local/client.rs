@@ -12,7 +12,8 @@ impl LocalCluster {
     pub(crate) fn client(&self) -> CliResult<Client> {
         let mut urls = Vec::new();
         let mut ca = None;
-        for node in &self.nodes {
+        // A node whose folder is lost must not keep anybody from replacing it.
+        for node in self.nodes.iter().filter(|node| node.dir.exists()) {
             let config = node.config()?;
             urls.push(node_api_url(&config));
             ca = ca.or_else(|| Some(config.ca_cert()));

@@ -189,8 +189,9 @@ pub(crate) async fn wipe(cluster: &LocalCluster) -> CliResult {
         gone(fs::remove_dir_all(&node.dir), &node.dir)?;
     }
     let _ = fs::remove_dir(cluster.replicas_dir());
-    let ca = cluster.dir.join("ca");
-    gone(fs::remove_dir_all(&ca), &ca)?;
+    for folder in ["ca", super::members::REMOVED].map(|name| cluster.dir.join(name)) {
+        gone(fs::remove_dir_all(&folder), &folder)?;
+    }
     // Remove the record last, so that this function can be called again after an error.
     for name in ["cluster.json.new", "cluster.json"] {
         let path = cluster.dir.join(name);

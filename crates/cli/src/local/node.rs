@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trine_api::Client;
+use trine_config::SPECIFICATION_FILE;
+use trine_protocol::NodeSpecification;
 
 use crate::args::{LocalNodeArgs, StartNodeArgs};
 use crate::client::node_api_url;
-use crate::create::io_failure;
+use crate::create::{create_file, create_folder, io_failure};
 use crate::failure::{CliResult, Failure};
 use crate::print;
 use crate::wait;
@@ -100,6 +102,13 @@ pub(crate) async fn replace_state(cluster: &LocalCluster, node: &LocalNode) -> C
             .find(|p| !p.exists())
             .unwrap_or_else(|| node.dir.join("state.replaced"));
         fs::rename(&state, &old_state).map_err(|e| io_failure("move", &state, &e))?;
+        // The members in the node's file may all have left.
+        if let Ok(text) = fs::read_to_string(old_state.join(SPECIFICATION_FILE))
+            && serde_json::from_str::<NodeSpecification>(&text).is_ok()
+        {
+            create_folder(&state, 0o700)?;
+            create_file(&state.join(SPECIFICATION_FILE), &text, 0o600)?;
+        }
         print::note(format!("the old state of {} is kept in {}", node.name, old_state.display()));
     }
     start(cluster, node).await

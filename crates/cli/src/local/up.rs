@@ -21,7 +21,7 @@ use crate::failure::{CliResult, Failure, error_chain};
 use crate::progress::ProgressDisplay;
 use crate::{daemon, print, settings};
 
-/// The number of nodes of a local cluster, except a clone.
+/// The usual number of nodes of a local cluster.
 pub(crate) const NODES: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// The same for a clone, which may be healthy after a fraction of a second.
@@ -35,7 +35,7 @@ pub(crate) async fn up(args: &UpArgs) -> CliResult {
         Some(data) => daemon::adopt_into(seed, data).await,
         None => Ok(()),
     };
-    create_and_start(args, NODES, adopt).await
+    create_and_start(args, args.nodes.map_or(NODES, usize::from), adopt).await
 }
 
 /// Creates a new cluster whose first copy `fill` makes, and starts it. The cluster gets free ports, because
@@ -65,6 +65,7 @@ fn restore_args(dir: &Path, json: bool) -> UpArgs {
     UpArgs {
         dir: dir.to_owned(),
         engine: None,
+        nodes: None,
         config: None,
         set: Vec::new(),
         unset: Vec::new(),
@@ -161,9 +162,9 @@ async fn create_cluster(
         let message = format!("{} contains other files ({first}{more}) and no trine cluster", dir.display());
         return Err(Failure::wrong_use(message).hint("use a new or an empty folder"));
     }
-    let nodes = ["n1", "n2", "n3"]
+    let nodes = ["n1", "n2", "n3", "n4", "n5"]
         .iter()
-        .zip(["a", "b", "c"])
+        .zip(["a", "b", "c", "d", "e"])
         .zip(1..)
         .take(nodes)
         .map(|((name, zone), n)| {
@@ -225,6 +226,12 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
         let message =
             format!("{} holds a cluster: only a new one can adopt a data directory", cluster.dir.display());
         return Err(Failure::wrong_use(message));
+    }
+    if args.nodes.is_some_and(|nodes| usize::from(nodes) != cluster.nodes.len()) {
+        let message = format!("{} holds a cluster of {} nodes", cluster.dir.display(), cluster.nodes.len());
+        return Err(
+            Failure::wrong_use(message).hint("leave out --nodes, and use `trine node add` or `remove`")
+        );
     }
     if let Some(engine) = args.engine.as_ref().filter(|e| engine_name(e) != cluster.record.engine) {
         let message =

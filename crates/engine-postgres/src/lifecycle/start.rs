@@ -155,8 +155,7 @@ impl Postgres {
         self.copy_certificates(&self.paths.sockets)?;
         self.inherit_limits(&control.min_settings)?;
         self.raise_floor(&control.min_settings);
-        let admin = self.account.is_other().then_some(self.account.name.as_str());
-        write_readable(&self.paths.conf.join("pg_ident.conf"), &hba::render_ident(admin))?;
+        self.write_ident()?;
         self.write_admin_password()?;
         self.write_live(live)?;
         self.forget_extensions()?;

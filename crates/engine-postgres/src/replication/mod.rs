@@ -1,5 +1,6 @@
 //! The roles of a database and their changes: seal, promotion, following, rewind and rebuild.
 
+mod admission;
 pub(super) mod archive;
 pub(super) mod cancelled_waits;
 pub(super) mod clone;

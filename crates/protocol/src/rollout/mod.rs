@@ -8,6 +8,7 @@
 //! - At most one node has the permission to restart, and it keeps it until it is back.
 //! - A standby restarts only while commits and the lease can do without it.
 
+mod members;
 mod step;
 
 use std::collections::BTreeMap;
@@ -32,12 +33,21 @@ pub fn next_step(state: &ClusterState, reports: &RolloutReports<'_>) -> NextStep
     let parts = || {
         // This needs no primary: in a cluster of one, the rejected value keeps the primary from starting.
         roll_back(state, reports)?;
-        let led = state.leadership().filter(|led| state.is_open() && led.successor.is_none());
+        let led = state.leadership().filter(|led| led.successor.is_none());
         let led = led.ok_or_else(|| NextStep::Wait("the primary changes".to_owned()))?;
         let rollout = Rollout { state, led, reports };
+        // The node for which the other parts wait, or the epoch itself, may be the one that is replaced.
+        let members = rollout.members();
+        if let Err(NextStep::Take(_) | NextStep::SwitchOver(_)) = members {
+            return members;
+        }
+        if !state.is_open() {
+            return wait("the primary changes".to_owned());
+        }
         rollout.turn()?;
         rollout.nodes()?;
         rollout.rules()?;
+        members?;
         rollout.stragglers()
     };
     parts().err().unwrap_or(NextStep::Done)
@@ -61,7 +71,7 @@ fn wait(why: String) -> Part {
     Err(NextStep::Wait(why))
 }
 
-/// A cluster with an open primary.
+/// A cluster with a primary.
 struct Rollout<'a> {
     state: &'a ClusterState,
     led: &'a Leadership,
@@ -123,7 +133,9 @@ impl Rollout<'_> {
         let (now, Some(wanted)) = (&self.state.settings, &self.state.specification.settings) else {
             return Ok(());
         };
-        let (acks, durability, grace_ms) = (wanted.acks, wanted.durability, wanted.grace_ms);
+        // Only a change of the voters leads to or from commits without a standby.
+        let acks = if now.acks == 0 { 0 } else { wanted.acks.max(1) };
+        let (durability, grace_ms) = (wanted.durability, wanted.grace_ms);
         if (acks, durability, grace_ms) != (now.acks, now.durability, now.grace_ms) {
             let standbys =
                 self.state.next_voters().filter(|n| **n != self.led.primary && self.works(n)).count();
@@ -172,15 +184,7 @@ impl Rollout<'_> {
     /// at any time, so it does not wait.
     fn can_spare(&self, node: &NodeName) -> Part {
         self.no_turn()?;
-        if self.state.paused.is_some() {
-            return wait("the cluster is paused: run `trine resume`".to_owned());
-        }
-        if let Some((number, _)) = &self.state.request {
-            return wait(format!("request {number} is under way"));
-        }
-        if !self.led.pending.is_empty() {
-            return wait("the sync rule changes".to_owned());
-        }
+        self.is_calm()?;
         let stays = |other: &&NodeName| *other != node && self.works(other);
         let has_copies = self.led.rule.nodes().filter(stays).count() > self.state.settings.acks;
         let has_votes = self.state.voters().filter(stays).count() >= self.state.majority();
@@ -194,6 +198,20 @@ impl Rollout<'_> {
         wait(format!("{node} can't be spared: {remedy}"))
     }
 
+    /// Waits for people, and for the controller.
+    fn is_calm(&self) -> Part {
+        if self.state.paused.is_some() {
+            return wait("the cluster is paused: run `trine resume`".to_owned());
+        }
+        if let Some((number, _)) = &self.state.request {
+            return wait(format!("request {number} is under way"));
+        }
+        if !self.led.pending.is_empty() {
+            return wait("the sync rule changes".to_owned());
+        }
+        Ok(())
+    }
+
     /// Whether a node leads, or streams according to both ends.
     fn works(&self, node: &NodeName) -> bool {
         let (epoch, report) = (self.state.epoch, |node| self.reports.get(node).map(|(report, _)| *report));
@@ -201,7 +219,10 @@ impl Rollout<'_> {
         if *node == self.led.primary {
             return primary.database == DatabaseState::Primary { epoch };
         }
-        primary.standbys.contains_key(node) && report(node).is_some_and(|r| is_streaming(r, epoch))
+        // The last reports of a machine that is shut out say nothing.
+        !self.state.specification.machines.vacant.contains(node)
+            && primary.standbys.contains_key(node)
+            && report(node).is_some_and(|r| is_streaming(r, epoch))
     }
 }
 

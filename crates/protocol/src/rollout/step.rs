@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Change, ClusterState, Durability, Epoch, NodeName};
+use crate::{Change, ClusterState, Durability, Epoch, MemberStep, NodeName};
 
 /// How far a node is with the specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,6 +73,8 @@ pub enum RolloutStep {
         /// For what.
         because: String,
     },
+    /// Changes the members.
+    Members(MemberStep),
     /// Declares the newest values proved.
     Settle,
     /// Brings these [settings](crate::ClusterSettings) into force. The controller then changes the sync rule.
@@ -110,6 +112,7 @@ impl fmt::Display for RolloutStep {
                 write!(f, "{node} restarts for {because}")
             }
             Self::EndTurn { node } => write!(f, "{node} is back"),
+            Self::Members(step) => step.fmt(f),
             Self::Settle => f.write_str("the values have proved themselves"),
             Self::AdoptSync { .. } => f.write_str("the sync rule changes"),
             Self::RollBack { node, .. } => write!(f, "{node} rejects the values"),

@@ -175,6 +175,9 @@ impl ClusterState {
     /// # Invariants
     /// The electorate of the present epoch stays the same: the member votes from the next primary on.
     fn readmit(&mut self, node: &NodeName) -> ChangeResult {
+        if self.specifies_members() {
+            return Err("the rollout gives the votes".to_owned());
+        }
         let member = self.members.get_mut(node).ok_or_else(|| format!("{node} is not a member"))?;
         if std::mem::replace(&mut member.voter, true) {
             return Ok(None);

@@ -5,6 +5,7 @@
 
 mod apply;
 mod events;
+mod members;
 mod requests;
 mod specification;
 mod trouble_record;

@@ -47,6 +47,10 @@ impl ClusterState {
             new.settings = Some(settings.clone());
         }
         new.members = edit.members.clone().or(new.members);
+        if edit.members.is_some() {
+            new.machines.replacing.extend(edit.replaces.clone());
+            self.members = self.members_with(&mut new)?;
+        }
         let (text, is_proved) = (
             format!("revision {}: {}", new.revision, edit.summary),
             new.values == new.values_at(new.settled),
@@ -93,6 +97,7 @@ impl ClusterState {
                 self.start_switchover(epoch, primary)?;
                 Some(event(step.to_string()).about(Some(primary)))
             }
+            RolloutStep::Members(step) => self.change_members(command, step)?,
             RolloutStep::Settle => {
                 self.settle();
                 None

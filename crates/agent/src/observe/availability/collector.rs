@@ -21,7 +21,7 @@ const PAGE_MINUTES: u64 = 24 * 60;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A probe that is under way belongs to minutes that are over. So the latest minutes are read again.
-const UNSETTLED_MINUTES: u64 = 2;
+pub(super) const UNSETTLED_MINUTES: u64 = 2;
 
 /// Events count for an outage from this time before it to the same time after it, in milliseconds.
 const EVENT_MARGIN_MS: u64 = 5000;
@@ -45,12 +45,12 @@ pub(crate) struct MinutesRequest {
 /// A part of the minutes that a node has recorded.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct MinutesPage {
-    minutes: Vec<(u64, MinuteRecord)>,
+    pub(super) minutes: Vec<(u64, MinuteRecord)>,
     /// The first minute that is not part of this answer.
-    next: u64,
+    pub(super) next: u64,
     /// The first minute that the node has ever recorded.
     #[serde(default)]
-    oldest: Option<u64>,
+    pub(super) oldest: Option<u64>,
 }
 
 /// Returns one page of this node's minutes for another node.
@@ -98,7 +98,7 @@ impl MonthCollector {
             fetch(node, &member.name, MinutesRequest { from, until })
         });
         let answers = join_all(asked).await;
-        for (member, pages) in node.config().members.iter().zip(answers) {
+        for (member, pages) in config.members.iter().zip(answers) {
             for page in pages {
                 page.minutes.iter().for_each(|(minute, record)| self.record.merge(*minute, record));
                 self.next.insert(member.name.clone(), page.next);
@@ -132,7 +132,7 @@ impl MonthCollector {
 }
 
 /// Asks a node for its minutes, page by page. Returns the pages that have come.
-async fn fetch(node: &Node, whose: &NodeName, mut request: MinutesRequest) -> Vec<MinutesPage> {
+pub(super) async fn fetch(node: &Node, whose: &NodeName, mut request: MinutesRequest) -> Vec<MinutesPage> {
     let mut pages = Vec::new();
     while request.from < request.until {
         let page = if whose == node.me() {

@@ -2,6 +2,7 @@
 //! counts the minutes that all nodes have recorded. docs/availability.md explains the rules.
 
 mod collector;
+mod history;
 mod prober;
 #[cfg(test)]
 mod tests;
@@ -45,8 +46,9 @@ pub(crate) async fn run_availability_monitor(
     loop {
         let prober = Prober::new(node.clone(), network.clone(), probe.clone());
         let counted = count_minutes(node.clone());
+        let node = node.clone();
         let work = async move {
-            tokio::join!(prober.run(), counted);
+            tokio::join!(prober.run(), counted, history::copy_history(&node));
         };
         if let Err(error) = threads.run(work).await {
             tracing::warn!(%error, "the availability is not measured because of an internal error; trying \
