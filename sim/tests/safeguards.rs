@@ -37,6 +37,8 @@ safeguards! {
     "failovers" with "writes=1,epochs=1" breaks NO_LOST_COMMIT;
     a_lease_is_waited_out: without LeaseNotWaitedOut,
     "lease, fast holder" with "epochs=1,renewals=1" breaks ONE_SERVING_NODE;
+    new_voters_wait_for_an_election: without VotesCountAtOnce,
+    "more voters" with "epochs=1,members=1,renewals=1" breaks ONE_SERVING_NODE;
     a_rule_changes_jointly: without OldRuleDroppedAtOnce,
     "rule" with "writes=1,epochs=1,losses=1,rules=1" breaks NO_LOST_COMMIT;
     former_rules_guard_until_the_barrier: without GuardingForgotten,

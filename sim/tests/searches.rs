@@ -53,6 +53,8 @@ searches! {
     choice: "choice";
     available: "available";
     five: "five";
+    more_voters: "more voters";
+    fewer_voters: "fewer voters";
     lease_slow_holder: "lease, slow holder";
     lease_fast_holder: "lease, fast holder";
     lease_one_fast_voter: "lease, one fast voter";

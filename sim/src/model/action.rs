@@ -27,6 +27,10 @@ pub enum Action {
     ElectWithout(usize, usize),
     /// The sync rule starts to change to this one.
     ChangeRule(Rule),
+    /// The wanted nodes become the voters.
+    SetVoters,
+    /// This node stops being a member.
+    DropMember(usize),
     /// A switchover from the primary to this node begins.
     Switchover(usize),
     /// A person requests a rebuild of this node's copy.
@@ -80,6 +84,8 @@ impl fmt::Display for Action {
             }
             Self::Elect(i) => write!(f, "the controller elects ({} among equals)", n(i)),
             Self::ChangeRule(rule) => write!(f, "the sync rule is to change: {rule:?}"),
+            Self::SetVoters => f.write_str("the voters change"),
+            Self::DropMember(i) => write!(f, "{} is removed", n(i)),
             Self::Switchover(i) => write!(f, "a switchover to {} starts", n(i)),
             Self::Rebuild(i) => write!(f, "a person asks for a rebuild of {}", n(i)),
             Self::Write(i) => write!(f, "a client writes at {}", n(i)),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use trine_protocol::{
     ApplyOutcome, Change, ClusterSettings, ClusterState, Command, CopyState, DatabaseState, ElectionResult,
-    Epoch, EpochState, Evidence, FeatureLevel, Member, NodeName, NodeReport, OperatorRequest, Position, Seal,
+    Epoch, EpochState, Evidence, FeatureLevel, NodeName, NodeReport, OperatorRequest, Position, Seal,
     SyncRule, elect, rule_for,
 };
 
@@ -21,9 +21,7 @@ impl ModelCluster {
     /// Returns a healthy cluster: the first node is an open primary, and all other nodes follow. A single
     /// node begins before its first election instead, with a restored copy.
     pub(super) fn initial_state(&self) -> State {
-        let member =
-            |n: &NodeName| Member { zone: n.to_string(), address: String::new(), voter: true, priority: 100 };
-        let members: BTreeMap<NodeName, Member> = self.names.iter().map(|n| (n.clone(), member(n))).collect();
+        let members = self.first_members();
         let settings = ClusterSettings {
             acks: self.scope.acks,
             durability: self.scope.durability,
@@ -45,6 +43,9 @@ impl ModelCluster {
             state.clone()
         };
         let created = apply(create);
+        for change in self.revision() {
+            apply(change);
+        }
         let (zero, first) = (Epoch::ZERO, Epoch(FIRST_EPOCH.into()));
         apply(begin_epoch(zero, first, false, None));
         let standbys = self.names[1..].iter().cloned().collect();
@@ -117,6 +118,9 @@ impl ModelCluster {
             && let EpochState::Led(led) = &before.epoch_state
         {
             state.guarding = std::iter::once(&led.rule).chain(&led.pending).cloned().collect();
+        }
+        if self.has_mutant(Mutant::VotesCountAtOnce) {
+            state.electorate.clear();
         }
         if changes_rule
             && self.has_mutant(Mutant::OldRuleDroppedAtOnce)

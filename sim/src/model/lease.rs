@@ -36,14 +36,15 @@ impl ModelCluster {
             return Self::NEVER;
         }
         let sent = self.now(s, 0);
-        let mut lease = self.lease(s, epoch);
+        let mut lease = self.lease(s, 0, epoch);
         for i in self.node_ids() {
             let now = self.now(s, i);
             // Any lease from before the beginning has run out.
             let promise = Epoch(s.nodes[i].promise.into());
+            let votes = self.is_voter(s, 0, i);
             let Some(agent) = s.agent(i) else { continue };
             agent.voter = trine_protocol::Voter::restored(Some(promise), now, Duration::ZERO);
-            if agent.voter.renew(Epoch(epoch.into()), now, LEASE) == Grant::Granted {
+            if votes && agent.voter.renew(Epoch(epoch.into()), now, LEASE) == Grant::Granted {
                 lease.granted(&self.names[i], sent);
             }
         }
@@ -54,8 +55,13 @@ impl ModelCluster {
         until
     }
 
-    fn lease(&self, s: &State, epoch: u8) -> Lease {
-        Lease::new(Epoch(epoch.into()), s.latest().majority(), LEASE)
+    fn lease(&self, s: &State, i: usize, epoch: u8) -> Lease {
+        Lease::new(Epoch(epoch.into()), s.view(i).majority(), LEASE)
+    }
+
+    /// Returns `true` if `node` grants leases, as far as node `i` knows.
+    fn is_voter(&self, s: &State, i: usize, node: usize) -> bool {
+        s.view(i).voters().any(|voter| *voter == self.names[node])
     }
 
     /// Returns `true` if the node leads as far as it knows and has not given up the epoch.
@@ -76,15 +82,16 @@ impl ModelCluster {
         s.remaining.renewals -= 1;
         let now = self.now(s, i);
         let epoch = epoch_u8(s.view(i).epoch);
-        let fresh = self.lease(s, epoch);
+        let fresh = self.lease(s, i, epoch);
+        let voters: Vec<usize> = self.node_ids().filter(|voter| self.is_voter(s, i, *voter)).collect();
         let Some(agent) = s.agent(i) else { return };
         if agent.lease.as_ref().is_none_or(|l| epoch_u8(l.epoch()) != epoch) {
             agent.lease = Some(fresh);
         }
-        if agent.voter.renew(Epoch(epoch.into()), now, LEASE) == Grant::Granted {
+        if voters.contains(&i) && agent.voter.renew(Epoch(epoch.into()), now, LEASE) == Grant::Granted {
             self.granted(s, i, i, epoch, now);
         }
-        let others = self.node_ids().filter(|to| *to != i);
+        let others = voters.into_iter().filter(|to| *to != i);
         s.messages.extend(others.map(|to| Message::Renew { from: i, to, epoch, sent: now }));
     }
 

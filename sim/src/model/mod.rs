@@ -21,6 +21,7 @@ mod consensus;
 mod database;
 mod lease;
 mod log;
+mod members;
 mod message;
 mod recovery;
 mod scope;
@@ -105,6 +106,7 @@ impl Model for ModelCluster {
             may(remaining.wipes > 0, Action::Wipe(i));
             may(remaining.resets > 0 && self.can_write(s, i), Action::ResetLog(i));
             may(remaining.switchovers > 0, Action::Switchover(i));
+            may(remaining.members > 0 && s.latest().is_leaving(&self.names[i]), Action::DropMember(i));
             may(remaining.choices > 0, Action::ChooseSurvivor(i));
             may(remaining.rebuilds > 0, Action::Rebuild(i));
             may(remaining.renewals > 0 && self.can_renew(s, i), Action::RenewLease(i));
@@ -116,6 +118,7 @@ impl Model for ModelCluster {
         }
         s.proposals.iter().for_each(|p| may(true, Action::Commit(*p)));
         may(remaining.epochs > 0 && led.is_some(), Action::BeginEpoch);
+        may(remaining.members > 0, Action::SetVoters);
         may(remaining.gambles > 0, Action::FailoverWithLoss);
         if remaining.rules > 0 {
             self.other_rules(s).for_each(|rule| may(true, Action::ChangeRule(rule)));
@@ -150,6 +153,8 @@ impl Model for ModelCluster {
                 self.elect(&mut s, i, Some(out))
             }
             Action::ChangeRule(rule) => self.change_rule(&mut s, rule),
+            Action::SetVoters => self.set_voters(&mut s),
+            Action::DropMember(i) => self.drop_member(&mut s, i),
             Action::Switchover(to) => self.start_switchover(&mut s, to),
             Action::Rebuild(i) => self.request_rebuild(&mut s, i),
             Action::Write(i) => {

@@ -56,6 +56,8 @@ budget! {
     resets,
     /// Changes of the sync rule to any other rule.
     rules,
+    /// Steps towards the wanted members.
+    members,
     /// Switchovers.
     switchovers,
     /// Rebuilds that a person asks for.
@@ -103,8 +105,10 @@ pub struct Scope {
     pub name: &'static str,
     /// The purpose of the search.
     pub about: &'static str,
-    /// The number of nodes. All of them are voters.
+    /// The number of nodes.
     pub nodes: usize,
+    /// The first voters, and the wanted members. `None`: all nodes vote, and stay.
+    pub voters: Option<(&'static [usize], &'static [usize])>,
     /// The number of standbys that must have a commit.
     pub acks: usize,
     /// What happens if too few standbys are left.
@@ -170,6 +174,8 @@ pub enum Mutant {
     AtomicRewindWaits,
     /// An election with accepted loss does not wait for the node that the person has chosen.
     ChosenNotAwaited,
+    /// New voters count at once, not from the next election on.
+    VotesCountAtOnce,
 }
 
 #[cfg(test)]

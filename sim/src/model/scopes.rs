@@ -11,6 +11,7 @@ const THREE: Scope = Scope {
     name: "",
     about: "",
     nodes: 3,
+    voters: None,
     acks: 1,
     durability: Durability::Strict,
     atomic_rewind: false,
@@ -157,6 +158,21 @@ pub const SCOPES: &[Scope] = &[
         acks: 0,
         clocks: &[0],
         budget: Budget { writes: 1, epochs: 1, crashes: 1, agents: 1, renewals: 2, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "more voters",
+        about: "one voter becomes three while its lease runs",
+        voters: Some((&[0], &[0, 1, 2])),
+        clocks: FAST_HOLDER,
+        budget: Budget { epochs: 1, members: 1, renewals: 1, waits: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "fewer voters",
+        about: "the primary and a standby are removed",
+        voters: Some((&[0, 1, 2], &[1])),
+        budget: Budget { writes: 1, epochs: 1, members: 2, ..NOTHING },
         ..THREE
     },
     Scope {

@@ -62,7 +62,11 @@ impl Cluster {
         run(self.command().args(arguments).arg("--config").arg(self.config(&source.name))).map(drop)
     }
 
-    fn forget(&mut self, name: &str) -> Result<()> {
+    /// Takes a machine that has left the cluster out of the test.
+    ///
+    /// # Errors
+    /// Its folder can't be moved.
+    pub fn forget(&mut self, name: &str) -> Result<()> {
         if self.topology == Topology::Network && self.nodes.iter().any(|n| n.name == name) {
             self.kill_nodes(&[name])?;
             let _ = trine_volume::detach_stale_mounts(&self.node(name).data());

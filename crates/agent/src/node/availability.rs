@@ -119,6 +119,18 @@ mod tests {
     use crate::testing::FakeDisk;
 
     #[tokio::test]
+    async fn minutes_of_another_node_are_written_once() {
+        let disk = Arc::new(FakeDisk::default());
+        let availability = Availability::new(disk.clone());
+        let outage = MinuteRecord { failed: true, ..MinuteRecord::default() };
+        for minute in [8, 7, 7] {
+            availability.adopt(0..100, vec![(minute, outage)]).await.unwrap();
+            assert_eq!(availability.oldest().await.unwrap(), Some(minute));
+        }
+        assert_eq!(Availability::new(disk).saved.read(Month::of(7)).await.unwrap(), [(8, outage), (7, outage)]);
+    }
+
+    #[tokio::test]
     async fn a_write_that_fails_is_repeated() {
         let disk = Arc::new(FakeDisk::default());
         let availability = Availability::new(disk.clone());

@@ -117,8 +117,16 @@ pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiErr
         let lines: Vec<String> = found.findings.iter().map(finding_line).collect();
         return Err(ApiError::failed(format!("no node's database could be examined:\n{}", lines.join("\n"))));
     }
+    found.findings.extend(zone_finding(&node.state()));
     found.findings.extend(missing_precautions(&node.config()));
     Ok(found)
+}
+
+fn zone_finding(state: &trine_protocol::ClusterState) -> Option<ClusterFinding> {
+    let voters: Vec<_> = state.members.values().filter(|member| member.voter).collect();
+    let what = format!("zone {} has a majority of the voters", super::member_preview::crowded_zone(&voters)?);
+    let remedy = "move a node to another zone: trine node replace NAME --address ADDRESS --zone ZONE.";
+    Some(warning(&what, Vec::new(), Vec::new(), "The loss of this zone would stop the cluster.", remedy))
 }
 
 /// Notes about what a cluster runs without, and should have before it holds real data.

@@ -88,6 +88,7 @@ pub(super) async fn change(
     let edit = SpecificationEdit { after, summary, members, replaces, ..SpecificationEdit::default() };
     check_change(node, &state, Change::Revise(edit.clone())).map_err(ApiError::not_safe)?;
     if command.is_some() {
+        wanted.values().try_for_each(|member| check_values(member, &node.config().me.address))?;
         node.config().with_specification(&planned).map_err(|e| ApiError::wrong_use(error_chain(&e)))?;
     }
     Ok(MembersAnswer {
@@ -97,6 +98,25 @@ pub(super) async fn change(
         command: command.map(|words| format!("trine node {words} --ca-dir CA --out FILE")),
         specification: None,
     })
+}
+
+/// Refuses what `[[members]]` would refuse. `own` is this node's address.
+fn check_values(member: &Member, own: &HostAddress) -> Result<(), ApiError> {
+    let Member { zone, address, priority, .. } = member;
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let fits = |address: HostAddress| {
+        address.is_loopback() == own.is_loopback()
+            && !address.ip().is_some_and(|ip| ip.is_unspecified() || ip.is_multicast())
+    };
+    Err(ApiError::wrong_use(if !(1..=63).contains(&zone.len()) || !zone.chars().all(is_plain) {
+        format!("{zone:?} is not a zone: use 1 to 63 letters, digits, '-', '_' and '.'")
+    } else if *priority > 1000 {
+        format!("the priority {priority} is too high: use 0 to 1000")
+    } else if !address.parse().is_ok_and(fits) {
+        format!("{address} does not fit {own}: use the address of one machine, and loopback for all or for none")
+    } else {
+        return Ok(());
+    }))
 }
 
 /// An addition may be repeated for a node that does not run, and it calls off a removal that is not done.

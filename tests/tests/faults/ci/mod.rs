@@ -21,6 +21,7 @@ mod instance;
 mod load_balancer;
 mod log_room;
 mod logins;
+mod members;
 mod memory_tables;
 mod monitoring;
 mod notifications;

@@ -6,6 +6,7 @@ mod elections;
 mod epochs;
 mod levels;
 mod log_resets;
+mod members;
 mod standbys;
 mod survivors;
 mod troubles;
