@@ -34,7 +34,9 @@ pub(crate) use endpoints::{Driver, EndpointsArgs};
 pub(crate) use local::{
     DownArgs, LocalCommand, LocalNodeArgs, LocalReplicaArgs, ScaleArgs, StartNodeArgs, UpArgs,
 };
-pub(crate) use members::{AddNodeArgs, JoinArgs, MemberChangeArgs, NewMachineArgs, RemoveNodesArgs};
+pub(crate) use members::{
+    AddNodeArgs, JoinArgs, MemberChangeArgs, MoveNodeArgs, NewMachineArgs, RemoveNodesArgs,
+};
 pub(crate) use observe::{
     AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EventsArgs,
     NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,

@@ -152,6 +152,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Node(NodeCommand::Rebuild(args)) => requests::rebuild(&args).await,
         CliCommand::Node(NodeCommand::Replace(args)) => members::replace(&args).await,
         CliCommand::Node(NodeCommand::Add(args)) => members::add(&args).await,
+        CliCommand::Node(NodeCommand::Move(args)) => members::move_node(&args).await,
         CliCommand::Node(NodeCommand::Join(args)) => members::join(&args).await,
         CliCommand::Node(NodeCommand::Remove(args)) => members::remove(&args).await,
         CliCommand::Agent(_)

@@ -206,10 +206,12 @@ impl Shared {
             Ok((node, Purpose::Stream(preface), mut tls)) => {
                 let _slot = slot;
                 trine_platform::expect_keepalive(&mut **tls.get_mut().0);
+                let (revocations, name) = (self.identity.revocations().clone(), node.clone());
+                let stream = MigratingStream::new(tls).until(move || revocations.contains(&name, issued));
                 tokio::select! {
                     biased;
                     () = self.identity.revocations().wait_for(&node, issued) => {}
-                    () = self.service.stream(node.clone(), preface, Box::new(MigratingStream::new(tls))) => {}
+                    () = self.service.stream(node.clone(), preface, Box::new(stream)) => {}
                 }
             }
             Ok((node, Purpose::Greeting, mut tls)) => {

@@ -132,6 +132,27 @@ fn peers(identity: Arc<Identity>, list: &[(&str, SocketAddr)]) -> Arc<Peers> {
 }
 
 #[tokio::test]
+async fn a_revoked_certificate_is_refused_on_open_connections_too() {
+    let ca = Authority::create("c1").unwrap().at_time(1);
+    let (n1, old, to) = (identity(&ca, "n1"), identity(&ca, "n2"), name("n1"));
+    let (one, two) =
+        (TestServer::start(n1.clone(), on(1)).await, TestServer::start(old.clone(), on(2)).await);
+    let [old, new] = [old, identity(&ca.at_time(2), "n2")].map(|n2| peers(n2, &[("n1", one.address)]));
+    let who = async |from: &Peers, to: &NodeName| from.call::<_, NodeName>(to, "test/who", &(), LONG).await;
+    who(&old, &to).await.unwrap();
+    let mut stream = old.open_stream(&to, &serde_json::json!({"to": "elsewhere"})).await.unwrap();
+    stream.read_exact(&mut [0; "n2 elsewhere\n".len()]).await.unwrap();
+
+    n1.revocations().set([(name("n2"), 2)].into());
+    assert!(matches!(who(&old, &to).await.unwrap_err().refusal(), Some(CallRefused::NotAllowed(_))));
+    let _ = stream.write_all(b"x").await;
+    let _ = stream.flush().await;
+    assert!(stream.read_u8().await.is_err());
+    assert!(who(&peers(n1, &[("n2", two.address)]), &name("n2")).await.is_err());
+    who(&new, &to).await.unwrap();
+}
+
+#[tokio::test]
 async fn two_nodes_call_each_other() {
     let ca = Authority::create("c1").unwrap();
     let (n1, n2) = (identity(&ca, "n1"), identity(&ca, "n2"));

@@ -127,7 +127,10 @@ mod tests {
             availability.adopt(0..100, vec![(minute, outage)]).await.unwrap();
             assert_eq!(availability.oldest().await.unwrap(), Some(minute));
         }
-        assert_eq!(Availability::new(disk).saved.read(Month::of(7)).await.unwrap(), [(8, outage), (7, outage)]);
+        assert_eq!(
+            Availability::new(disk).saved.read(Month::of(7)).await.unwrap(),
+            [(8, outage), (7, outage)]
+        );
     }
 
     #[tokio::test]

@@ -20,6 +20,10 @@ pub(super) fn preview(
             steps.push(format!("{node} joins without a vote, copies the data, and serves readers."));
             &[]
         }
+        MemberChange::Move { node, .. } => {
+            steps.push(format!("The other nodes call {node} there. It keeps its data and its vote."));
+            &[]
+        }
         MemberChange::Remove { nodes } => nodes.as_slice(),
         MemberChange::Replace { node, .. } => std::slice::from_ref(node),
     };

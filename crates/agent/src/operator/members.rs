@@ -7,7 +7,7 @@ use trine_platform::{HostAddress, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, Member, NodeName, SpecificationEdit, votes_for};
 
 use super::member_preview::preview;
-use super::request::{check_change, check_member, read_state};
+use super::request::{check_change, check_member, check_replaceable, read_state};
 use super::rollout::{revise, status};
 use crate::node::Node;
 
@@ -66,6 +66,13 @@ pub(super) async fn change(
             }
             format!("remove {}", nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", "))
         }
+        MemberChange::Move { node: name, address } => {
+            // The cluster does without the node already, so a wrong address can be corrected.
+            check_replaceable(node, &state, name)?;
+            let address = free_address(&state, &before, name, address)?;
+            wanted.entry(name.clone()).and_modify(|member| member.address.clone_from(&address));
+            format!("move {name} to {address}")
+        }
         MemberChange::Replace { node: name, address, zone } => {
             check_member(&state, Some(name.clone()))?;
             if state.primary() == Some(name) && !state.has_successor() {
@@ -82,12 +89,12 @@ pub(super) async fn change(
         }
     };
     let mut planned = state.specification_for(node.me());
-    planned.members = Some(wanted.clone());
+    planned.members = Some(state.members.clone().into_iter().chain(wanted.clone()).collect());
     let (after, title) = (state.specification.revision, summary.clone());
     let members = Some(wanted.clone());
     let edit = SpecificationEdit { after, summary, members, replaces, ..SpecificationEdit::default() };
     check_change(node, &state, Change::Revise(edit.clone())).map_err(ApiError::not_safe)?;
-    if command.is_some() {
+    if !matches!(request.change, MemberChange::Remove { .. }) {
         wanted.values().try_for_each(|member| check_values(member, &node.config().me.address))?;
         node.config().with_specification(&planned).map_err(|e| ApiError::wrong_use(error_chain(&e)))?;
     }
@@ -113,7 +120,9 @@ fn check_values(member: &Member, own: &HostAddress) -> Result<(), ApiError> {
     } else if *priority > 1000 {
         format!("the priority {priority} is too high: use 0 to 1000")
     } else if !address.parse().is_ok_and(fits) {
-        format!("{address} does not fit {own}: use the address of one machine, and loopback for all or for none")
+        format!(
+            "{address} does not fit {own}: use the address of one machine, and loopback for all or for none"
+        )
     } else {
         return Ok(());
     }))

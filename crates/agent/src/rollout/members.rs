@@ -28,7 +28,7 @@ pub(crate) async fn run_members(node: Arc<Node>, stored: NodeSpecification) {
     // After a start, the state may be older than what this node knows.
     let learn = |new: NodeSpecification| {
         known.send_if_modified(|old| {
-            if new.version < old.version {
+            if new.members.is_none() || new.version < old.version {
                 return false;
             }
             let differs = (&new.members, &new.machines) != (&old.members, &old.machines);

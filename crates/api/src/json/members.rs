@@ -48,6 +48,13 @@ pub enum MemberChange {
         /// Its zone. The default is that of the old machine.
         zone: Option<String>,
     },
+    /// Gives a stopped node another address. It keeps its data and its certificates.
+    Move {
+        /// The node's name.
+        node: NodeName,
+        /// Its new IP address or host name.
+        address: String,
+    },
     /// Changes nothing, and returns what the node's new machine starts with. The answer is `not_yet` until
     /// the old machine is shut out.
     Invite {

@@ -69,6 +69,18 @@ pub(crate) struct RemoveNodesArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct MoveNodeArgs {
+    /// The node's name
+    #[arg(value_parser = value::node)]
+    pub(crate) node: NodeName,
+    /// Its new IP address or host name
+    #[arg(long)]
+    pub(crate) address: HostAddress,
+    #[command(flatten)]
+    pub(crate) options: MemberChangeArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
     /// The file that `trine node add` or `trine node replace --address` has created
     pub(crate) file: PathBuf,

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use trine_protocol::NodeName;
 
 use super::cluster::ClusterArgs;
-use super::members::{AddNodeArgs, JoinArgs, NewMachineArgs, RemoveNodesArgs};
+use super::members::{AddNodeArgs, JoinArgs, MoveNodeArgs, NewMachineArgs, RemoveNodesArgs};
 use super::value;
 
 /// A request to a cluster.
@@ -110,6 +110,8 @@ pub(crate) enum NodeCommand {
     Join(JoinArgs),
     /// Remove nodes, whether they run or not
     Remove(RemoveNodesArgs),
+    /// Give a stopped node another address; it keeps its data
+    Move(MoveNodeArgs),
     /// Copy the primary's data to a node again; the old copy stays until the new one is complete
     Rebuild(NodeArgs),
     /// Give a node another machine (--address), or let it join again after its state was lost

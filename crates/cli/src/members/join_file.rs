@@ -68,7 +68,7 @@ impl Template {
         })?;
         let (folder, mut files) = (connect::folder_of(&source), BTreeMap::new());
         for (place, name) in SHARED.into_iter().enumerate() {
-            match typed::read_text(&folder.join(name)) {
+            match typed::read_text(folder.join(name)) {
                 Ok(text) => drop(files.insert(name.to_owned(), text)),
                 Err(error) if error.kind() == ErrorKind::NotFound && place >= 2 => {}
                 Err(error) => return Err(io_failure("read", &folder.join(name), &error)),

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use trine_api::{Client, ClientError, ErrorCode, MemberChange, MembersAnswer, MembersRequest, Request};
 use trine_protocol::{NodeName, NodeSpecification};
 
-use crate::args::{AddNodeArgs, MemberChangeArgs, NewMachineArgs, NodeArgs, RemoveNodesArgs};
+use crate::args::{AddNodeArgs, MemberChangeArgs, MoveNodeArgs, NewMachineArgs, NodeArgs, RemoveNodesArgs};
 use crate::confirm::confirm;
 use crate::connect::{self, Connection};
 use crate::failure::{CliResult, Failure};
@@ -52,6 +52,21 @@ pub(crate) async fn replace(args: &NewMachineArgs) -> CliResult {
         return Ok(());
     }
     requests::replace(&NodeArgs { node, target: options.target.clone(), timeout: options.timeout }).await
+}
+
+/// `trine node move`.
+pub(crate) async fn move_node(args: &MoveNodeArgs) -> CliResult {
+    let (name, client) = (&args.node, connect::to_cluster(&args.options.target)?.client);
+    let change = MemberChange::Move { node: name.clone(), address: args.address.to_string() };
+    let Some(answer) = submit(&client, &args.options, change).await? else { return Ok(()) };
+    // The node learns of its address only when the others reach it there.
+    let listen = args.address.ip().map_or_else(|| "::".to_owned(), |ip| ip.to_string());
+    let text = format!(
+        "Next: write listen = \"{listen}\" at the top of {name}'s trine.toml, give it certificates for the new \
+         address (trine cert), and start its agent."
+    );
+    show_result(&args.options, &answer, &text);
+    Ok(())
 }
 
 /// `trine node remove`.

@@ -26,7 +26,8 @@ fn may_replicate(cluster: &Cluster, node: &str, folder: &Path) -> Result<bool> {
         "host={host} port=6500 user=trine_replication replication=true sslmode=require \
          sslcert={tls}/database.pem sslkey={tls}/database.key"
     );
-    let output = cluster.client_namespace().command("psql".as_ref()).args([&to, "-c", "IDENTIFY_SYSTEM"]).output()?;
+    let output =
+        cluster.client_namespace().command("psql".as_ref()).args([&to, "-c", "IDENTIFY_SYSTEM"]).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() || said.contains("certificate authentication failed"), "{said}");
     Ok(output.status.success())
@@ -38,7 +39,8 @@ fn machines_come_and_go_without_a_restart_of_another_node() {
         let writer = s.writer()?;
         let cluster = &mut s.cluster;
         let agent = cluster.agent("n2")?;
-        let plan = cluster.trine_ok(&["node", "replace", "n3", "--address=10.77.0.9", "--zone=a", "--dry-run"])?;
+        let plan =
+            cluster.trine_ok(&["node", "replace", "n3", "--address=10.77.0.9", "--zone=a", "--dry-run"])?;
         ensure!(plan.contains("Zone a has a majority"), "{plan}");
         cluster.kill_node("n3")?;
         cluster.replace_node_at_new_address("n3")?;

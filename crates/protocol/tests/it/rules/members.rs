@@ -12,7 +12,8 @@ fn cluster() -> ClusterState {
 }
 
 fn edit(state: &ClusterState, nodes: &[usize]) -> SpecificationEdit {
-    let member = |i: usize| Member { zone: i.to_string(), address: String::new(), voter: true, priority: 100 };
+    let member =
+        |i: usize| Member { zone: i.to_string(), address: String::new(), voter: true, priority: 100 };
     let members = Some(nodes.iter().map(|i| (name(*i), member(*i))).collect());
     SpecificationEdit { after: state.specification.revision, members, ..SpecificationEdit::default() }
 }
@@ -39,7 +40,9 @@ fn settle(state: &mut ClusterState, away: &[usize]) -> (u64, String) {
         let loaded = RolloutReport { revision: state.specification.revision, epoch, ..Default::default() };
         match next_step(state, &all.iter().map(|(node, report)| (node, (report, &loaded))).collect()) {
             NextStep::Take(step) => changes.push(state.new_step(step)),
-            NextStep::SwitchOver(_) => changes.push(state.new_request(OperatorRequest::Switchover { to: None })),
+            NextStep::SwitchOver(_) => {
+                changes.push(state.new_request(OperatorRequest::Switchover { to: None }))
+            }
             next if changes.is_empty() => return (epoch.0 - first.0, next.to_string()),
             _ => {}
         }
