@@ -191,7 +191,8 @@ impl Identity {
 
     /// Makes new connections use `successor`, also on ports that are open already. The successor has no
     /// session tickets, so no peer gets past its authorities by resuming a session.
-    pub fn replace(&self, successor: Self) {
+    pub fn replace(&self, mut successor: Self) {
+        successor.revocations = self.revocations.clone();
         self.shown.set(successor.shown.get());
         *self.successor.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(successor));
     }

@@ -45,8 +45,8 @@ pub(super) fn preview(
     }
     match (votes, state.settings.acks) {
         (1, 1..) => warnings.push(
-            "One voter is left: commits no longer wait for a standby, and there is no failover. To keep both, \
-             add a node first, or use `trine node replace --address`."
+            "One voter is left: commits no longer wait for a standby, and there is no failover. To keep \
+             both, add a node first, or use `trine node replace --address`."
                 .to_owned(),
         ),
         (2.., 0) => steps.push("sync.acks becomes 1: each commit waits for a standby.".to_owned()),

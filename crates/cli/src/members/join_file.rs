@@ -99,7 +99,7 @@ impl Template {
         let members = || specification.members.iter().flatten();
         table.insert("members".into(), members().map(|(n, m)| member_table(n, m)).collect::<Vec<_>>().into());
         if settings::check_config(&settings::to_toml(&table)?, None).is_err() {
-            // A file may name only such voters as a new cluster may have. Here the list just says whom to ask.
+            // A file may name only such voters as a new cluster may have. This list says whom to ask.
             let contact = |(n, m): (&NodeName, &Member)| {
                 member_table(n, &Member { voter: n == name, priority: m.priority.max(1), ..m.clone() })
             };

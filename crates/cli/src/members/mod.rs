@@ -62,8 +62,8 @@ pub(crate) async fn move_node(args: &MoveNodeArgs) -> CliResult {
     // The node learns of its address only when the others reach it there.
     let listen = args.address.ip().map_or_else(|| "::".to_owned(), |ip| ip.to_string());
     let text = format!(
-        "Next: write listen = \"{listen}\" at the top of {name}'s trine.toml, give it certificates for the new \
-         address (trine cert), and start its agent."
+        "Next: write listen = \"{listen}\" at the top of {name}'s trine.toml, give it certificates for the \
+         new address (trine cert), and start its agent."
     );
     show_result(&args.options, &answer, &text);
     Ok(())

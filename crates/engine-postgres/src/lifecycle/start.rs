@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::timeout;
-use trine_engine_core::common::files::write_readable;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::startup::{self, FailedStart};
 use trine_engine_core::common::tool::environment;
@@ -21,7 +20,7 @@ use crate::config::LiveSettings;
 use crate::config::limits::{self, Limits};
 use crate::control_data::ControlData;
 use crate::paths::{remove_file, remove_tree, sync_dir};
-use crate::{Postgres, hba, timeline};
+use crate::{Postgres, timeline};
 
 /// How long a clean stop may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
