@@ -124,7 +124,7 @@ pub(crate) async fn wait_for_successor(node: &Node, epoch: Epoch, limit: Duratio
     else {
         return Ok(());
     };
-    wait_for_standby(node, &target, limit).await
+    if target == *node.me() { Ok(()) } else { wait_for_standby(node, &target, limit).await }
 }
 
 /// Checks that `target` has so little log to apply that clients need not wait for it. Its replay may be

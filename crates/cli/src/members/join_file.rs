@@ -26,7 +26,7 @@ const SPECIFICATION: &str = "state/specification.json";
 const CERTIFICATES: [&str; 4] = ["tls/node.key", "tls/node.pem", "tls/database.key", "tls/database.pem"];
 
 /// The files that are the same on all nodes. The first two always exist.
-const SHARED: [&str; 4] = [SECRETS_FILE, CA, STORE_KEY_FILE, "incarnation"];
+const SHARED: [&str; 5] = [SECRETS_FILE, CA, STORE_KEY_FILE, "secrets-history.json", "incarnation"];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct JoinFile {
@@ -159,7 +159,7 @@ impl JoinFile {
         let files = names.filter_map(|name| Some((name, self.files.get(name)?)));
         for (name, text) in files.chain([(CONFIG_FILE, &config)]).filter(|(name, _)| !dir.join(name).exists())
         {
-            let is_secret = name.ends_with("key") || [SECRETS_FILE, SPECIFICATION].contains(&name);
+            let is_secret = name.ends_with("key") || name.starts_with("secrets") || name == SPECIFICATION;
             create_file(&dir.join(name), text, if is_secret { 0o600 } else { 0o644 })?;
         }
         Ok(Config::load(&dir.join(CONFIG_FILE))?)
