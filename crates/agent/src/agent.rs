@@ -36,7 +36,7 @@ use crate::node::{
     Administering, Availability, ClusterView, Configuring, Connections, DrillQueue, DrillStore, EventLog,
     Fencing, Investigation, LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState,
     ReplicaRegistry, Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
-    Ticks, Trimming, Verifying,
+    Ticks, Trimming, Upgrades, Verifying,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -48,10 +48,11 @@ use crate::peers::PeerEngines;
 use crate::reconciler::run_reconciler;
 use crate::replicas::run_replicas;
 use crate::restart::RestartReason;
-use crate::rollout::{run_loader, run_rollout, with_stored_specification};
+use crate::rollout::{fall_back, run_loader, run_rollout, with_stored_specification};
 use crate::rotation::{open_rotation, run_rotation};
 use crate::shutdown::shut_down;
 use crate::store::{fence_when_lost, run_store};
+use crate::upgrade::run_upgrades;
 use servers::{Listeners, serve};
 
 /// After this time without running a new task, a thread for clients or for the API counts as hung. Load
@@ -120,11 +121,12 @@ async fn run_on_this_machine(
     config.incarnation = config.read_incarnation()?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let clock = Arc::new(BootClock);
-    let engine = open_engine(&config, &secrets, clock.clone())?;
+    let disk = Arc::new(FileDisk::open(config.state_dir())?);
+    let engine = open_engine(&config, &secrets, clock.clone()).map_err(|e| fall_back(&*disk, e.into()))?;
     let machine = Machine {
         clock,
         network: Arc::new(TcpNetwork),
-        disk: Arc::new(FileDisk::open(config.state_dir())?),
+        disk,
         engine,
         relays: RelayThreads::start(relay_threads()).map_err(AgentError::Threads)?,
         api: RelayThreads::start(1).map_err(AgentError::Threads)?,
@@ -142,8 +144,9 @@ async fn run_on_this_machine(
                 IncarnationSwitch { incarnation, origin: None }.record(&config)?;
                 return Err(AgentError::Restored { incarnation });
             }
+            ended @ Err(AgentError::Restart(RestartReason::Ordered)) => return ended,
             Err(AgentError::Restart(restart)) => prepare_restart(&*machine.disk, &restart)?,
-            ended => return ended,
+            ended => return ended.map_err(|error| fall_back(&*machine.disk, error)),
         }
     }
 }
@@ -251,6 +254,7 @@ pub async fn start(
         store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
         replicas: ReplicaRegistry::new(&config, network.clone()),
         claim,
+        upgrades: Upgrades::open(&*engine, &*disk, host_root.is_some(), clock.wall_ms())?,
         restart: watch::channel(None).0,
         inspect_now: Notify::new(),
         report_now: Notify::new(),
@@ -307,6 +311,7 @@ pub async fn start(
     task("routes", Box::pin(run_router(node.clone())));
     let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
     task("extensions", Box::pin(run_extension_list(Administering::of(engine.clone()), configs, inspections)));
+    task("upgrades", Box::pin(run_upgrades(node.clone(), disk.clone())));
     task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
@@ -345,7 +350,8 @@ pub async fn start(
         Some(ended) = database_tasks.join_next() => Err(task_ended(ended)),
         Some(ended) = port_tasks.join_next() => Err(task_ended(ended)),
     };
-    shut_down(&node, database_tasks, port_tasks, tasks, ended.is_ok()).await;
+    let is_requested = matches!(ended, Ok(()) | Err(AgentError::Restart(RestartReason::Ordered)));
+    shut_down(&node, database_tasks, port_tasks, tasks, is_requested).await;
     closing.cancel();
     node.consensus.shutdown().await;
     if let Err(AgentError::Restart(_)) = &ended {

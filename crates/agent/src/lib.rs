@@ -15,6 +15,8 @@
 //! | `ports.rs` | serves the ports, apart from the other tasks |
 //! | `operator/` | handles operator requests, runs drills, and shows the state of the cluster |
 //! | `rotation/` | brings new passwords, tokens and certificates into force |
+//! | `upgrade/` | brings new versions into use |
+//! | `installed.rs` | asks the installed program whether it would start |
 //! | `replicas/` | registers read replicas, keeps them in the reader's route, and scales them |
 //! | `store/` | ships the log to the store, and makes base backups |
 //! | `alarms/` | finds and investigates troubles while this node leads consensus |
@@ -41,6 +43,7 @@ mod errors;
 #[doc(hidden)]
 pub mod fuzzing;
 mod incarnation;
+mod installed;
 mod lease;
 mod node;
 mod notifications;
@@ -58,12 +61,14 @@ mod shutdown;
 mod store;
 #[cfg(test)]
 mod testing;
+mod upgrade;
 
 pub use agent::{Machine, OpenEngine, run_with, start};
 #[cfg(feature = "engines")]
 pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;
 pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
+pub use installed::InstalledPrograms;
 pub use node::StoreClaim;
 pub use preflight::preflight;
 pub use restart::RestartReason;

@@ -10,6 +10,8 @@ pub enum RestartReason {
     /// This node's vote is over: another node belongs to a newer consensus group, or this node's state has
     /// gone back in time.
     Superseded,
+    /// The rollout has ordered the restart. The installed program is to replace this process.
+    Ordered,
     /// The cluster was restored in place without this node. The node joins it in a new process.
     Restored {
         /// The incarnation of the restored cluster.

@@ -6,6 +6,7 @@ mod members;
 mod rotation;
 mod sender;
 mod tokens;
+mod upgrade;
 
 use std::path::Path;
 use std::sync::Arc;

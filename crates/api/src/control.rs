@@ -75,6 +75,22 @@ pub trait Control: NodeHealth {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
+    /// Says how far the latest upgrade is. Asks consensus.
+    ///
+    /// # Errors
+    /// [`ApiError`]: too few voters answer.
+    async fn upgrade_status(&self) -> Result<crate::UpgradeStatus, ApiError> {
+        Ok(crate::UpgradeStatus::default())
+    }
+
+    /// Checks, rehearses, starts or cancels an upgrade. Asks all nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why this can't be done now.
+    async fn upgrade(&self, _: crate::UpgradeRequest, _: Actor) -> Result<crate::UpgradePlan, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Returns connection strings with the user, the password and every node's address. Only for callers with
     /// the token.
     ///

@@ -68,6 +68,10 @@ pub use json::status::{
 pub use json::store::{BackupRequest, BackupStatus, StoreStatus};
 pub use json::tokens::{ChangedToken, TokenList, TokenRequest, TokenRole, TokenView};
 pub use json::troubles::TroubleView;
+pub use json::upgrade::{
+    NodeVersions, ProgramVersions, UPGRADE_BY_HAND, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
+    UpgradeStage, UpgradeStatus,
+};
 pub use json::uris::Uris;
 pub use request_monitor::{RequestMonitor, RequestProgress};
 pub use server::{ApiServer, tls_unless_loopback};

@@ -17,6 +17,7 @@ mod setup;
 mod solo;
 mod store;
 mod token;
+mod upgrade;
 mod value;
 
 use clap::{Parser, Subcommand};
@@ -52,6 +53,7 @@ pub(crate) use store::{
     AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, InitStoreArgs, RemoveHoldArgs, StoreCommand,
 };
 pub(crate) use token::TokenCommand;
+pub(crate) use upgrade::UpgradeArgs;
 
 use backup::{BACKUP_HELP, RESTORE_HELP};
 use clone::CLONE_HELP;
@@ -130,6 +132,9 @@ pub(crate) enum CliCommand {
     /// primary's
     #[command(long_about = DRILL_HELP)]
     Drill(DrillArgs),
+    /// Bring a new trine or a new version of the database into use
+    #[command(long_about = upgrade::UPGRADE_HELP)]
+    Upgrade(UpgradeArgs),
     /// Pause automatic repair until `trine resume`
     Pause(PauseArgs),
     /// Resume automatic repair after a pause

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use trine_agent::AgentError;
+use trine_agent::{AgentError, RestartReason};
 use trine_clone::{CloneFolder, CloneStage};
 use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine::EngineError;
@@ -31,8 +31,11 @@ const LARGE_BUFFER: i32 = 256 << 10;
 const LARGE_VOLUME_BUFFER: i32 = 2 << 20;
 
 /// Runs the agent until a signal stops it. The agent then stops its database too.
-pub(crate) fn agent(path: &Path) -> CliResult {
+pub(crate) fn agent(path: &Path, is_probe: bool) -> CliResult {
     let config = Config::load(path)?;
+    if is_probe {
+        return crate::check::probe(config);
+    }
     start_log()?;
     let shutdown = CancellationToken::new();
     // The agent stops if the server of a clone's files ends. This server gets no real-time priority.
@@ -69,7 +72,21 @@ pub(crate) fn agent(path: &Path) -> CliResult {
     if matches!(ended, Err(AgentError::Restored { .. })) && !shutdown.is_cancelled() {
         start_anew();
     }
-    ended.map_err(failure)
+    match ended {
+        Err(AgentError::Restart(RestartReason::Ordered)) => start_installed(&shutdown),
+        ended => ended.map_err(failure),
+    }
+}
+
+/// Replaces this process by the installed program, unless a signal has stopped the agent meanwhile. The id
+/// stays, so neither systemd nor a container notices.
+pub(crate) fn start_installed(shutdown: &CancellationToken) -> CliResult {
+    if shutdown.is_cancelled() {
+        return Ok(());
+    }
+    let error = own_program::command(own_program::installed()).args(std::env::args_os().skip(1)).exec();
+    print::note(format!("can't start the installed program, so the old one goes on: {error}"));
+    Err(Failure::with_cause("can't start the agent again", &start_anew()))
 }
 
 /// `trine clone-files`.

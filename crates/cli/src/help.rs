@@ -17,7 +17,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["local", "init", "check", "adopt", "agent", "cert", "token", "replica-token"]),
     ("Use the database", &["endpoints", "database", "user", "sql", "import"]),
     ("Watch", &["status", "alarms", "events", "availability", "console", "doctor", "verify", "notify"]),
-    ("Operate", &["switchover", "failover", "node", "pause", "resume", "cancel", "rotate", "drill"]),
+    (
+        "Operate",
+        &["switchover", "failover", "node", "pause", "resume", "cancel", "rotate", "upgrade", "drill"],
+    ),
     ("Back up and restore", &["backup", "restore", "clone", "store"]),
     ("Other", &["completions", "version"]),
 ];

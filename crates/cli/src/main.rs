@@ -42,6 +42,7 @@ mod solo;
 mod sql;
 mod status;
 mod token;
+mod upgrade;
 mod verify;
 mod wait;
 
@@ -85,8 +86,10 @@ fn run(command: CliCommand) -> CliResult {
             }
             match args.config.as_deref() {
                 _ if args.replica.replica => replica::run(&args),
-                path if !args.instance.solo => daemon::agent(path.unwrap_or(args::OWN_CONFIG.as_ref())),
-                settings => solo::run(&args.instance, settings),
+                path if !args.instance.solo => {
+                    daemon::agent(path.unwrap_or(args::OWN_CONFIG.as_ref()), args.probe)
+                }
+                settings => solo::run(&args.instance, settings, args.probe),
             }
         }
         CliCommand::CloneFiles(args) => daemon::clone_files(&args),
@@ -134,6 +137,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Endpoints(args) => endpoints::endpoints(&args).await,
         CliCommand::Failover(args) => requests::failover(&args).await,
         CliCommand::Switchover(args) => requests::switchover(&args).await,
+        CliCommand::Upgrade(args) => upgrade::upgrade(&args).await,
         CliCommand::Drill(args) => drill::drill(&args).await,
         CliCommand::Verify(args) | CliCommand::Volume(VolumeCommand::Verify(args)) => {
             verify::verify(&args).await

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
+use trine_agent::{AgentError, RestartReason};
 use trine_api::Client;
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 use trine_platform::{BootClock, HostAddress, ThreadPriority};
@@ -25,9 +26,12 @@ use crate::{local, log, settings};
 const NODE: &str = "solo";
 
 /// Runs an instance until a signal stops it. `file` has further settings.
-pub(crate) fn run(args: &SoloArgs, file: Option<&Path>) -> CliResult {
+pub(crate) fn run(args: &SoloArgs, file: Option<&Path>, is_probe: bool) -> CliResult {
     let dir = absolute(&args.dir)?;
     let (config, text) = configure(args, file, &dir)?;
+    if is_probe {
+        return crate::check::probe(config.with_stored_specification()?);
+    }
     local::check_access(&config, &dir)?;
     let folder = Arc::new(SoloFolder::lock(&dir).map_err(failure)?);
     daemon::start_log()?;
@@ -59,6 +63,9 @@ pub(crate) fn run(args: &SoloArgs, file: Option<&Path>) -> CliResult {
     log::finish();
     // A thread may wait for a store that hangs.
     [main, claim, control, heartbeat].into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
+    if let Err(SoloError::Agent(AgentError::Restart(RestartReason::Ordered))) = ended {
+        return daemon::start_installed(&shutdown);
+    }
     match ended.map_err(failure)? {
         SoloEnding::Restart if !shutdown.is_cancelled() => {
             Err(Failure::with_cause("can't start the instance again", &daemon::start_anew()))

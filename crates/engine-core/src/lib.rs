@@ -21,6 +21,7 @@ pub mod guard;
 pub mod history;
 mod inspection;
 mod log_room;
+mod major_upgrade;
 pub mod measurements;
 mod offset_unit;
 mod peers;
@@ -56,6 +57,7 @@ pub use finding::{Finding, Severity};
 pub use history::{EpochHistory, Fork};
 pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
 pub use log_room::{LogHolder, LogRoom};
+pub use major_upgrade::{MajorUpgrade, Rehearsal};
 pub use measurements::{ConnectionCounts, Measurements};
 pub use offset_unit::OffsetUnit;
 pub use peers::{PeerConnector, PeerRequest};
@@ -104,6 +106,11 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Uses the engine's folder for a read replica. Called at most once, and instead of all operations of a
     /// node. The result outlives the engine. `None`: this engine has no read replicas.
     fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        None
+    }
+
+    /// The steps of an upgrade to another major version. `None`: this engine has none.
+    fn major_upgrade(&self) -> Option<Arc<dyn MajorUpgrade>> {
         None
     }
 

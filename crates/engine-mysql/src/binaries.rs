@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use trine_engine_core::EngineError;
 
+use crate::Dialect;
+
 /// The programs that the engine needs.
 #[derive(Debug)]
 pub(super) struct RequiredPrograms {
@@ -81,6 +83,16 @@ impl MysqlBinaries {
     fn program(&self, name: &str) -> Option<PathBuf> {
         self.others.iter().map(|f| f.join(name)).find(|p| p.is_file())
     }
+}
+
+/// The version and the file of the server that a start would run.
+///
+/// # Errors
+/// [`EngineError::NoBinaries`].
+pub fn installed_server(dialect: Dialect, bin_dir: Option<&Path>) -> Result<(String, PathBuf), EngineError> {
+    let server = MysqlBinaries::find(dialect.programs(), bin_dir)?.server;
+    let (major, minor, patch) = version_of(dialect.programs(), &server)?;
+    Ok((format!("{major}.{minor}.{patch}"), server))
 }
 
 fn search_folders() -> Vec<PathBuf> {

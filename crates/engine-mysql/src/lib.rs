@@ -74,6 +74,7 @@ mod tunnel_messages;
 mod variables;
 mod writer_probe;
 
+pub use binaries::installed_server;
 pub use config::{MysqlConfig, server_id};
 pub use dialect::Dialect;
 pub use engine::MysqlEngine;

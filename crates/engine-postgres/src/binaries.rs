@@ -1,6 +1,7 @@
 //! Finds PostgreSQL's programs.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use trine_engine_core::EngineError;
@@ -14,16 +15,17 @@ pub(super) const OLDEST_MAJOR: u32 = 13;
 pub(super) struct PgBinaries {
     pub(super) dir: PathBuf,
     pub(super) major: u32,
+    version: String,
 }
 
 impl PgBinaries {
     /// Finds the programs for `major`. `None`: there is no data yet, and the newest version is used.
     pub(super) fn find(bin_dir: Option<&Path>, major: Option<u32>) -> Result<Self, EngineError> {
-        let mut found: Vec<Self> = match bin_dir {
-            Some(dir) => vec![Self::at(dir)?],
-            None => candidates().iter().filter_map(|dir| Self::at(dir).ok()).collect(),
+        let configured = bin_dir.map(Self::at).transpose()?;
+        let found = match configured {
+            Some(own) if major.is_none_or(|wanted| wanted == own.major) => vec![own],
+            _ => Self::all(configured),
         };
-        found.sort_by_key(|b| std::cmp::Reverse(b.major));
         let all = found
             .iter()
             .map(|b| format!("{} in {}", b.major, b.dir.display()))
@@ -47,6 +49,43 @@ impl PgBinaries {
         }
     }
 
+    /// The programs for an upgrade from the version `old` to `to`, or else to the newest.
+    pub(super) fn newer(bin_dir: Option<&Path>, old: u32, to: Option<u32>) -> Result<Self, EngineError> {
+        if let Some(to) = to.filter(|to| *to <= old) {
+            return Err(EngineError::Config(format!("PostgreSQL {old} runs, so {to} is no upgrade")));
+        }
+        let mut all = Self::all(bin_dir.map(Self::at).transpose()?).into_iter();
+        all.find(|new| new.major > old && to.is_none_or(|to| to == new.major)).ok_or_else(|| {
+            let wanted = to.unwrap_or(old + 1);
+            EngineError::NoBinaries(format!(
+                "PostgreSQL {old} runs, and {wanted} was not found: install it, or make \
+                 /usr/lib/postgresql/{wanted}/bin a link to its programs"
+            ))
+        })
+    }
+
+    /// All installed versions, the newest first.
+    fn all(configured: Option<Self>) -> Vec<Self> {
+        let folders = configured.iter().flat_map(Self::siblings).chain(candidates());
+        let mut found: Vec<Self> = configured.clone().into_iter().collect();
+        found.extend(folders.filter_map(|dir| Self::at(&dir).ok()));
+        found.sort_by_key(|b| std::cmp::Reverse(b.major));
+        found
+    }
+
+    /// The folders whose path differs from this one only in the major version. Another user may be able to
+    /// create such a path, so each of its parts must have the same owner as here.
+    fn siblings(&self) -> Vec<PathBuf> {
+        let (path, own) = (self.dir.to_string_lossy(), self.major.to_string());
+        let Some((before, after)) = path.rsplit_once(&own) else { return Vec::new() };
+        let owners = |dir: &Path| -> Vec<_> {
+            dir.ancestors().map(|part| part.symlink_metadata().ok().map(|found| found.uid())).collect()
+        };
+        let others = (OLDEST_MAJOR..self.major + 10).filter(|major| *major != self.major);
+        let folders = others.map(|major| PathBuf::from(format!("{before}{major}{after}")));
+        folders.filter(|dir| owners(dir) == owners(&self.dir)).collect()
+    }
+
     fn at(dir: &Path) -> Result<Self, EngineError> {
         let missing = |what: String| EngineError::NoBinaries(format!("{}: {what}", dir.display()));
         for program in ["postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata"] {
@@ -62,12 +101,23 @@ impl PgBinaries {
         let digits: String = version.chars().take_while(char::is_ascii_digit).collect();
         let major =
             digits.parse().map_err(|_| missing(format!("can't read the version in {:?}", text.trim())))?;
-        Ok(Self { dir: dir.to_owned(), major })
+        Ok(Self { dir: dir.to_owned(), major, version: version.to_owned() })
     }
 
     pub(super) fn program(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
+}
+
+/// The version and the file of the server for `data`. A `bin_dir` of a newer major version counts instead:
+/// a person has meant it to run.
+///
+/// # Errors
+/// [`EngineError::NoBinaries`].
+pub fn installed_server(bin_dir: Option<&Path>, data: &Path) -> Result<(String, PathBuf), EngineError> {
+    let used = PgBinaries::find(bin_dir, data_major(data))?;
+    let meant = bin_dir.map(PgBinaries::at).transpose()?.filter(|own| own.major > used.major).unwrap_or(used);
+    Ok((meant.version.clone(), meant.program("postgres")))
 }
 
 fn candidates() -> Vec<PathBuf> {

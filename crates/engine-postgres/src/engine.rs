@@ -159,6 +159,10 @@ impl Engine for PostgresEngine {
         Some(Arc::new(PostgresReplica::new(self.inner())))
     }
 
+    fn major_upgrade(&self) -> Option<Arc<dyn trine_engine_core::MajorUpgrade>> {
+        Some(Arc::new(crate::upgrade::PostgresUpgrade(self.inner(), self.threads.clone())))
+    }
+
     async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
         if request != PeerRequest::Compare {
             return;

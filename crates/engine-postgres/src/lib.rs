@@ -26,6 +26,7 @@ mod session;
 mod standby_names;
 mod tablespaces;
 mod timeline;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -58,6 +59,7 @@ use paths::PgPaths;
 use session::PgSession;
 use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
+pub use binaries::installed_server;
 pub use engine::PostgresEngine;
 pub use libraries::missing_libraries;
 

@@ -7,12 +7,17 @@ use crate::binaries::{PgBinaries, data_major};
 /// Those of a list of libraries that the programs for `data` lack. Empty if their folder is not found.
 #[must_use]
 pub fn missing_libraries(list: &str, bin_dir: Option<&Path>, data: &Path) -> Vec<String> {
-    let Ok(binaries) = PgBinaries::find(bin_dir, data_major(data)) else { return Vec::new() };
-    let usual = ["../lib", "../lib/postgresql", "../lib64/pgsql"].map(|folder| binaries.dir.join(folder));
-    let Some(folder) = usual.iter().find(|f| f.join("plpgsql.so").exists()) else { return Vec::new() };
-    list.split(',')
-        .map(|name| name.trim().trim_matches('"').trim_start_matches("$libdir/"))
-        .filter(|name| !folder.join(name).exists() && !folder.join(format!("{name}.so")).exists())
-        .map(str::to_owned)
-        .collect()
+    PgBinaries::find(bin_dir, data_major(data)).map(|found| found.missing_libraries(list)).unwrap_or_default()
+}
+
+impl PgBinaries {
+    pub(crate) fn missing_libraries(&self, list: &str) -> Vec<String> {
+        let usual = ["../lib", "../lib/postgresql", "../lib64/pgsql"].map(|folder| self.dir.join(folder));
+        let Some(folder) = usual.iter().find(|f| f.join("plpgsql.so").exists()) else { return Vec::new() };
+        list.split(',')
+            .map(|name| name.trim().trim_matches('"').trim_start_matches("$libdir/"))
+            .filter(|name| !folder.join(name).exists() && !folder.join(format!("{name}.so")).exists())
+            .map(str::to_owned)
+            .collect()
+    }
 }

@@ -163,8 +163,16 @@ impl PrivateRun<'_> {
 
     fn command(&self, first: &[&str]) -> Command {
         let mut command = Command::new(self.binaries.program("postgres"));
+        command.args(first).arg("-D").arg(self.data).current_dir(self.data);
+        command.args(self.forced_settings().iter().flat_map(|setting| ["-c", setting]));
+        configure_command(&mut command, self.account);
+        command
+    }
+
+    /// What makes the run private, each as `name=value`.
+    pub(super) fn forced_settings(&self) -> Vec<String> {
+        let mut all = Vec::new();
         let file = |name: &str| self.folder.join(name).display().to_string();
-        command.args(first).arg("-D").arg(self.data);
         let socket = self.folder.display().to_string();
         for setting in [
             ("config_file", file("postgresql.conf").as_str()),
@@ -188,27 +196,25 @@ impl PrivateRun<'_> {
             // A rewind may need the whole log that this copy has.
             ("wal_keep_size", "1TB"),
         ] {
-            command.arg("-c").arg(format!("{}={}", setting.0, setting.1));
+            all.push(format!("{}={}", setting.0, setting.1));
         }
         // The data may have more slots and subscriptions than the default of 10. The control file does not
         // say.
-        command.args(["-c", "max_replication_slots=1000"]);
+        all.push("max_replication_slots=1000".to_owned());
         if self.binaries.major >= 18 {
-            command.args(["-c", "max_active_replication_origins=1000"]);
+            all.push("max_active_replication_origins=1000".to_owned());
         }
         if !self.has_extensions() {
             // The workers of an extension may run jobs.
-            command.args(["-c", "shared_preload_libraries="]);
+            all.push("shared_preload_libraries=".to_owned());
         }
         // Versions 13 and 14 have got this setting in minor releases.
         if is_supported("allow_in_place_tablespaces", self.binaries.major)
             || tablespaces::has_in_place(self.data)
         {
-            command.args(["-c", "allow_in_place_tablespaces=on"]);
+            all.push("allow_in_place_tablespaces=on".to_owned());
         }
-        command.current_dir(self.data);
-        configure_command(&mut command, self.account);
-        command
+        all
     }
 
     fn start(&self, overrides: &[&str]) -> Result<Child, EngineError> {

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
@@ -20,7 +21,7 @@ use trine_engine_core::common::tool::Tool;
 use trine_engine_core::{EngineError, EpochHistory, Finding, Upstream};
 
 use super::Postgres;
-use super::binaries::PgBinaries;
+use super::binaries::{PgBinaries, data_major};
 use super::config::conninfo;
 use super::paths::{PgPaths, remove_file, remove_tree, sync_dir};
 
@@ -40,6 +41,8 @@ pub(super) struct Tablespaces {
     folder: Option<PathBuf>,
     /// The arguments for pg_basebackup.
     pub(super) args: Vec<String>,
+    /// The major version of the primary.
+    pub(super) major: Option<u32>,
 }
 
 impl Tablespaces {
@@ -66,6 +69,7 @@ impl Postgres {
             "--no-align",
             &format!("--dbname={dsn}"),
             &format!("--command={TABLESPACES}"),
+            "--command=select current_setting('server_version_num')::int / 10000",
         ]
         .map(str::to_owned);
         let tool =
@@ -73,8 +77,9 @@ impl Postgres {
         let said = tool.run(&args, |_| {}).await?;
         self.check_tool("psql", &said)?;
         let theirs: Vec<(&str, String)> = said.text.lines().filter_map(parse_tablespace).collect();
+        let major = said.text.lines().find_map(|line| line.parse().ok());
         if theirs.is_empty() {
-            return Ok(Tablespaces { folder: None, args: Vec::new() });
+            return Ok(Tablespaces { folder: None, args: Vec::new(), major });
         }
         let folder = self.new_tablespace_folder()?;
         self.account.write(&folder.join(UNFINISHED), b"")?;
@@ -84,7 +89,7 @@ impl Postgres {
             format!("--tablespace-mapping={}={}", escaped(&there), escaped(&here.to_string_lossy()))
         };
         let args = theirs.into_iter().map(option).collect();
-        Ok(Tablespaces { folder: Some(folder), args })
+        Ok(Tablespaces { folder: Some(folder), args, major })
     }
 
     fn new_tablespace_folder(&self) -> Result<PathBuf, EngineError> {
@@ -159,6 +164,11 @@ impl PgPaths {
         for folder in self.own_tablespaces(copy)?.difference(&in_use) {
             remove_tree(folder)?;
         }
+        if let Some((major, _)) =
+            data_major(copy).zip(data_major(&self.data)).filter(|(own, used)| own != used)
+        {
+            remove_version(copy, major)?;
+        }
         let links = copy.join(LINKS);
         if links.is_dir() {
             // Only root can remove something from a locked folder.
@@ -193,6 +203,18 @@ impl PgPaths {
         };
         Ok(links(copy)?.iter().filter_map(own).collect())
     }
+}
+
+/// Removes a copy's part of the tablespaces that it shares with a copy of another version.
+fn remove_version(copy: &Path, major: u32) -> Result<(), EngineError> {
+    let owner = |path: &Path| path.symlink_metadata().ok().map(|found| found.uid());
+    let entries = links(copy)?.into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let parts =
+        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&format!("PG_{major}_")));
+    parts
+        .map(|entry| entry.path())
+        .filter(|part| owner(part) == owner(copy))
+        .try_for_each(|part| remove_tree(&part))
 }
 
 /// The numbers of the tablespaces that are in place.

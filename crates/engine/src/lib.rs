@@ -5,8 +5,10 @@
 //! [`trine_engine_core`].
 
 pub mod guard;
+mod installed;
 mod open;
 
+pub use installed::installed_database;
 pub use open::{database_spec, engine, engine_in};
 pub use trine_engine_core::{
     AdoptionResult, BackupSource, CommitTimes, ConnectionCounts, CopyId, CopyState, Difference, Engine,

@@ -22,6 +22,7 @@ mod store_state;
 mod survivor_state;
 mod task_metrics;
 mod ticks;
+mod upgrades;
 mod voter;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,7 @@ pub(crate) use store_state::{
 pub(crate) use survivor_state::{SurvivorState, SurvivorTask};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
+pub(crate) use upgrades::{ORDER_RECORD, RESTARTED_FILE, Upgrades, upgrade_order};
 pub(crate) use voter::LocalVoter;
 
 /// How long a proposal may take. After that, the caller checks the state again.
@@ -168,6 +170,7 @@ pub(crate) struct Node {
     pub(crate) replicas: ReplicaRegistry,
     /// In a group of one: this instance's claim in the store.
     pub(crate) claim: Option<Arc<dyn StoreClaim>>,
+    pub(crate) upgrades: Upgrades,
     /// Set when the agent has to restart.
     pub(crate) restart: watch::Sender<Option<RestartReason>>,
     /// Starts an inspection of the database.

@@ -80,6 +80,18 @@ impl Control for NodeControl {
         super::members::change(&self.0, actor, request).await
     }
 
+    async fn upgrade_status(&self) -> Result<trine_api::UpgradeStatus, ApiError> {
+        super::upgrade::status(&self.0).await
+    }
+
+    async fn upgrade(
+        &self,
+        request: trine_api::UpgradeRequest,
+        actor: Actor,
+    ) -> Result<trine_api::UpgradePlan, ApiError> {
+        super::upgrade::request(&self.0, request, actor).await
+    }
+
     async fn uris(&self) -> Result<Uris, ApiError> {
         let config = &self.0.config();
         let state = self.0.state();

@@ -26,6 +26,7 @@ mod switchover;
 mod tests;
 mod tokens;
 mod troubles;
+mod upgrade;
 mod verify;
 
 pub(crate) use control::NodeControl;

@@ -15,6 +15,7 @@ mod store_copy;
 mod survivor;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +93,10 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             continue;
         }
         survivor::forget_results(&node);
+        if let Some((order, epoch)) = upgrade::present_task(&node) {
+            upgrade::run_task(&node, &order, epoch).await;
+            continue;
+        }
         let goal = node.goal();
         if node.reconciler.borrow().restart_ordered {
             stop_for_restart(&node, &goal, &mut changes).await;
@@ -180,6 +185,9 @@ async fn restore_promise(node: &Node) {
 }
 
 async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Result<Outcome, ReconcileError> {
+    if let Some(why) = upgrade::hold(node, goal) {
+        return Ok(Outcome::Reached(Some(why)));
+    }
     match goal {
         Goal::Idle(why) => Ok(Outcome::Reached(Some(why))),
         Goal::Bootstrap => {
@@ -225,14 +233,15 @@ async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Resul
             }
         }
         Goal::Follow { epoch, primary, repair } => {
-            follow::follow(node, engine, *epoch, primary, *repair).await
+            let followed = follow::follow(node, engine, *epoch, primary, *repair).await;
+            followed.or_else(|error| upgrade::replace_other_version(node, error))
         }
     }
 }
 
 /// Whether the reconciler still has to work towards `goal`.
 fn is_current(node: &Node, goal: &Goal) -> bool {
-    node.goal() == *goal && survivor::present_task(node).is_none()
+    node.goal() == *goal && survivor::present_task(node).is_none() && upgrade::present_task(node).is_none()
 }
 
 /// The progress of this node as the leader of `epoch`.

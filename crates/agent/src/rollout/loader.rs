@@ -10,9 +10,13 @@ use trine_engine_core::{DatabaseSettings, EngineError};
 use trine_platform::{Disk, error_chain};
 use trine_protocol::{ClusterState, Epoch, NodeSpecification, PendingRestart, RolloutReport};
 
+use super::trial::RevisionTrial;
 use crate::errors::AgentError;
+use crate::installed::probe;
 use crate::node::{Configuring, Node};
 use crate::reconciler::START_FAILED;
+use crate::restart::RestartReason;
+use crate::upgrade::rolling::{due_order, has_turn};
 
 /// The pause between two looks while something is left to do.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -48,6 +52,9 @@ struct Loader {
     stored: NodeSpecification,
     /// The last turn in which the database has restarted.
     used_turn: u64,
+    trial: Option<RevisionTrial>,
+    /// The revision with which the installed program would not start, and why.
+    refusal: Option<(u64, String)>,
 }
 
 /// Never returns.
@@ -58,7 +65,9 @@ pub(crate) async fn run_loader(
     stored: NodeSpecification,
 ) {
     let (mut states, started_with) = (node.consensus.state(), node.config());
-    let mut loader = Loader { node: node.clone(), engine, disk, started_with, stored, used_turn: 0 };
+    let trial = RevisionTrial::read(&*disk);
+    let mut loader =
+        Loader { node: node.clone(), engine, disk, started_with, stored, used_turn: 0, trial, refusal: None };
     loop {
         let state = states.borrow_and_update().clone();
         let wanted = state.specification_for(node.me());
@@ -84,7 +93,10 @@ impl Loader {
     async fn look(&mut self, state: &ClusterState, wanted: NodeSpecification) -> Option<RolloutReport> {
         let epoch = if state.is_open() { state.epoch } else { Epoch::ZERO };
         let mut report = RolloutReport { revision: wanted.revision, epoch, ..RolloutReport::default() };
-        let loaded = self.load(wanted).await;
+        let loaded = match self.begin_trial(state, wanted.revision).await {
+            Ok(()) => self.load(wanted).await,
+            Err(error) => Err(error),
+        };
         match self.start_failure(state).map_or(loaded, Err) {
             Ok(None) => {
                 report.restart = self.node.rotation.pending(state).or(self.hidden_parameter(state).await)
@@ -96,14 +108,24 @@ impl Loader {
                 return None;
             }
         }
+        if due_order(&self.node, state).is_some() && report.rejected.is_none() {
+            // The upgrade uses the turn itself.
+            return Some(RolloutReport {
+                restart: Some(PendingRestart::Agent("the upgrade".into())),
+                ..report
+            });
+        }
         if let Some(turn) = state.specification.turn.as_ref().filter(|turn| turn.node == *self.node.me()) {
-            // A failover may have made this node the primary since it got the turn.
-            let may_restart = state.primary() != Some(self.node.me()) || !state.has_successor();
+            let may_restart = has_turn(&self.node, state);
             match &report.restart {
                 Some(PendingRestart::Database(_)) if may_restart && self.used_turn != turn.number => {
                     self.used_turn = turn.number;
                     self.node.update_reconciler(|r| r.restart_ordered = true);
                     let _ = self.node.reconciler.subscribe().wait_for(|r| !r.restart_ordered).await;
+                    return None;
+                }
+                Some(PendingRestart::Agent(_)) if may_restart => {
+                    self.restart_agent(state, report.revision).await;
                     return None;
                 }
                 _ => report.turn = turn.number,
@@ -133,6 +155,27 @@ impl Loader {
         let of_database = self.reconfigure(&config).await?;
         let keys = self.started_with.keys_needing_agent_restart(&config);
         Ok(if keys.is_empty() { of_database } else { Some(PendingRestart::Agent(keys.join(", "))) })
+    }
+
+    /// Keeps the way back from an untried revision, and rejects one with which the agent does not start.
+    async fn begin_trial(&mut self, state: &ClusterState, revision: u64) -> Result<(), LoadError> {
+        let updated = RevisionTrial::update(&mut self.trial, &self.disk, state, self.node.me()).await;
+        updated.map_err(|e| LoadError::Failed(error_chain(&e)))?;
+        let refusal = self.refusal.clone().filter(|(of, _)| *of == revision).map(|(_, why)| why);
+        let failure = self.trial.as_ref().and_then(|trial| trial.failure.clone());
+        failure.or(refusal).map_or(Ok(()), |why| Err(LoadError::Rejected(why)))
+    }
+
+    /// Returns only if the agent stays.
+    async fn restart_agent(&mut self, state: &ClusterState, revision: u64) {
+        if self.node.upgrades.has_program
+            && let Err(why) = probe(state.level).await
+        {
+            self.refusal = Some((revision, why));
+        } else if has_turn(&self.node, &self.node.state()) {
+            self.node.restart.send_replace(Some(RestartReason::Ordered));
+            std::future::pending::<()>().await;
+        }
     }
 
     async fn reconfigure(&self, config: &Config) -> Result<Option<PendingRestart>, LoadError> {

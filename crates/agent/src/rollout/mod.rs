@@ -3,7 +3,9 @@
 mod loader;
 mod members;
 mod runner;
+mod trial;
 
 pub(crate) use loader::{run_loader, with_stored_specification};
 pub(crate) use members::{run_members, set_peers};
 pub(crate) use runner::run_rollout;
+pub(crate) use trial::fall_back;

@@ -307,7 +307,10 @@ async fn begin_anew(cx: &Context, takeover: &mut Takeover) {
         (order.log.begun_at, order.last_backup_ms) = (Some(start), None);
     });
     takeover.succeeded(node.clock.now());
-    if let Some(from) = lost_from {
+    let order = crate::node::upgrade_order(&node.state());
+    if order.is_some_and(|order| order.stage == trine_api::UpgradeStage::Finishing) {
+        tracing::info!(start, "the log of the new major version begins after a gap");
+    } else if let Some(from) = lost_from {
         let place = |offset| node.engine.offset_unit().format(Position { epoch: Epoch::ZERO, offset });
         let text = format!(
             "the store has a gap from {} to {}, because no node has this log any more: no time in the gap \

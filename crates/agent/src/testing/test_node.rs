@@ -112,6 +112,7 @@ impl TestNode {
             replicas: ReplicaRegistry::new(&config, Arc::new(NoNetwork)),
             claim: None,
             dns_problem: watch::Sender::default(),
+            upgrades: crate::node::Upgrades::default(),
             restart: watch::Sender::default(),
             inspect_now: Notify::new(),
             report_now: Notify::new(),

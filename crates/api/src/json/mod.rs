@@ -20,4 +20,5 @@ pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod tokens;
 pub(crate) mod troubles;
+pub(crate) mod upgrade;
 pub(crate) mod uris;

@@ -15,6 +15,7 @@ mod requests;
 mod rotation;
 mod table;
 mod tokens;
+mod upgrade;
 
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
@@ -66,6 +67,8 @@ fn routes() -> Routes {
         .route("/v1/members", post(members::change, "changeMembers", "Add, remove or replace nodes"))
         .route("/v1/cancel", post(requests::cancel, "cancel", "End the request under way"))
         .route("/v1/write-alone", post(requests::write_alone, "writeAlone", "Let a survivor commit alone"))
+        .route("/v1/upgrade", get(upgrade::status, "getUpgrade", "How far the latest upgrade has come"))
+        .route("/v1/upgrade", post(upgrade::request, "upgrade", "Check, start or cancel an upgrade"))
         .route("/v1/drills", get(drills::drills, "listDrills", "The latest drills of all nodes"))
         .route("/v1/drills", post(drills::record, "recordDrill", "Store a finished drill; returns its id"))
         .route("/v1/drills/{id}", get(drills::drill, "getDrill", "One drill"))

@@ -60,6 +60,9 @@ pub(crate) struct AgentArgs {
     /// Leave the terminal's session (for local clusters)
     #[arg(long, hide = true)]
     pub(crate) session: bool,
+    /// Only say whether the agent would start, and with which versions (for an agent that restarts)
+    #[arg(long, hide = true, conflicts_with = "replica")]
+    pub(crate) probe: bool,
     #[command(flatten)]
     pub(crate) instance: SoloArgs,
     #[command(flatten)]

@@ -4,6 +4,7 @@ mod file;
 mod logind;
 mod machine;
 mod parameters;
+mod probe;
 mod report;
 
 use std::net::UdpSocket;
@@ -14,6 +15,7 @@ use crate::args::CheckArgs;
 use crate::failure::{CliResult, Failure};
 use crate::print;
 use parameters::{Cause, refusals};
+pub(crate) use probe::probe;
 use report::{CheckSeverity, Report};
 
 /// `trine check`.

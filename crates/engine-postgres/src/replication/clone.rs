@@ -106,7 +106,7 @@ impl Postgres {
     }
 
     /// Makes the new copy, and returns its identity.
-    async fn copy_into_fresh(
+    pub(crate) async fn copy_into_fresh(
         &self,
         upstream: &Upstream,
         identity: Option<CopyId>,
@@ -119,6 +119,11 @@ impl Postgres {
         self.copy_certificates(&self.paths.sockets)?;
         let dsn = conninfo(APPLICATION_NAME, upstream, &self.paths.sockets, None);
         let spaces = self.prepare_tablespaces(&binaries, upstream, APPLICATION_NAME).await?;
+        // After a major upgrade, the configured programs may be too old for the primary.
+        let binaries = match spaces.major.filter(|major| *major != binaries.major) {
+            Some(major) => crate::PgBinaries::find(self.config.bin_dir.as_deref(), Some(major))?,
+            None => binaries,
+        };
         let mut args = [
             "--wal-method=stream",
             "--checkpoint=fast",
@@ -148,8 +153,6 @@ impl Postgres {
         spaces.finish()?;
         // The tablespaces stay locked until it is known which primary the copy follows.
         self.lock_tablespaces(fresh, true)?;
-        let major = data_major(fresh);
-        let binaries = crate::PgBinaries::find(self.config.bin_dir.as_deref(), major)?;
         let control = ControlData::read(&binaries, &self.account, fresh).await?;
         match identity {
             Some(expected) if expected != control.identity => {
@@ -170,7 +173,7 @@ impl Postgres {
     }
 
     /// Replaces the old copy with the complete new copy, and removes the old copy unless it is to be kept.
-    fn replace_copy(&self, keep_old_as: Option<&Path>) -> Result<(), EngineError> {
+    pub(crate) fn replace_copy(&self, keep_old_as: Option<&Path>) -> Result<(), EngineError> {
         let DatabasePaths { dir, data, fresh, old, .. } = &*self.paths;
         self.paths.remove_copy(old)?;
         plan_keeping(dir, data, keep_old_as)?;

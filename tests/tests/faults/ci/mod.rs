@@ -49,6 +49,7 @@ mod store_verification;
 mod store_volume;
 mod survivor;
 mod torture;
+mod upgrades;
 mod versions;
 mod volume_disks;
 mod volume_verify;

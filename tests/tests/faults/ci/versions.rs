@@ -209,6 +209,8 @@ fn roll(cluster: &Cluster, write: impl Fn() -> Result<()>) -> Result<()> {
     wait_restorable(cluster)?;
     let standby = cluster.wait_healthy()?.standbys().remove(0);
     restart(&standby, &new)?;
+    let refusal = local(cluster, &new, &["upgrade", "--yes"]).err().context("an upgrade below level 3")?;
+    ensure!(format!("{refusal:#}").contains("upgrade every node first"), "{refusal:#}");
     // Two versions fail over together, and a node can go back.
     fail_over(cluster, &write, |node| start(cluster, node, &old))?;
     restart(&standby, &old)?;

@@ -1,0 +1,113 @@
+//! A node's part in a rolled upgrade: it asks the rollout for a turn, installs, and restarts.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use trine_api::{UpgradeOrder, UpgradeStage};
+use trine_config::EngineKind;
+use trine_platform::{ConfiguredProgram, Disk, error_chain};
+use trine_protocol::{ClusterState, SpecificationEdit};
+
+use super::versions::{check_restart, installed, own_versions};
+use super::{advance, edit_for, revise, serves, until};
+use crate::installed::probe;
+use crate::node::{Node, RESTARTED_FILE, upgrade_order};
+use crate::restart::RestartReason;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// How long a node stays for an epoch that is about to open. It may lead consensus.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The order for which this agent has to restart. It does so only once for each.
+pub(crate) fn due_order(node: &Node, state: &ClusterState) -> Option<UpgradeOrder> {
+    let order = upgrade_order(state).filter(|order| order.number > node.upgrades.restarted_for)?;
+    (order.stage == UpgradeStage::Rolling && order.nodes.contains(node.me())).then_some(order)
+}
+
+/// Whether an upgraded MySQL or MariaDB has become the primary. An older one must not apply its log. Such a
+/// node is of no use as it is, so it needs no turn.
+pub(crate) fn is_too_old_to_follow(node: &Node) -> bool {
+    let state = node.state();
+    matches!(node.config().engine.kind, EngineKind::MySql | EngineKind::MariaDb)
+        && due_order(node, &state).zip(state.primary()).is_some_and(|(order, primary)| {
+            order.changes_database && state.epoch > order.epoch && !order.nodes.contains(primary)
+        })
+}
+
+/// Whether it is this node's turn. A failover may have made it the primary since it got the turn.
+pub(crate) fn has_turn(node: &Node, state: &ClusterState) -> bool {
+    state.specification.turn.as_ref().is_some_and(|turn| turn.node == *node.me())
+        && (state.primary() != Some(node.me()) || !state.has_successor())
+}
+
+pub(super) async fn work(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) {
+    if !order.nodes.contains(node.me()) {
+        return;
+    }
+    if due_order(node, &node.state()).is_some() {
+        match prepare(node, disk, order).await {
+            Ok(true) => return drop(node.restart.send_replace(Some(RestartReason::Ordered))),
+            Ok(false) => {}
+            Err(why) => {
+                return advance(node, order, UpgradeStage::Stopped, Some(format!("on {}, {why}", node.me())))
+                    .await;
+            }
+        }
+    }
+    until(|| node.inspection.borrow().streaming || serves(node, &node.state()) || is_too_old_to_follow(node))
+        .await;
+    let report_back = |state: &ClusterState, mut now: UpgradeOrder| {
+        now.nodes.retain(|name| name != node.me() && state.members.contains_key(name));
+        if now.nodes.is_empty() {
+            now.stage = UpgradeStage::Done;
+        }
+        edit_for(&now)
+    };
+    revise(node, order, report_back).await;
+}
+
+/// Does what comes before the restart. False: the restart would change nothing.
+async fn prepare(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> Result<bool, String> {
+    let may_restart = || has_turn(node, &node.state()) || is_too_old_to_follow(node);
+    until(&may_restart).await;
+    let command = probe(node.state().level).await?.command.unwrap_or_default();
+    if let Some((path, args)) = command.split_first() {
+        let path_variable = std::env::vars_os().filter(|(name, _)| name == "PATH");
+        let environment = path_variable.chain([("TRINE_NODE".into(), node.me().as_str().into())]).collect();
+        let program =
+            ConfiguredProgram { path: Path::new(path), args, environment, timeout: COMMAND_TIMEOUT };
+        program.run(b"").await.map_err(|error| format!("upgrade.command has failed: {error}"))?;
+    }
+    let versions = own_versions(node, (false, None)).await?;
+    check_restart(node.config().engine.kind, &versions.database)?;
+    let own = installed(&versions);
+    if let Some(first) =
+        upgrade_order(&node.state()).and_then(|now| now.installed).filter(|first| *first != own)
+    {
+        return Err(format!("{own} are installed, but the nodes before it have {first}"));
+    }
+    let announce = |_: &ClusterState, mut now: UpgradeOrder| {
+        now.installed = Some(own.clone());
+        now.changes_database |= versions.database.running != versions.database.installed;
+        SpecificationEdit { summary: format!("{} has {own}", node.me()), ..edit_for(&now) }
+    };
+    if !revise(node, order, announce).await || !(versions.trine.differs || versions.database.differs) {
+        return Ok(false);
+    }
+    let _ = timeout(OPEN_TIMEOUT, until(|| node.state().is_open())).await;
+    // The installation may have taken long, and another node may be lost by now.
+    until(|| may_restart() && (is_too_old_to_follow(node) || others_report(node))).await;
+    let (files, number) = (disk.clone(), order.number.to_string());
+    let written = disk.blocking().run(move || files.write(RESTARTED_FILE, number.as_bytes())).await;
+    written.map(|()| true).map_err(|error| error_chain(&error))
+}
+
+/// Whether the other voters that report are a majority. A single voter never has one.
+fn others_report(node: &Node) -> bool {
+    let (state, view, now) = (node.state(), node.cluster_view.borrow(), node.clock.now());
+    let others = state.voters().filter(|name| *name != node.me() && view.recent_report(now, name).is_some());
+    others.count() >= state.majority() || state.voters().eq([node.me()])
+}

@@ -1,0 +1,275 @@
+//! `trine upgrade` under load. Each scenario ends with the check of its ledger.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use trine_tests::cluster::{TestDatabase, trine_binary};
+use trine_tests::replica::TestReplica;
+use trine_tests::scenario::wait_event;
+use trine_tests::store::{TestStore, wait_restorable};
+use trine_tests::wait::wait_until;
+use trine_tests::{Cluster, Options, checks, scenario};
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// The time limit only ends a test that hangs.
+const WITHIN: Duration = Duration::from_secs(180);
+
+fn programs(major: u32) -> String {
+    format!("/var/cache/trine-postgresql-{major}/bin")
+}
+
+fn refused(cluster: &Cluster, arguments: &[&str], words: &str) -> Result<()> {
+    let ended = cluster.trine(&[&["upgrade", "--yes"], arguments].concat())?;
+    ensure!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(words), "{ended:?}");
+    Ok(())
+}
+
+fn edit(
+    cluster: &Cluster,
+    node: &str,
+    (table, key): (&str, &str),
+    value: impl Into<toml::Value>,
+) -> Result<()> {
+    cluster.edit_config(node, |file| {
+        let table = file.entry(table).or_insert_with(|| toml::Table::new().into());
+        table.as_table_mut().unwrap().insert(key.to_owned(), value.into());
+    })
+}
+
+fn starts(cluster: &Cluster) -> [usize; 3] {
+    NODES.map(|node| cluster.node(node).agent_log().matches("the agent runs").count())
+}
+
+#[test]
+fn a_new_program_is_rolled_with_one_switchover() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (installed, new) = (folder.path().join("trine"), folder.path().join("trine-2"));
+    symlink(trine_binary()?, &installed)?;
+    fs::copy(trine_binary()?, &new)?;
+    scenario("rolled", &Options { version: Some(installed.clone()), ..Options::network() }, |s| {
+        let (cluster, writer) = (&s.cluster, s.writer()?);
+        wait_event(cluster, &["feature level 3:"], WITHIN)?;
+        ensure!(cluster.trine_ok(&["upgrade"])?.contains("nothing to upgrade"));
+        let file = fs::read(cluster.config("n2"))?;
+        edit(cluster, "n2", ("engine", "bin_dir"), "/nowhere")?;
+        refused(cluster, &[], "would not start")?;
+        fs::write(cluster.config("n2"), file)?;
+
+        let command = |words: &[&str]| {
+            NODES.iter().try_for_each(|node| edit(cluster, node, ("upgrade", "command"), words.to_vec()))
+        };
+        command(&["/bin/sh", "-c", "echo no such package >&2; exit 1"])?;
+        refused(cluster, &[], "no such package")?;
+        ensure!(starts(cluster) == [1; 3]);
+
+        let script = "ln -s $0 $1.next && mv $1.next $1";
+        command(&["/bin/sh", "-c", script, &new.to_string_lossy(), &installed.to_string_lossy()])?;
+        let window = |hours: u64| {
+            let hour = jiff::Timestamp::now().as_second().unsigned_abs() / 3600 + hours;
+            let key = format!("maintenance.window={:02}:00-{:02}:00", hour % 24, (hour + 2) % 24);
+            cluster.trine_ok(&["set", &key, "--yes"])
+        };
+        window(12)?;
+        let (before, agents) = (cluster.wait_healthy()?, NODES.map(|node| cluster.agent(node).ok()));
+        cluster.trine_ok(&["upgrade", "--in-window", "--yes"])?;
+        refused(cluster, &[], "waits for the maintenance window")?;
+        cluster.trine_ok(&["upgrade", "--cancel"])?;
+        cluster.trine_ok(&["upgrade", "--in-window", "--yes"])?;
+        writer.wait_acked(20)?;
+        ensure!(starts(cluster) == [1; 3]);
+        window(0)?;
+        wait_event(cluster, &["the upgrade is complete"], WITHIN)?;
+        ensure!(starts(cluster) == [2; 3] && cluster.wait_healthy()?.primary != before.primary);
+        for agent in agents {
+            ensure!(fs::read_link(format!("/proc/{}/exe", agent.context("no agent")?))? == new);
+        }
+
+        // With a zone, an agent needs the port for DNS.
+        let block =
+            |node: &&str| cluster.node_namespace(node).block_on(async || Ok(UdpSocket::bind("0.0.0.0:53")?));
+        let _sockets = NODES.iter().map(block).collect::<Result<Vec<_>>>()?;
+        let ended = cluster.trine(&["set", "dns.zone=db.test", "--yes"])?;
+        ensure!(String::from_utf8_lossy(&ended.stderr).contains("the agent does not start"), "{ended:?}");
+        ensure!(starts(cluster).iter().sum::<usize>() == 7);
+        checks::not_rebuilt(cluster)
+    });
+    Ok(())
+}
+
+/// Installs both versions below `folder`. pg_upgrade first runs the script `folder/trap`.
+fn install_with_trap(folder: &Path) -> Result<()> {
+    let (old, new, trap) = (folder.join("pg17"), folder.join("pg18"), folder.join("trap"));
+    symlink(programs(17), old)?;
+    fs::create_dir(&new)?;
+    for entry in fs::read_dir(programs(18))?.flatten().filter(|entry| entry.file_name() != "pg_upgrade") {
+        symlink(entry.path(), new.join(entry.file_name()))?;
+    }
+    let script = format!("#!/bin/sh\n. {}\nexec {}/pg_upgrade \"$@\"\n", trap.display(), programs(18));
+    fs::write(new.join("pg_upgrade"), script)?;
+    fs::write(&trap, "")?;
+    for path in [folder, &new, &new.join("pg_upgrade"), &trap] {
+        fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
+    }
+    Ok(())
+}
+
+fn has_major(cluster: &Cluster, node: &str, major: &str) -> bool {
+    fs::read_to_string(cluster.node(node).data().join("PG_VERSION")).is_ok_and(|found| found.trim() == major)
+}
+
+/// Runs a major upgrade, and `fault` as soon as the primary is in pg_upgrade. Returns its messages.
+fn upgrade_with(
+    cluster: &Cluster,
+    folder: &Path,
+    fault: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
+) -> Result<String> {
+    let trap = folder.join("trap");
+    fs::write(&trap, "")?;
+    ensure!(
+        cluster.trine_ok(&["upgrade", "--major", "18", "--dry-run"])?.contains("pauses clients for about")
+    );
+    fs::write(&trap, format!("while [ -s {} ]; do sleep 0.1; done", trap.display()))?;
+    let primary = cluster.node(&cluster.primary()?);
+    std::thread::scope(|scope| {
+        let command =
+            scope.spawn(|| cluster.trine(&["upgrade", "--major", "18", "--yes", "--timeout", "180"]));
+        wait_until("pg_upgrade", WITHIN, || {
+            Ok(primary.processes().iter().any(|p| p.title.contains("pg_upgrade")))
+        })?;
+        fault(&|| Ok(fs::write(&trap, "")?))?;
+        let ended = command.join().unwrap()?;
+        Ok(String::from_utf8([ended.stderr, ended.stdout].concat())?)
+    })
+}
+
+#[test]
+fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
+    let (folder, store) = (tempfile::tempdir_in("/tmp")?, TestStore::create("major")?);
+    install_with_trap(folder.path())?;
+    let bin_dir = format!("engine.bin_dir={}/pg17", folder.path().display());
+    let options = Options::network().set(&bin_dir);
+    scenario("major", &store.options(options.clone()), |s| {
+        let (cluster, writer) = (&s.cluster, s.writer()?);
+        let sql = |statement: &str| cluster.sql(&cluster.primary()?, "app")?.rows(statement);
+        sql(
+            "create extension pg_stat_statements; create table t with (autovacuum_enabled = off) as select 1",
+        )?;
+        let before = wait_restorable(cluster)?;
+        let mut replica = TestReplica::new(cluster, &store, &["--set", &bin_dir])?;
+        replica.start()?;
+        let major = "select current_setting('server_version_num')::int / 10000";
+        replica.wait_result(major, "17")?;
+        refused(cluster, &["--major", "17"], "no upgrade")?;
+
+        let primary = cluster.primary()?;
+        let said = upgrade_with(cluster, folder.path(), |_| {
+            cluster.kill_nodes(&[&primary])?;
+            cluster.start_node(&primary)
+        })?;
+        ensure!(said.contains("the old version serves"), "{said}");
+        writer.wait_acked(20)?;
+        ensure!(sql(major)? == [["17"]]);
+
+        let away = cluster.wait_healthy()?.standbys().remove(0);
+        let said = upgrade_with(cluster, folder.path(), |go_on| {
+            cluster.kill_nodes(&[&away]).and_then(|()| go_on())
+        })?;
+        ensure!(said.contains("is complete") && said.contains("\"pg_stat_statements\" UPDATE"), "{said}");
+        writer.wait_acked(20)?;
+        ensure!(sql("select count(*) from pg_stats where tablename = 't'")? == [["1"]]);
+        let after = wait_restorable(cluster)?;
+
+        // The copy of the old version takes part in an election.
+        let (epoch, primary) = (cluster.status()?.epoch, cluster.primary()?);
+        cluster.kill_nodes(&[&primary])?;
+        ensure!(has_major(cluster, &away, "17"));
+        cluster.start_node(&away)?;
+        ensure!(cluster.wait_new_primary(epoch)?.primary != Some(away));
+        cluster.start_node(&primary)?;
+        cluster.wait_healthy()?;
+        ensure!(NODES.iter().all(|node| has_major(cluster, node, "18")));
+        replica.wait_result(major, "18")?;
+        writer.stop()?;
+        for (time, major) in [(before, "17"), (after, "18")] {
+            let new = Cluster::create("restored", &options)?;
+            new.init(&options)?;
+            store.json(
+                cluster,
+                &["restore", "--to", &time, "--config", &new.config("n1").to_string_lossy()],
+            )?;
+            ensure!(has_major(&new, "n1", major), "{time}");
+        }
+        Ok(())
+    });
+    Ok(())
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn the_old_version_comes_back_until_a_standby_has_the_new_one() -> Result<()> {
+        let folder = tempfile::tempdir_in("/tmp")?;
+        install_with_trap(folder.path())?;
+        fs::remove_file(folder.path().join("pg18/pg_basebackup"))?;
+        symlink("/bin/false", folder.path().join("pg18/pg_basebackup"))?;
+        let options = Options::network().set(&format!("engine.bin_dir={}/pg17", folder.path().display()));
+        scenario("way-back", &options, |s| {
+            let (cluster, writer) = (&s.cluster, s.writer()?);
+            wait_event(cluster, &["feature level 3:"], WITHIN)?;
+            let primary = cluster.primary()?;
+            let said = upgrade_with(cluster, folder.path(), |_| cluster.kill_nodes(&[&primary]))?;
+            ensure!(said.contains("was lost"), "{said}");
+            writer.wait_acked(20)?;
+            cluster.start_node(&primary)?;
+            cluster.wait_healthy()?;
+            let said = upgrade_with(cluster, folder.path(), |go_on| {
+                go_on()?;
+                wait_event(cluster, &["another major version"], WITHIN)?;
+                cluster.trine_ok(&["upgrade", "--cancel"]).map(drop)
+            })?;
+            ensure!(said.contains("was cancelled"), "{said}");
+            cluster.wait_healthy()?;
+            ensure!(NODES.iter().all(|node| has_major(cluster, node, "17")));
+            Ok(())
+        });
+        Ok(())
+    }
+
+    #[test]
+    fn an_older_mariadb_does_not_follow_a_newer_one() -> Result<()> {
+        // The same server, which only claims to be newer.
+        let folder = tempfile::tempdir_in("/tmp")?;
+        for entry in fs::read_dir("/usr/bin")?.flatten().filter(|e| e.file_name() != "mariadbd") {
+            symlink(entry.path(), folder.path().join(entry.file_name()))?;
+        }
+        let server = folder.path().join("mariadbd");
+        let claim = "[ \"$2\" = --version ] && /usr/sbin/mariadbd -V | sed 's/-MariaDB/9&/' && exit";
+        fs::write(&server, format!("#!/bin/sh\n{claim}\nexec /usr/sbin/mariadbd \"$@\"\n"))?;
+        for path in [folder.path(), &server] {
+            fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
+        }
+        scenario("m-rolled", &Options::network().with(TestDatabase::Mariadb), |s| {
+            let (cluster, _writer) = (&s.cluster, s.writer()?);
+            wait_event(cluster, &["feature level 3:"], WITHIN)?;
+            let install =
+                |node: &&str| edit(cluster, node, ("engine", "bin_dir"), &*folder.path().to_string_lossy());
+            install(&"n2")?;
+            refused(cluster, &[], "install the same on every node")?;
+            NODES.iter().try_for_each(install)?;
+            cluster.trine_ok(&["upgrade", "--yes"])?;
+            let turns = cluster.events()?.iter().filter(|e| e.to_string().contains("restarts for")).count();
+            ensure!(
+                starts(cluster) == [2; 3] && turns == 2,
+                "the former primary has followed before its restart"
+            );
+            Ok(())
+        });
+        Ok(())
+    }
+}
