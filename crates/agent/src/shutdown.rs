@@ -10,7 +10,7 @@ use trine_platform::Blocking;
 use crate::lease::{release, stop_or_kill, wait_stopped};
 use crate::node::Node;
 use crate::reconciler::step_down;
-use crate::store::ship_rest;
+use crate::store::{publish_last_settings, ship_rest};
 
 /// How long the database may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +52,7 @@ pub(crate) async fn shut_down(
     database_tasks.shutdown().await;
     if is_requested {
         ship_rest(node).await;
+        publish_last_settings(&node.store, &*node.clock).await;
         step_down_before_shutdown(node).await;
     }
     port_tasks.abort_all();

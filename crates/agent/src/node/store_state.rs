@@ -51,6 +51,10 @@ pub(crate) struct StoreState {
     pub(crate) ship_now: Notify,
     /// On the primary: takes the next sample of the log's end at once.
     pub(crate) sample_now: Notify,
+    /// On the primary: the store has the settings of this moment.
+    pub(crate) settings_as_of: watch::Sender<Option<Moment>>,
+    /// On the primary: looks at the settings at once.
+    pub(crate) publish_now: Notify,
     /// The present problems, as texts for people, by the task that has found them.
     pub(crate) problems: watch::Sender<BTreeMap<StoreTask, String>>,
 }

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trine_config::ClientTls;
-use trine_platform::error_chain;
-use trine_protocol::Epoch;
+use trine_platform::{Clock, error_chain};
+use trine_protocol::{Epoch, Moment};
 use trine_store::PrimarySettings;
 
 use super::Context;
-use crate::node::StoreTask;
+use crate::node::{StoreState, StoreTask};
 
 /// The time between two comparisons. A former primary may write its rules late.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,50 +20,75 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// This many failures in a row are a problem.
 const MAX_FAILURES: u32 = 5;
+/// How long a primary that stops waits until the store has its settings.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped.
 pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
-    let (config, state) = (&cx.node.config(), &cx.node.store);
-    let mut settings = PrimarySettings {
-        hba: config.engine.hba.clone(),
-        requires_tls: config.endpoint.tls == ClientTls::Require,
-        bin_dir: config.engine.bin_dir.as_ref().map(|dir| dir.display().to_string()),
-        parameters: config.engine.parameters.clone(),
-        ..PrimarySettings::default()
-    };
-    let mut seen_at = None;
-    wait_for_change(cx, &mut settings, &mut seen_at).await;
+    let (state, clock) = (&cx.node.store, &cx.node.clock);
+    let (mut settings, mut seen_at) = (PrimarySettings::default(), None);
     let (mut opened, mut failures) = (state.open.subscribe(), 0_u32);
+    // When the store is asked again about unchanged settings.
+    let mut due: Option<Moment> = None;
     loop {
-        let open = opened.borrow_and_update().clone();
-        let error = match open {
-            Some(open) => open.store.publish_settings(epoch, &settings).await.err(),
-            None => None,
-        };
-        failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
-        let problem = error.filter(|_| failures >= MAX_FAILURES).map(|error| {
-            format!("read replicas can't learn engine.hba and endpoint.tls: {}", error_chain(&error))
-        });
-        state.set_problem(StoreTask::AccessRules, problem);
+        let (began, open) = (clock.now(), opened.borrow_and_update().clone());
+        if let Some(found) = look(cx).await {
+            // A change counts from the look before, so that no log that depends on it is replayed without it.
+            let since = std::mem::replace(&mut seen_at, found.since).or(found.since);
+            if found != (PrimarySettings { since: settings.since.and(found.since), ..settings.clone() }) {
+                (settings, due) = (PrimarySettings { since, ..found }, None);
+            }
+            if let Some(open) = open.filter(|_| due <= Some(began)) {
+                let error = open.store.publish_settings(epoch, &settings).await.err();
+                failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
+                due = Some(clock.now() + if failures > 0 { RETRY_INTERVAL } else { CHECK_INTERVAL });
+                let problem = error.filter(|_| failures >= MAX_FAILURES).map(|error| {
+                    format!("read replicas and restores can't learn the settings: {}", error_chain(&error))
+                });
+                state.set_problem(StoreTask::AccessRules, problem);
+            }
+            if due.is_some() && failures == 0 {
+                state.settings_as_of.send_replace(Some(began));
+            }
+        }
         tokio::select! {
-            () = sleep(if failures > 0 { RETRY_INTERVAL } else { CHECK_INTERVAL }) => {}
-            Ok(()) = opened.changed() => {}
-            () = wait_for_change(cx, &mut settings, &mut seen_at) => {}
+            () = sleep(WATCH_INTERVAL) => {}
+            () = state.publish_now.notified() => {}
+            Ok(()) = opened.changed() => due = None,
         }
     }
 }
 
-/// Returns when it has updated `settings`. `seen_at` is the end of the log before the last look. A change
-/// counts from there, so that no log that depends on it is replayed without it.
-async fn wait_for_change(cx: &Context, settings: &mut PrimarySettings, seen_at: &mut Option<u64>) {
-    loop {
-        if let (Ok(end), Ok(altered)) = (cx.source.log_end().await, cx.source.altered_settings().await) {
-            let before = seen_at.replace(end.offset);
-            if before.is_none() || altered != settings.altered {
-                (settings.since, settings.altered) = (before.or(*seen_at), altered);
-                return;
-            }
+/// The present settings, with the end of the log before them. `None`: they are not known now.
+async fn look(cx: &Context) -> Option<PrimarySettings> {
+    let end = cx.source.log_end().await.ok()?;
+    let altered = cx.source.altered_settings().await.ok()?;
+    let config = cx.node.config();
+    Some(PrimarySettings {
+        hba: config.engine.hba.clone(),
+        requires_tls: config.endpoint.tls == ClientTls::Require,
+        since: Some(end.offset),
+        bin_dir: config.engine.bin_dir.as_ref().map(|dir| dir.display().to_string()),
+        parameters: config.engine.parameters.clone(),
+        altered,
+    })
+}
+
+/// On a primary that stops: waits until the store has the present settings. They are not in the log.
+pub(crate) async fn publish_last_settings(state: &StoreState, clock: &dyn Clock) {
+    if state.shipping.borrow().is_none() || state.open.borrow().is_none() {
+        return;
+    }
+    let (now, mut as_of) = (Some(clock.now()), state.settings_as_of.subscribe());
+    let mut shipping = state.shipping.subscribe();
+    state.publish_now.notify_one();
+    let published = async {
+        tokio::select! {
+            _ = as_of.wait_for(|as_of| *as_of >= now) => true,
+            _ = shipping.wait_for(Option::is_none) => false,
         }
-        sleep(WATCH_INTERVAL).await;
+    };
+    if timeout(STOP_TIMEOUT, published).await != Ok(true) {
+        tracing::warn!("the store may lack the latest changes of settings: check them after a restore");
     }
 }

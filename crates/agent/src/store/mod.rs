@@ -41,6 +41,7 @@ use trine_protocol::ClusterState;
 
 use crate::node::Node;
 
+pub(crate) use access::publish_last_settings;
 pub(crate) use admission::{fence_when_lost, ship_rest};
 pub(crate) use backup::move_log_on;
 pub use catalog_view::CatalogView;

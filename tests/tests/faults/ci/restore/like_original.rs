@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use trine_tests::cluster::DATABASE_PORT;
+use trine_tests::cluster::{DATABASE_PORT, HEALTHY_WITHIN};
 use trine_tests::solo::{SoloGroup, solo_scenario};
 use trine_tests::sql::Sql;
-use trine_tests::{Cluster, Options, namespace, postgres};
+use trine_tests::{Cluster, Options, namespace, postgres, wait_until};
 
 use super::expect;
 
@@ -70,7 +70,6 @@ fn each_kind_of_copy_has_the_tablespaces_extensions_and_settings() {
         group.trine("n1", &["backup"])?;
 
         // No base backup has the rest.
-        sql.rows("alter system set max_connections = 140")?;
         sql.rows("alter system set archive_command = 'true'")?;
         sql.rows("create database hasty")?;
         sql.rows("alter database hasty set transaction_timeout = '20ms'")?;
@@ -79,6 +78,13 @@ fn each_kind_of_copy_has_the_tablespaces_extensions_and_settings() {
         add_tablespace(&sql, &disk, "gone")?;
         sql.rows("drop table gone").and_then(|_| sql.rows("drop tablespace gone"))?;
         add_tablespace(&sql, &disk, "late")?;
+        // The agent has just looked at the settings, and the stop is over before its next regular look.
+        sql.rows("checkpoint")?;
+        let published = || group.store.objects_with("/access/").map(|objects| objects.len());
+        let before = published()?;
+        sql.rows("alter system set max_connections = 130")?;
+        wait_until("the settings in the store", HEALTHY_WITHIN, || Ok(published()? > before))?;
+        sql.rows("alter system set max_connections = 140")?;
         group.stop(&mut first)?;
         let changes = || namespace::run(Command::new("find").arg(&disk).args(["-printf", "%p %C@\n"]));
         let untouched = changes()?;
