@@ -102,6 +102,14 @@ impl Autoscaler {
         }
     }
 
+    /// Decides by another policy from now on. The replicas and the cooldowns stay.
+    pub fn set_policy(&mut self, policy: ScalingPolicy) {
+        if policy.metric != self.policy.metric || policy.window > self.policy.window {
+            self.load = LoadWindow::default();
+        }
+        self.policy = policy;
+    }
+
     /// Takes in a record of consensus. A record may come twice.
     pub fn apply(&mut self, now: Moment, name: &NodeName, record: ScalingRecord) {
         if !is_managed(name) {

@@ -51,12 +51,11 @@ impl Endpoint {
                 if wire == WireProtocol::Postgres { vec![b"postgresql".to_vec()] } else { vec![] };
             Arc::new(config)
         });
-        let hold_timeout = if kind == EndpointKind::Instance { Duration::ZERO } else { limits.hold_timeout };
         let shared = EndpointContext {
-            login_queues: LoginQueues::new(limits.max_logins_per_address),
+            login_queues: watch::Sender::new(Arc::new(LoginQueues::new(limits.max_logins_per_address))),
             kind,
             wire,
-            limits: EndpointLimits { hold_timeout, ..limits },
+            limits: watch::Sender::new(Arc::new(limits)),
             dialer,
             routes,
             clock,
@@ -73,6 +72,16 @@ impl Endpoint {
             numbers: SessionNumbers::new(),
         };
         Self { shared: Arc::new(shared) }
+    }
+
+    /// Uses other limits for the connections that come from now on. No session ends.
+    /// [`EndpointLimits::require_tls`] belongs to the certificate, and stays as it is.
+    pub fn set_limits(&self, limits: EndpointLimits) {
+        let old = self.shared.limits();
+        if limits.max_logins_per_address != old.max_logins_per_address {
+            self.shared.login_queues.send_replace(Arc::new(LoginQueues::new(limits.max_logins_per_address)));
+        }
+        self.shared.limits.send_replace(Arc::new(EndpointLimits { require_tls: old.require_tls, ..limits }));
     }
 
     /// The number of sessions that a pause ([`Route::drain`]) has not stopped yet. Without a pause, these are
@@ -139,7 +148,7 @@ impl Endpoint {
                     }
                     Err(_) => break,
                 },
-                accepted = incoming.accept(shared.limits.response_timeout) => match accepted {
+                accepted = incoming.accept(shared.limits().response_timeout) => match accepted {
                     Ok((conn, from)) => self.start_session(&sessions, relays, conn, from),
                     Err(e) => Self::on_accept_error(shared.kind, &e).await,
                 },
@@ -149,7 +158,7 @@ impl Endpoint {
         shared.stop.set();
         sessions.close();
         // Each session limits the time for its own last message.
-        let most = shared.limits.termination_timeout + Duration::from_secs(1);
+        let most = shared.limits().termination_timeout + Duration::from_secs(1);
         if tokio::time::timeout(most, sessions.wait()).await.is_err() {
             warn!(endpoint = %shared.kind, sessions = sessions.len(), "the endpoint has stopped, but some \
                 sessions have not ended");

@@ -129,7 +129,7 @@ impl WaitingClient<'_> {
         }
         let load = shared.loads.increment(target.clone());
         let mut routes = self.routes.clone();
-        let connecting = timeout(shared.limits.dial_timeout, shared.dialer.dial(target, route.epoch));
+        let connecting = timeout(shared.limits().dial_timeout, shared.dialer.dial(target, route.epoch));
         let dialled = tokio::select! {
             biased;
             () = shared.stop.wait() => return Err(HoldError::Stopped),
@@ -157,7 +157,7 @@ impl WaitingClient<'_> {
             Ok(Err(e)) => DialOutcome::Failed(e),
             Err(_) => DialOutcome::Failed(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {} ms", shared.limits.dial_timeout.as_millis()),
+                format!("no answer within {} ms", shared.limits().dial_timeout.as_millis()),
             )),
         })
     }
@@ -170,7 +170,8 @@ impl WaitingClient<'_> {
         let pending = shared.add_login(self.from);
         let mut routes = self.routes.clone();
         let (began, left) = (Instant::now(), *self.turn_wait_left);
-        let entered = shared.login_queues.enter(self.from, shared.limits.login_eviction_age());
+        let queues = shared.login_queues.borrow().clone();
+        let entered = queues.enter(self.from, shared.limits().login_eviction_age());
         let outcome = tokio::select! {
             biased;
             () = shared.stop.wait() => Err(HoldError::Stopped),

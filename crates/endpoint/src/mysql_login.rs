@@ -50,7 +50,7 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
     /// Forwards the database's greeting to the client, and answers the client's request for TLS.
     pub(crate) async fn begin(mut self, mut client: Conn, server: &mut Conn) -> LoginOutcome {
         // The greeting may take long, because a database may first look up the client's host name.
-        let limit = self.shared.limits.startup_timeout;
+        let limit = self.shared.limits().startup_timeout;
         let greeting =
             match unless_ended(self.session_monitor, timeout(limit, mysql::read_packet(server))).await {
                 Ok(Ok(Ok(greeting))) => greeting,
@@ -92,7 +92,7 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             Err(ended) => return LoginOutcome::Ended(client, ended, Some(tracker(false).state())),
         };
         match first {
-            Ok(GreetingReply::Response(_)) if self.shared.limits.require_tls => {
+            Ok(GreetingReply::Response(_)) if self.shared.limits().require_tls => {
                 LoginOutcome::Ended(client, SessionEnd::Unencrypted, Some(tracker(false).state()))
             }
             Ok(GreetingReply::Response(received)) => session(client, received, false),
@@ -112,7 +112,7 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
                     let _ = server.shutdown().await;
                     encrypted.await
                 };
-                match timeout(self.shared.limits.termination_timeout, completed).await {
+                match timeout(self.shared.limits().termination_timeout, completed).await {
                     Ok(Ok(Ok((client, response)))) => {
                         let state = SessionState::after_mysql_response(&response);
                         LoginOutcome::Ended(client, ended, Some(state))

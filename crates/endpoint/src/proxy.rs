@@ -45,7 +45,7 @@ pub(crate) enum ProxyError {
 /// Returns whether `address` is the address of a proxy.
 pub(crate) fn is_proxy(shared: &EndpointContext, address: IpAddr) -> bool {
     let address = address.to_canonical();
-    shared.limits.proxies.iter().any(|network| network.contains(&address))
+    shared.limits().proxies.iter().any(|network| network.contains(&address))
 }
 
 /// Reads the PROXY header of a connection. Returns the client's address.
@@ -59,7 +59,7 @@ pub(crate) async fn client_address(
     starting: &StartingConnection<'_>,
 ) -> Result<SocketAddr, Option<TerminationMessage>> {
     let error = tokio::select! {
-        read = timeout(shared.limits.startup_timeout, read_header(conn)) => match read {
+        read = timeout(shared.limits().startup_timeout, read_header(conn)) => match read {
             Ok(Ok(client)) => return Ok(client.unwrap_or(proxy)),
             Ok(Err(e)) => e,
             Err(_) => ProxyError::Timeout,

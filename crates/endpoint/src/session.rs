@@ -46,7 +46,7 @@ pub(crate) async fn serve(
     }
     let opened = match shared.wire {
         // MySQL servers send the first bytes. In an unknown protocol, either side may do so.
-        WireProtocol::Raw if shared.limits.require_tls => {
+        WireProtocol::Raw if shared.limits().require_tls => {
             match begin_tls(shared, Vec::new(), conn, from, &starting.pending).await {
                 Some(conn) => Ok((conn, StartupRequest::Session(Vec::new()))),
                 None => return,
@@ -54,7 +54,7 @@ pub(crate) async fn serve(
         }
         WireProtocol::MySql | WireProtocol::Raw => Ok((conn, StartupRequest::Session(Vec::new()))),
         WireProtocol::Postgres => {
-            let limit = shared.limits.startup_timeout;
+            let limit = shared.limits().startup_timeout;
             tokio::select! {
                 opened = timeout(limit, postgres::read_startup(conn, shared.tls.as_ref())) => match opened {
                     Ok(opened) => opened,
@@ -78,15 +78,15 @@ pub(crate) async fn serve(
     };
     match opened {
         Ok((mut client, StartupRequest::Session(received))) => {
-            let free = CountGuard::increment_below(&shared.counters.open, shared.limits.max_connections);
+            let free = CountGuard::increment_below(&shared.counters.open, shared.limits().max_connections);
             // If a client that has not logged in is told to leave, its place will be free in a moment.
             let evict_login = || {
-                let is_evicted = shared.logins.evict(shared.limits.login_eviction_age());
+                let is_evicted = shared.logins.evict(shared.limits().login_eviction_age());
                 is_evicted.then(|| CountGuard::increment(&shared.counters.open))
             };
             let Some(_open) = free.or_else(evict_login) else {
                 shared.counters.refused.fetch_add(1, Relaxed);
-                debug!(endpoint = %shared.kind, %from, limit = shared.limits.max_connections, "refused: too \
+                debug!(endpoint = %shared.kind, %from, limit = shared.limits().max_connections, "refused: too \
                     many connections");
                 send_termination(shared, &mut client, &too_many_connections(shared)).await;
                 return;
@@ -120,7 +120,7 @@ pub(crate) async fn serve(
 fn refusal(shared: &EndpointContext, client: &Conn, received: &[u8]) -> Option<TerminationMessage> {
     match shared.wire {
         WireProtocol::Postgres if postgres::is_reserved(received) => Some(session_end::reserved()),
-        WireProtocol::Postgres if shared.limits.require_tls && !client.is_encrypted() => {
+        WireProtocol::Postgres if shared.limits().require_tls && !client.is_encrypted() => {
             Some(session_end::unencrypted())
         }
         _ => None,
@@ -139,7 +139,7 @@ async fn begin_tls(
 ) -> Option<Conn> {
     let accepted = accept_tls(PrefixedStream::new(hello, client), shared.tls.as_ref()?);
     let error = tokio::select! {
-        accepted = timeout(shared.limits.startup_timeout, accepted) => match accepted {
+        accepted = timeout(shared.limits().startup_timeout, accepted) => match accepted {
             Ok(Ok(conn)) => return Some(conn),
             Ok(Err(e)) => e,
             Err(late) => late.into(),
@@ -157,9 +157,9 @@ async fn begin_tls(
 
 async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u8>, from: SocketAddr) {
     let mut routes = shared.routes.clone();
-    let deadline = shared.clock.now() + shared.limits.hold_timeout;
+    let deadline = shared.clock.now() + shared.hold_timeout();
     let (mut failed, mut failure) = (0, None);
-    let mut turn_wait_left = shared.limits.login_timeout;
+    let mut turn_wait_left = shared.limits().login_timeout;
     loop {
         let mut waiting = WaitingClient {
             shared,
@@ -248,8 +248,8 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         let (ended, has_not_started, state, is_flushed) = match outcome {
             LoginOutcome::Session { client: is, received, tracker, is_greeted } => {
                 client = is;
-                let (half_closed, counters) = (shared.limits.half_closed_timeout, &shared.counters);
-                let limit = (!is_raw).then_some(shared.limits.login_timeout);
+                let (half_closed, counters) = (shared.limits().half_closed_timeout, &shared.counters);
+                let limit = (!is_raw).then_some(shared.limits().login_timeout);
                 let mut relay =
                     Relay::new(&mut client, server, received, tracker, half_closed, busy, counters);
                 if may_begin_tls {
@@ -328,7 +328,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         });
         drop(load);
         if ended != SessionEnd::Client && is_flushed {
-            let most = shared.limits.termination_timeout;
+            let most = shared.limits().termination_timeout;
             session_end::send_and_close(&mut client, last.as_deref(), most).await;
         }
         return;
@@ -359,12 +359,12 @@ async fn cancel(shared: &EndpointContext, mut client: Conn, packet: &[u8]) {
             Err(_) => debug!(endpoint = %shared.kind, %target, "a cancel request was not answered in time"),
         }
     }
-    session_end::send_and_close(&mut client, None, shared.limits.termination_timeout).await;
+    session_end::send_and_close(&mut client, None, shared.limits().termination_timeout).await;
 }
 
 async fn send_termination(shared: &EndpointContext, client: &mut Conn, termination: &TerminationMessage) {
     let last = MessageFormat::initial(shared.wire).map(|format| format.encode(termination));
-    session_end::send_and_close(client, last.as_deref(), shared.limits.termination_timeout).await;
+    session_end::send_and_close(client, last.as_deref(), shared.limits().termination_timeout).await;
 }
 
 fn too_many_connections(shared: &EndpointContext) -> TerminationMessage {
@@ -372,7 +372,7 @@ fn too_many_connections(shared: &EndpointContext) -> TerminationMessage {
         reason: TerminationReason::TooManyConnections,
         message: format!(
             "trine: too many connections on this endpoint (limit {}; raise endpoint.max_connections)",
-            shared.limits.max_connections
+            shared.limits().max_connections
         ),
         detail: None,
         hint: None,
@@ -389,7 +389,7 @@ fn endpoint_stopped() -> TerminationMessage {
 }
 
 fn hold_expired_message(shared: &EndpointContext, why: &str) -> TerminationMessage {
-    let (kind, waited) = (shared.kind, shared.limits.hold_timeout);
+    let (kind, waited) = (shared.kind, shared.hold_timeout());
     let message = if waited.is_zero() {
         format!("trine: the {kind} endpoint has no available database now: {why}")
     } else {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use trine_platform::{Clock, PendingConnection, PendingConnections, RateLimitedLog};
@@ -19,7 +20,7 @@ use crate::{Dialer, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
 pub(crate) struct EndpointContext {
     pub(crate) kind: EndpointKind,
     pub(crate) wire: WireProtocol,
-    pub(crate) limits: EndpointLimits,
+    pub(crate) limits: watch::Sender<Arc<EndpointLimits>>,
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) routes: watch::Receiver<Route>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -32,7 +33,7 @@ pub(crate) struct EndpointContext {
     /// Sessions whose clients have not logged in yet.
     pub(crate) logins: PendingConnections,
     /// Limits the logins of each client address.
-    pub(crate) login_queues: LoginQueues,
+    pub(crate) login_queues: watch::Sender<Arc<LoginQueues>>,
     /// The number of sessions of each target.
     pub(crate) loads: KeyedCounter<Target>,
     /// The number of sessions of each client address.
@@ -50,6 +51,15 @@ pub(crate) struct StartingConnection<'a> {
 }
 
 impl EndpointContext {
+    pub(crate) fn limits(&self) -> Arc<EndpointLimits> {
+        self.limits.borrow().clone()
+    }
+
+    /// How long a new connection waits for a database.
+    pub(crate) fn hold_timeout(&self) -> Duration {
+        if self.kind == EndpointKind::Instance { Duration::ZERO } else { self.limits().hold_timeout }
+    }
+
     /// Registers a connection in its startup phase. If there are [`EndpointLimits::MAX_STARTING`] already,
     /// the oldest one from the address with the most of them is closed. So many are not real clients.
     pub(crate) fn add_starting(&self, from: IpAddr) -> PendingConnection {

@@ -453,6 +453,11 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         false
     }
 
+    /// The same for a volume, with this time between two comparisons instead of the one of its start.
+    async fn is_verification_due_every(&self, _every: Option<std::time::Duration>) -> bool {
+        false
+    }
+
     /// On a primary: compares the contents of all copies, and reads at most `max_bytes_per_s` bytes a second.
     /// A volume engine keeps the copies equal itself. It repairs a difference where most copies agree. For a
     /// database that replicates by itself, nothing is changed. `progress` receives the progress. The

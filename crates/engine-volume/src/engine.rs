@@ -279,7 +279,11 @@ impl Engine for VolumeEngine {
     }
 
     async fn is_verification_due(&self) -> bool {
-        let Some(every) = self.inner.config.verify_every else { return false };
+        self.is_verification_due_every(self.inner.config.verify_every).await
+    }
+
+    async fn is_verification_due_every(&self, every: Option<std::time::Duration>) -> bool {
+        let Some(every) = every else { return false };
         let (Some(volume), Some(_)) = self.inner.open_volume() else { return false };
         let now = self.inner.clock.wall();
         self.run(|_| blocking(move || verify::is_due(&volume, every, now))).await

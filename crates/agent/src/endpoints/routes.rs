@@ -1,6 +1,6 @@
 //! Chooses where this node's endpoints lead.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,13 +14,15 @@ const MAX_VIEW_AGE: Duration = Duration::from_secs(30);
 /// The time after which the routes are chosen again although nothing has changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Updates the routes whenever something changes that they depend on.
+/// Updates the endpoints' routes and limits whenever something changes that they depend on.
 pub(crate) async fn run_router(node: Arc<Node>) {
     let mut state = node.consensus.state();
     let mut serving = node.serving.changes();
     let mut reconciler = node.reconciler.subscribe();
     let mut cluster_view = node.cluster_view.subscribe();
     let mut promises = node.voter.promises();
+    let mut configs = node.configs.subscribe();
+    configs.mark_changed();
     loop {
         let writer = writer_route(&node);
         // A switchover waits until the writer endpoint is paused. By then, the instance endpoint must be
@@ -36,6 +38,12 @@ pub(crate) async fn run_router(node: Arc<Node>) {
             _ = reconciler.changed() => {}
             _ = cluster_view.changed() => {}
             _ = promises.changed() => {}
+            Ok(()) = configs.changed() => {
+                let endpoints = [&node.writer, &node.reader, &node.instance];
+                for endpoint in endpoints.into_iter().filter_map(OnceLock::get) {
+                    endpoint.set_limits(node.config().endpoint.limits());
+                }
+            }
             // A node that is cut off hears of no change: its copy only grows old.
             () = node.ticks.wait(RECHECK_INTERVAL) => {}
         }

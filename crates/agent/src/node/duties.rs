@@ -139,6 +139,7 @@ duty! {
     /// Compares the copies. Only the verifier has it.
     Verifying:
     async fn is_verification_due() -> bool;
+    async fn is_verification_due_every(every: Option<std::time::Duration>) -> bool;
     async fn verify(
         max_bytes_per_s: Option<u64>,
         progress: &watch::Sender<Verification>,

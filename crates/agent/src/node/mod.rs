@@ -8,6 +8,7 @@ mod drill_store;
 mod duties;
 mod event_log;
 mod investigation;
+mod live_setting;
 mod log_witness;
 mod minute_log;
 mod notifier;
@@ -59,6 +60,7 @@ pub(crate) use duties::{
 };
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use investigation::Investigation;
+pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
 pub(crate) use position_history::PositionHistory;

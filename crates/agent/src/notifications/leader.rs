@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use trine_notify::{Deliverer, DeliveryObserver, DeliveryProgress, NotificationTarget};
+use trine_notify::{Deliverer, DeliveryObserver, DeliveryProgress, HttpUrl, NotificationTarget};
 use trine_platform::RateLimitedLog;
 use trine_protocol::{Change, ClusterState, FeatureLevel};
 
 use super::content::{lasting_alarms, of_event};
 use super::observer::Observer;
-use crate::node::Node;
+use crate::node::{Node, with_each_value};
 use crate::observe::events_after;
 use crate::operator::status;
 
@@ -70,7 +70,9 @@ async fn lead(node: &Arc<Node>) {
         }
         sleep(RETRY_DELAY).await;
     };
-    tokio::join!(deliver_events(node, &state), call_heartbeat_url(node));
+    let call = |url| call_heartbeat_url(node, url);
+    let heartbeats = with_each_value(node.configs.subscribe(), |config| config.heartbeat_url.clone(), call);
+    tokio::join!(deliver_events(node, &state), heartbeats);
 }
 
 /// Delivers the events that follow those that each target knows. A new target begins with the next event.
@@ -168,8 +170,8 @@ async fn watch_delays(node: &Node, deliverer: &Deliverer) {
 }
 
 /// Calls the heartbeat URL while clients can write.
-async fn call_heartbeat_url(node: &Node) {
-    let Some(url) = &node.config().heartbeat_url else { return };
+async fn call_heartbeat_url(node: &Node, url: Option<HttpUrl>) {
+    let Some(url) = &url else { return };
     loop {
         wait_writable(node, true).await;
         tokio::select! {

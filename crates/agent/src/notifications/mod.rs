@@ -24,8 +24,8 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Delivers notifications on one of `threads`. If they panic or their thread hangs, they start again.
 pub(crate) async fn run_notifications(node: Arc<Node>, disk: Arc<dyn Disk>, threads: RelayThreads) {
-    if node.notifier.targets.is_empty() && node.config().heartbeat_url.is_none() {
-        return std::future::pending().await;
+    if node.notifier.targets.is_empty() {
+        let _ = node.configs.subscribe().wait_for(|config| config.heartbeat_url.is_some()).await;
     }
     loop {
         let (node, disk) = (node.clone(), disk.clone());

@@ -129,7 +129,9 @@ pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
         // leave the disks to the database.
         let mut pace = match &node.config().volume {
             _ if asked => None,
-            Some(volume) if engine.is_verification_due().await => Some(volume.verify_rate),
+            Some(volume) if engine.is_verification_due_every(volume.verify_every).await => {
+                Some(volume.verify_rate)
+            }
             None if is_due(&node, &engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
             _ => tokio::select! {
                 () = node.verify_now.notified() => None,

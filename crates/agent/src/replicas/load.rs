@@ -9,15 +9,17 @@ use trine_protocol::ProblemKind;
 use super::{INTERVAL, set_problem};
 use crate::node::{Node, Registration};
 
-/// Measures once a second. Returns at once if the autoscaling is not configured.
+/// Measures once a second. Returns if the autoscaling is not configured.
 pub(super) async fn observe(node: &Node) {
-    let Some(config) = &node.config().autoscaling else { return };
-    let (metric, mut meter) = (config.policy.metric, CpuMeter::default());
+    let mut meter = CpuMeter::default();
     loop {
         node.ticks.wait(INTERVAL).await;
-        if metric == ScalingMetric::Cpu {
-            node.replicas.cpu_percent.send_replace(meter.percent());
-        }
+        let Some(policy) = node.config().autoscaling.as_ref().map(|config| config.policy) else { return };
+        let metric = policy.metric;
+        node.replicas.autoscaler(|autoscaler| autoscaler.set_policy(policy));
+        node.replicas
+            .cpu_percent
+            .send_replace((metric == ScalingMetric::Cpu).then(|| meter.percent()).flatten());
         let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
         let mut reporting: Vec<Registration> = node.replicas.registered().values().cloned().collect();
         reporting.retain(|r| !r.is_silent(now));

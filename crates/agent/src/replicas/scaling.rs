@@ -26,13 +26,13 @@ const MAX_ERROR_BYTES: usize = 400;
 /// How much of the replica token identifies it in a hook's output. The output may end within the token.
 const TOKEN_START_BYTES: usize = 12;
 
-/// Does one action after the other. Returns at once if the autoscaling is not configured.
+/// Does one action after the other. Returns if the autoscaling is not configured.
 pub(super) async fn scale(node: &Node) {
-    let Some(config) = &node.config().autoscaling else { return };
     let mut leader = node.consensus.leader();
     let (mut leader_since, mut last_event): (Moment, u64) = (node.clock.now(), 0);
     loop {
         node.ticks.wait(INTERVAL).await;
+        let Some(config) = &node.config().autoscaling else { return };
         last_event = records::read(node, last_event);
         let now = node.clock.now();
         if leader.has_changed().unwrap_or(false) || !node.consensus.is_leader() {

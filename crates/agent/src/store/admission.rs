@@ -27,7 +27,6 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub(super) async fn admit_clients(cx: &Context) {
     let node = &cx.node;
     let Some(claim) = &node.claim else { return };
-    let max_loss = claim.max_lag().map(|lag| lag + cx.config.interval);
     let mut shipping = node.store.shipping.subscribe();
     let mut stored_time = StoredTime::default();
     // Where the log has last begun anew, and whether a base backup is known to lead to the log since then.
@@ -54,6 +53,7 @@ pub(super) async fn admit_clients(cx: &Context) {
             sleep(RETRY_PAUSE).await;
             continue;
         }
+        let max_loss = claim.max_lag().map(|lag| lag + cx.config().interval);
         if let Some((moment, max_loss)) = stored_time.advance(stored).zip(max_loss) {
             node.serving.answer_until(moment + max_loss);
         }

@@ -141,17 +141,18 @@ async fn store_files(
 ) -> Result<(u64, Position, u64), BackupError> {
     let node = &cx.node;
     let (before, _) = primary_sample(node).await?;
-    let mut snapshot = cx.source.snapshot(before, cx.config.backup_rate).await?;
-    let (began, mut read) = (node.clock.now(), 0);
+    let mut snapshot = cx.source.snapshot(before, cx.config().backup_rate).await?;
+    let (began, mut read, mut due) = (node.clock.now(), 0, Duration::ZERO);
     let mut next = snapshot.next_chunk().await?;
     while let Some(chunk) = next {
-        read += chunk.bytes.as_ref().map_or(0, Vec::len) as u64;
+        let length = chunk.bytes.as_ref().map_or(0, Vec::len) as u64;
+        read += length;
         // One thread reads the next chunk while this chunk is hashed.
         let (read_ahead, added) = tokio::join!(snapshot.next_chunk(), writer.add(chunk));
         snapshot.reuse(added?);
         next = read_ahead?;
         progress(read);
-        let due = Duration::from_secs_f64(read as f64 / cx.config.backup_rate as f64);
+        due += Duration::from_secs_f64(length as f64 / cx.config().backup_rate as f64);
         if let Some(early) = due.checked_sub(node.clock.now().since(began)) {
             sleep(early).await;
         }

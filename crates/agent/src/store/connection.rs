@@ -106,7 +106,7 @@ fn clock_problem(cx: &Context, opened: &Opened) -> Option<String> {
 }
 
 async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), ConnectionError> {
-    let path = cx.config.key_file.clone();
+    let path = cx.started_with.key_file.clone();
     let keys = Blocking::Threads.run(move || load_store_keys(&path)).await?;
     let now = cx.node.clock.now();
     let interval =
@@ -132,17 +132,17 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
         report_put_back(&cx.node, cx.node.store.audit.lock().await.0.keep_secrets(&store).await?);
     }
     let open = OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional };
-    tracing::info!(url = %cx.config.url, series, key_id, can_delete = open.can_delete, "the store is open");
+    tracing::info!(url = %cx.started_with.url, series, key_id, can_delete = open.can_delete, "the store is open");
     *opened = Some(Opened { store: open.store.clone(), features, key_id, at: now });
     cx.node.store.open.send_replace(Some(open));
     Ok(())
 }
 
 async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, BucketFeatures), StoreError> {
-    let url = cx.config.url.clone();
+    let url = cx.started_with.url.clone();
     let bucket = Blocking::Threads.run(move || url.bucket()).await?;
     let (record, used) =
-        (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.config.url));
+        (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.started_with.url));
     let node = cx.node.clone();
     let was_used =
         Blocking::Threads.run(move || used_series(&node.config())).await.as_deref() == Some(series);
@@ -161,7 +161,7 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
         created_ms: cx.node.clock.wall_ms(),
     };
     new.check_may_begin(&*bucket).await?;
-    let opened = Store::open_or_create(bucket, new, keys, cx.config.allow_unconditional).await?;
+    let opened = Store::open_or_create(bucket, new, keys, cx.started_with.allow_unconditional).await?;
     if !was_used {
         let write = move || {
             let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());

@@ -68,8 +68,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     else {
         return;
     };
-    let standbys = node.config().other_members().map(|member| member.name.clone()).collect();
-    let patience = cx.config.interval.max(ANSWER_WITHIN) * PATIENCE_INTERVALS;
+    let (standbys, patience) = shipping_terms(cx);
     let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
     let mut order = first_order(node, (&history).into(), takeover.shipper().clone());
     let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
@@ -82,6 +81,12 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     }
     node.store.shipping.send_replace(Some(Shipping::new(order, mark, node.clock.now())));
     tokio::join!(sample(cx, history.epoch), send_orders(cx, takeover), publish_rules(cx, history.epoch));
+}
+
+/// The standbys that may ship the log, and how long a shipper may make no progress.
+fn shipping_terms(cx: &Context) -> (Vec<NodeName>, Duration) {
+    let standbys = cx.node.config().other_members().map(|member| member.name.clone()).collect();
+    (standbys, cx.config().interval.max(ANSWER_WITHIN) * PATIENCE_INTERVALS)
 }
 
 /// Takes over the last order and the marks of an earlier epoch, as far as this log contains that epoch.
@@ -160,11 +165,14 @@ pub(crate) async fn next_sample(node: &Node) -> Option<(Position, u64)> {
 }
 
 async fn send_orders(cx: &Context, mut takeover: Takeover) {
-    let mut ticks = interval(cx.config.interval);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut had_backup = cx.node.clock.now();
+    let mut ticks = interval(cx.config().interval);
+    let (mut had_backup, mut configs) = (cx.node.clock.now(), cx.node.configs.subscribe());
     loop {
-        takeover.set_standbys(cx.node.config().other_members().map(|member| member.name.clone()).collect());
+        if ticks.period() != cx.config().interval {
+            ticks = interval(cx.config().interval);
+        }
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        takeover.set_terms(shipping_terms(cx), cx.node.clock.now());
         let Some(order) = next_order(&cx.node, takeover.shipper()) else { return };
         let answers = send_to_all(&cx.node, &order).await;
         let is_done = evaluate(cx, &mut takeover, &order, &answers).await;
@@ -179,10 +187,11 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         if is_done {
             tokio::select! {
                 _ = ticks.tick() => {}
+                Ok(()) = configs.changed() => {}
                 () = cx.node.store.ship_now.notified() => {}
             }
         } else {
-            sleep(RETRY_INTERVAL.min(cx.config.interval)).await;
+            sleep(RETRY_INTERVAL.min(cx.config().interval)).await;
         }
     }
 }
@@ -327,7 +336,7 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
     let node = &cx.node;
     let shipping = node.store.shipping.borrow();
     let shipping = shipping.as_ref()?;
-    let limit = cx.config.interval * PATIENCE_INTERVALS + TAKEOVER_TIME;
+    let limit = cx.config().interval * PATIENCE_INTERVALS + TAKEOVER_TIME;
     if shipping.behind(node.clock.now()) > limit {
         let reason = takeover.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
         return Some(format!("the store lacks more than {} s of the log{reason}", limit.as_secs()));
@@ -346,7 +355,7 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
 
 /// Describes a setting that a node has with another value than the primary.
 fn settings_difference(cx: &Context, answers: &Answers) -> Option<String> {
-    let own = cx.config.shared_settings();
+    let own = cx.config().shared_settings();
     answers.iter().find_map(|(other, answer)| {
         answer.as_ref().ok()?.settings.iter().find_map(|(key, theirs)| {
             let ours = own.get(key).filter(|ours| *ours != theirs)?;
@@ -362,7 +371,7 @@ fn settings_difference(cx: &Context, answers: &Answers) -> Option<String> {
 /// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is
 /// when the log last had one.
 fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option<String> {
-    let (clock, every) = (&cx.node.clock, cx.config.backup_every);
+    let (clock, every) = (&cx.node.clock, cx.config().backup_every);
     let Some(started_ms) = order.last_backup_ms else {
         let limit = if order.backup_on.is_some() { every } else { MAX_TIME_WITHOUT_BACKUP };
         let text = "the newest log in the store has no base backup, so it can't be restored";
@@ -372,7 +381,7 @@ fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option
     if is_overdue {
         return Some(format!("the newest base backup is more than {} h old", every.as_secs() / 1800));
     }
-    let (verified_ms, every) = order.last_verified_ms.zip(cx.config.verify_every)?;
+    let (verified_ms, every) = order.last_verified_ms.zip(cx.config().verify_every)?;
     let is_overdue = Duration::from_millis(clock.wall_ms().saturating_sub(verified_ms)) > every * 2;
     is_overdue.then(|| format!("the last test restore is more than {} h old", every.as_secs() / 1800))
 }

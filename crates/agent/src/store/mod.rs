@@ -39,7 +39,7 @@ use trine_engine_core::BackupSource;
 use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::ClusterState;
 
-use crate::node::Node;
+use crate::node::{Node, with_each_value};
 
 pub(crate) use access::publish_last_settings;
 pub(crate) use admission::{fence_when_lost, ship_rest};
@@ -60,8 +60,16 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 /// What each task for the store needs.
 struct Context {
     node: Arc<Node>,
-    config: StoreConfig,
+    /// The store's address and its key file change only with a restart.
+    started_with: StoreConfig,
     source: Arc<dyn BackupSource>,
+}
+
+impl Context {
+    /// The settings in force.
+    fn config(&self) -> StoreConfig {
+        self.node.config().store.as_ref().unwrap_or(&self.started_with).clone()
+    }
 }
 
 /// Runs the tasks for the store on `threads`, apart from the tasks with real-time priority. Never returns.
@@ -74,7 +82,7 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
         .run(async { Blocking::Threads.run(move || BackupFolder::remove_abandoned(&dir)).await })
         .await;
     let _ = node.store.threads.set(threads.clone());
-    let context = Arc::new(Context { node, config, source });
+    let context = Arc::new(Context { node, started_with: config, source });
     loop {
         let cx = context.clone();
         let tasks = async move {
@@ -86,7 +94,11 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
                 schedule::make_backups(&cx),
                 audit::watch(&cx),
                 joining::join_pieces(&cx),
-                verifier::verify_backups(&cx),
+                with_each_value(
+                    cx.node.configs.subscribe(),
+                    |config| config.store.as_ref()?.verify_every,
+                    |_| verifier::verify_backups(&cx)
+                ),
                 admission::admit_clients(&cx),
             );
         };

@@ -166,12 +166,12 @@ impl Schedule {
             audit::forget(&cx.node).await;
         }
         let Some(found) = audit::look(&cx.node).await? else { return Ok(()) };
-        let (every, now_ms) = (cx.config.backup_every, clock.wall_ms());
+        let (every, now_ms) = (cx.config().backup_every, clock.wall_ms());
         let unit = OffsetUnit::of_store(open.store.descriptor());
         let is_due = |last: &Manifest| {
             let (age, base) = (Duration::from_millis(now_ms.abs_diff(last.started_ms)), BaseExtent::of(last));
             let log_bytes = unit.estimate_bytes(&order.history, base.end, stored);
-            match cx.config.backup_window {
+            match cx.config().backup_window {
                 Some(window) => window.is_due(last.started_ms, every, now_ms),
                 None => age >= every || base.is_outgrown(log_bytes, age, every),
             }
@@ -206,7 +206,7 @@ async fn expire(cx: &Context) {
     let expired = async {
         let now_ms = cx.node.clock.wall_ms();
         open.store.check_clock(now_ms).await?;
-        open.store.expire(&cx.config.retention, now_ms).await
+        open.store.expire(&cx.config().retention, now_ms).await
     };
     let error = expired.await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));

@@ -76,7 +76,7 @@ pub(super) async fn ship(cx: &Context) {
     // The log whose history this node has stored.
     let mut announced = None;
     loop {
-        let has_order = timeout(cx.config.interval + MAX_SILENCE, orders.changed()).await.is_ok();
+        let has_order = timeout(cx.config().interval + MAX_SILENCE, orders.changed()).await.is_ok();
         state.set_problem(StoreTask::Shipper, silent_primary(&cx.node).filter(|_| !has_order));
         if !has_order {
             continue;

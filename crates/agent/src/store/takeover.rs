@@ -53,10 +53,14 @@ impl Takeover {
         }
     }
 
-    /// Follows the members. A shipper that has left gives no answer, and is replaced for that.
-    pub(super) fn set_standbys(&mut self, standbys: Vec<NodeName>) {
+    /// Follows a change of the members, or of the patience.
+    pub(super) fn set_terms(&mut self, (standbys, patience): (Vec<NodeName>, Duration), now: Moment) {
         self.failures.retain(|node, _| *node == self.primary || standbys.contains(node));
-        self.standbys = standbys;
+        if self.shipper != self.primary && !standbys.contains(&self.shipper) {
+            self.choose(standbys.first().unwrap_or(&self.primary).clone(), now);
+        }
+        (self.standbys, self.least_patience, self.patience) =
+            (standbys, patience, self.patience.max(patience));
     }
 
     pub(super) fn shipper(&self) -> &NodeName {

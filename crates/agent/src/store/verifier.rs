@@ -62,7 +62,7 @@ pub(super) async fn verify_backups(cx: &Context) {
             Ok(()) => {
                 state.set_problem(StoreTask::Verification, None);
                 retry = RETRY_PAUSE;
-                cx.config.verify_every.map_or(MAX_PAUSE, |every| MAX_PAUSE.min(every / 4))
+                cx.config().verify_every.map_or(MAX_PAUSE, |every| MAX_PAUSE.min(every / 4))
             }
             // Other tasks report a store that does not work.
             Err(VerifyError::Store(_)) => RETRY_PAUSE,
@@ -100,7 +100,7 @@ async fn verify_if_due(cx: &Context, store: &Store) -> Result<(), VerifyError> {
         Ok::<_, StoreError>(last)
     };
     let last = read_last().await?;
-    let Some(every) = cx.config.verify_every else { return Ok(()) };
+    let Some(every) = cx.config().verify_every else { return Ok(()) };
     if !is_due(last.as_ref(), every, node.clock.wall_ms()) {
         return Ok(());
     }
