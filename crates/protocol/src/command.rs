@@ -203,7 +203,7 @@ pub enum Change {
         /// The new level. Must be higher than the present one.
         level: FeatureLevel,
     },
-    /// Raises an alarm: something that a person should look at.
+    /// Begins to [hold a trouble](crate::ClusterState::held_troubles).
     RaiseAlarm {
         /// The alarm's name. At most one alarm of each name exists at a time.
         alarm: String,
@@ -212,7 +212,7 @@ pub enum Change {
         /// The facts behind the alarm.
         evidence: Evidence,
     },
-    /// Clears an alarm.
+    /// Ends the hold of a trouble.
     ClearAlarm {
         /// The alarm's name.
         alarm: String,

@@ -232,7 +232,7 @@ impl Controller {
             return vec![stalled];
         }
         let mut changes: Vec<Change> = self.failures.epoch_runs(state, led, now).into_iter().collect();
-        if led.opened && state.alarms.contains_key(NO_PRIMARY) {
+        if led.opened && state.holds(NO_PRIMARY) {
             changes.push(Change::ClearAlarm { alarm: NO_PRIMARY.to_owned() });
         }
         changes.extend(self.not_open_alarm(state, led, now));
@@ -279,7 +279,7 @@ impl Controller {
     /// Raises or clears the alarm about an open barrier that does not pass.
     fn not_open_alarm(&mut self, state: &ClusterState, led: &Leadership, now: Moment) -> Vec<Change> {
         if led.opened {
-            let raised = state.alarms.contains_key(NOT_OPEN);
+            let raised = state.holds(NOT_OPEN);
             return raised.then(|| Change::ClearAlarm { alarm: NOT_OPEN.to_owned() }).into_iter().collect();
         }
         if now.since(first_seen(&mut self.not_open_since, state.epoch, now)) < NOT_OPEN_ALARM_AFTER {
@@ -429,7 +429,7 @@ fn sync_rule(
         let because = rule_change_reason(state, target.standbys.iter().collect(), eligible.iter().collect());
         changes.push(Change::ChangeRule { epoch: state.epoch, rule, because });
     }
-    match (short, state.alarms.contains_key(TOO_FEW_STANDBYS)) {
+    match (short, state.holds(TOO_FEW_STANDBYS)) {
         // A last survivor has alarms of its own.
         (true, false) if led.opened && !state.opens_alone() => {
             let text = match state.durability() {

@@ -59,7 +59,7 @@ impl FailureHistory {
         }
         self.count = 0;
         self.same = None;
-        let is_raised = state.alarms.contains_key(DATABASE_FAILS);
+        let is_raised = state.holds(DATABASE_FAILS);
         is_raised.then(|| Change::ClearAlarm { alarm: DATABASE_FAILS.to_owned() })
     }
 

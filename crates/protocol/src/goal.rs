@@ -169,7 +169,7 @@ fn repair(state: &ClusterState, me: &NodeName, condition: Condition) -> Option<R
         Repair::Rewind if named => {
             // The rules name this node until a barrier passes. The barrier waits for this copy, because no
             // other standby is left to acknowledge it. Only a rebuild ends this.
-            let stuck = state.leadership().is_some_and(|h| !h.opened) && state.alarms.contains_key(NOT_OPEN);
+            let stuck = state.leadership().is_some_and(|h| !h.opened) && state.holds(NOT_OPEN);
             stuck.then_some(Repair::Rebuild)
         }
         needed => Some(needed),

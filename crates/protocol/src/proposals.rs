@@ -1,7 +1,7 @@
 //! What the controller and its detectors share when they propose a change.
 
 use crate::command::{Change, Evidence};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, cut_text};
 use crate::{Epoch, Moment, NodeName};
 
 pub(crate) fn begin_epoch(
@@ -22,7 +22,7 @@ pub(crate) fn begin_epoch(
 }
 
 pub(crate) fn raise_alarm(state: &ClusterState, alarm: &str, text: String) -> Vec<Change> {
-    if state.alarms.get(alarm) == Some(&text) {
+    if state.held_text(alarm).is_some_and(|held| cut_text(held) == cut_text(&text)) {
         return Vec::new();
     }
     vec![Change::RaiseAlarm { alarm: alarm.to_owned(), text, evidence: Evidence::new() }]

@@ -22,7 +22,7 @@ impl ClusterState {
     /// Returns `true` if the primary may pass the open barrier without a standby.
     #[must_use]
     pub fn opens_alone(&self) -> bool {
-        self.alarms.contains_key(LAST_SURVIVOR)
+        self.holds(LAST_SURVIVOR)
     }
 
     /// Returns the change that must come before an election with this first `rule`, if the winner is a last
@@ -50,13 +50,13 @@ impl ClusterState {
 
     /// Returns the durability that holds now.
     pub(crate) fn durability(&self) -> Durability {
-        if self.alarms.contains_key(WRITES_ALONE) { Durability::Available } else { self.settings.durability }
+        if self.holds(WRITES_ALONE) { Durability::Available } else { self.settings.durability }
     }
 }
 
 /// Returns the changes that end the exceptions, once enough standbys have everything.
 pub(crate) fn end_exceptions(state: &ClusterState, led: &Leadership) -> impl Iterator<Item = Change> {
     let is_over = led.opened && led.pending.is_empty() && led.rule.acks >= state.settings.acks;
-    let raised = [WRITES_ALONE, LAST_SURVIVOR].into_iter().filter(|alarm| state.alarms.contains_key(*alarm));
+    let raised = [WRITES_ALONE, LAST_SURVIVOR].into_iter().filter(|alarm| state.holds(alarm));
     raised.filter(move |_| is_over).map(|alarm| Change::ClearAlarm { alarm: alarm.to_owned() })
 }

@@ -106,7 +106,9 @@ impl TroubleMonitor {
             }
             seen.last = now;
             match state.troubles.get(&trouble.id) {
-                Some(known) => changes.extend(changes_of(known, trouble, seen, now, wall_ms)),
+                Some(known) => {
+                    changes.extend(changes_of(known, trouble, seen, evidence_of(state, &fresh), now, wall_ms))
+                }
                 None => changes.extend(begin(trouble, seen, evidence_of(state, &fresh), now, wall_ms)),
             }
         }
@@ -157,6 +159,7 @@ fn changes_of(
     known: &Trouble,
     trouble: &PresentTrouble,
     seen: &mut Sighting,
+    present: Evidence,
     now: Moment,
     wall_ms: u64,
 ) -> Vec<Change> {
@@ -173,7 +176,9 @@ fn changes_of(
     if is_due {
         let failed = known.checks.iter().filter(|check| !check.ok).take(CHECKS_IN_EVENT);
         let failed = failed.map(|c| (format!("{}, seen from {}", c.check, c.node), c.text.clone()));
-        let evidence = known.evidence.clone().into_iter().chain(failed).collect();
+        // The controller begins its troubles without evidence.
+        let evidence = if known.evidence.is_empty() { present } else { known.evidence.clone() };
+        let evidence = evidence.into_iter().chain(failed).collect();
         changes.push(Change::RaiseTrouble { id, since_ms, at_ms: wall_ms, evidence });
     }
     changes

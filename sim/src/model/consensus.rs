@@ -306,6 +306,7 @@ fn clear_event_log(state: &mut ClusterState) {
     state.events.clear();
     state.last_event = 0;
     state.request_log.clear();
+    state.troubles.retain(|_, trouble| trouble.is_held);
 }
 
 /// Returns a report with the values that an election reads.

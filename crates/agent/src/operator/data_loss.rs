@@ -79,7 +79,7 @@ pub(crate) async fn accept(
         position,
         node.clock.now(),
     );
-    if is_majority && state.alarms.values().any(|text| text == WAITS_FOR_APPLY) {
+    if is_majority && state.held_troubles().any(|(_, text)| text == WAITS_FOR_APPLY) {
         estimate.text = format!("There is no need for this: {WAITS_FOR_APPLY}. {}", estimate.text);
     }
     for reason in reasons {

@@ -111,7 +111,7 @@ pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted
 
 /// Refuses a failover while no primary can be elected safely.
 pub(crate) fn check_election(state: &ClusterState) -> Result<(), ApiError> {
-    match state.alarms.get(NO_PRIMARY).filter(|_| state.leadership().is_none()) {
+    match state.held_text(NO_PRIMARY).filter(|_| state.leadership().is_none()) {
         Some(alarm) if alarm == WAITS_FOR_APPLY => Err(ApiError::failed(WAITS_FOR_APPLY)),
         Some(alarm) => Err(ApiError::not_safe(format!(
             "{alarm}. Bring these nodes back. If they are permanently lost: trine failover --accept-data-loss"

@@ -14,7 +14,7 @@ use crate::node::Node;
 pub(super) fn troubles(state: &ClusterState) -> Vec<TroubleView> {
     let mut shown: Vec<TroubleView> = state.troubles.iter().map(|(id, trouble)| view(id, trouble)).collect();
     if state.level < FeatureLevel::TROUBLES {
-        shown.extend(state.alarms.iter().map(|(name, text)| controller_alarm(state, name, text)));
+        shown.extend(state.held_troubles().map(|(name, text)| controller_alarm(state, name, text)));
     }
     shown.sort_by_key(|t| (t.alarm_since_ms.is_none(), Reverse(t.severity), t.since_ms));
     shown
@@ -24,10 +24,11 @@ pub(super) fn troubles(state: &ClusterState) -> Vec<TroubleView> {
 /// that have become alarms for another reason.
 pub(super) fn alarms(state: &ClusterState) -> Vec<String> {
     let others = state.troubles.iter().filter(|(id, trouble)| {
-        let is_told = state.alarms.contains_key(*id) || CONTROLLER_ALARMS.contains(&id.as_str());
+        let is_told = state.holds(id) || CONTROLLER_ALARMS.contains(&id.as_str());
         trouble.alarm_since_ms.is_some() && trouble.severity > TroubleSeverity::Info && !is_told
     });
-    state.alarms.values().chain(others.map(|(_, trouble)| &trouble.text)).cloned().collect()
+    let held = state.held_troubles().map(|(_, text)| text.to_owned());
+    held.chain(others.map(|(_, trouble)| trouble.text.clone())).collect()
 }
 
 fn view(id: &str, trouble: &Trouble) -> TroubleView {

@@ -87,9 +87,9 @@ impl ClusterState {
             Change::EndRequest { number, outcome } => self.end_request(*number, outcome),
             Change::Pause { reason } => self.pause(reason),
             Change::Resume => self.resume(),
-            Change::RaiseLevel { level } => self.raise_level(*level),
-            Change::RaiseAlarm { alarm, text, evidence } => self.raise_alarm(alarm, text, evidence),
-            Change::ClearAlarm { alarm } => self.clear_alarm(alarm),
+            Change::RaiseLevel { level } => self.raise_level(*level, command.at_ms),
+            Change::RaiseAlarm { alarm, text, evidence } => self.hold(alarm, text, evidence, command.at_ms),
+            Change::ClearAlarm { alarm } => self.release(alarm),
             Change::RecordEvent { kind, text, evidence } => Self::record_event(by, *kind, text, evidence),
             Change::BeginTrouble { id, about, severity, text, since_ms, evidence } => {
                 self.begin_trouble(id, about.as_ref(), *severity, text, *since_ms, evidence)
@@ -343,40 +343,13 @@ impl ClusterState {
     ///
     /// # Invariants
     /// The level never falls.
-    fn raise_level(&mut self, level: FeatureLevel) -> ChangeResult {
+    fn raise_level(&mut self, level: FeatureLevel, at_ms: u64) -> ChangeResult {
         if level <= self.level {
             return Err(format!("the feature level is already {}", self.level));
         }
         self.level = level;
+        self.move_held_troubles(at_ms);
         events::level_raised(level).recorded()
-    }
-
-    /// Raises an alarm.
-    ///
-    /// # Invariants
-    /// At most one alarm of each name exists. The same alarm with the same text leaves no second event. From
-    /// [`FeatureLevel::TROUBLES`] on, an alarm leaves no event, because the trouble of its name does.
-    fn raise_alarm(&mut self, alarm: &str, text: &str, evidence: &Evidence) -> ChangeResult {
-        if self.alarms.get(alarm).is_some_and(|present| present == text) {
-            return Ok(None);
-        }
-        self.alarms.insert(alarm.to_owned(), text.to_owned());
-        if self.level >= FeatureLevel::TROUBLES {
-            return Ok(None);
-        }
-        NewEvent::new(EventKind::Failure, text).with(evidence).recorded()
-    }
-
-    /// Clears an alarm.
-    ///
-    /// # Invariants
-    /// Refused if there is no such alarm, so a repeated command leaves no second event.
-    fn clear_alarm(&mut self, alarm: &str) -> ChangeResult {
-        let text = self.alarms.remove(alarm).ok_or("there is no such alarm")?;
-        if self.level >= FeatureLevel::TROUBLES {
-            return Ok(None);
-        }
-        events::alarm_cleared(&text).recorded()
     }
 
     /// Records an event about something that the proposer did.

@@ -5,6 +5,7 @@
 
 mod apply;
 mod events;
+mod held_troubles;
 mod members;
 mod requests;
 mod specification;
@@ -20,7 +21,7 @@ use crate::{Epoch, FeatureLevel, NodeName, Position, Specification, SyncRule};
 
 pub use apply::ApplyOutcome;
 pub use trouble_record::Trouble;
-pub(crate) use troubles::MAX_TEXT_BYTES;
+pub(crate) use troubles::cut_text;
 
 /// The state of the cluster. Every voter has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -85,8 +86,8 @@ pub struct ClusterState {
     /// The latest requests and their outcomes, oldest first.
     #[serde(alias = "asked")]
     pub request_log: VecDeque<RequestRecord>,
-    /// The present alarms of the controller: names and texts. Some rules depend on them. People see the
-    /// troubles.
+    /// The ids and texts of the [held troubles](Self::held_troubles), as released versions keep them. Empty
+    /// from [`FeatureLevel::SPECIFICATION`] on.
     pub alarms: BTreeMap<String, String>,
     /// What is wrong now, by the stable id of each trouble. Empty below [`FeatureLevel::TROUBLES`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -26,4 +26,24 @@ pub struct Trouble {
     pub evidence: Evidence,
     /// What the nodes have found when they investigated the trouble.
     pub checks: Vec<TroubleCheck>,
+    /// Whether the controller has found the trouble, and has not cleared it. Only then do the rules act on
+    /// it. The trouble itself ends a little later, so that one that comes and goes is told once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
+}
+
+impl Trouble {
+    pub(super) fn new(severity: TroubleSeverity, text: &str, since_ms: u64) -> Self {
+        Self {
+            about: None,
+            severity,
+            text: text.to_owned(),
+            since_ms,
+            alarm_since_ms: None,
+            acknowledged_by: None,
+            evidence: Evidence::new(),
+            checks: Vec::new(),
+            is_held: false,
+        }
+    }
 }

@@ -17,7 +17,7 @@ const MAX_TROUBLES: usize = 50;
 const MAX_ID_BYTES: usize = 120;
 
 /// The maximum length of a trouble's text, in bytes.
-pub(crate) const MAX_TEXT_BYTES: usize = 1000;
+const MAX_TEXT_BYTES: usize = 1000;
 
 /// The maximum length of a trouble's evidence, in bytes.
 const MAX_EVIDENCE_BYTES: usize = 8000;
@@ -56,13 +56,8 @@ impl ClusterState {
         check_evidence(evidence)?;
         let trouble = Trouble {
             about: about.cloned(),
-            severity,
-            text: text.to_owned(),
-            since_ms,
-            alarm_since_ms: None,
-            acknowledged_by: None,
             evidence: evidence.clone(),
-            checks: Vec::new(),
+            ..Trouble::new(severity, text, since_ms)
         };
         self.troubles.insert(id.to_owned(), trouble);
         Ok(None)
@@ -84,7 +79,7 @@ impl ClusterState {
             check_length("a check", check.check.len().max(check.text.len()), TroubleCheck::MAX_BYTES)?;
         }
         let trouble = self.trouble_mut(id, since_ms)?;
-        if let Some(text) = text {
+        if let Some(text) = text.filter(|_| !trouble.is_held) {
             text.clone_into(&mut trouble.text);
         }
         if !checks.is_empty() {
@@ -119,6 +114,9 @@ impl ClusterState {
     /// Refused if the trouble is over already, so a repeated command leaves no second event.
     pub(super) fn end_trouble(&mut self, id: &str, since_ms: u64, lasted_ms: u64) -> ChangeResult {
         let trouble = self.trouble_mut(id, since_ms)?.clone();
+        if trouble.is_held {
+            return Err(format!("the trouble {id} is back"));
+        }
         self.troubles.remove(id);
         let step = if trouble.alarm_since_ms.is_some() { TroubleStep::Over } else { TroubleStep::Passed };
         events::trouble_over(id, &trouble, step, lasted_ms).recorded()
@@ -166,6 +164,11 @@ impl ClusterState {
         let known = self.troubles.get_mut(id).filter(|trouble| trouble.since_ms == since_ms);
         known.ok_or_else(|| format!("the trouble {id} is over"))
     }
+}
+
+/// Cuts a text to the length that a trouble may have.
+pub(crate) fn cut_text(text: &str) -> &str {
+    (0..=MAX_TEXT_BYTES.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 fn check_evidence(evidence: &Evidence) -> Result<(), String> {

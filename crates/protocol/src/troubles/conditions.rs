@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use super::ObservedCluster;
 use crate::NodeName;
-use crate::command::Durability;
 use crate::controller::{NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS};
 use crate::goal::{SyncSetting, sync_setting};
 use crate::report::{CopyState, NodeReport, is_streaming};
-use crate::state::{ClusterState, MAX_TEXT_BYTES, Trouble};
+use crate::state::{ClusterState, Trouble, cut_text};
 use crate::trouble::{NodeProblem, ProblemKind, TroubleSeverity};
 
 // After these times, a trouble becomes an alarm.
@@ -51,7 +50,7 @@ pub(super) struct PresentTrouble {
 
 impl PresentTrouble {
     fn new(id: String, severity: TroubleSeverity, alarm_after: Duration, text: &str) -> Self {
-        Self { id, about: None, severity, alarm_after, text: cut(text, MAX_TEXT_BYTES) }
+        Self { id, about: None, severity, alarm_after, text: cut_text(text).to_owned() }
     }
 
     /// A trouble of one node.
@@ -72,7 +71,7 @@ pub(super) fn present_troubles(
     fresh: &BTreeMap<NodeName, &NodeReport>,
 ) -> BTreeMap<String, PresentTrouble> {
     let mut found: Vec<PresentTrouble> =
-        state.alarms.iter().map(|(name, text)| controller_alarm(state, name, text)).collect();
+        state.held_troubles().map(|(name, text)| controller_alarm(state, name, text)).collect();
     found.extend(missing_primary(state));
     found.extend(waiting_commits(state, fresh));
     found.extend(state.members.keys().filter_map(|node| missing_node(state, cluster, fresh, node)));
@@ -123,15 +122,12 @@ pub fn differing_copies(state: &ClusterState) -> BTreeMap<NodeName, String> {
 /// Returns the trouble for an alarm of the controller. The controller has its own reasons to raise the alarm
 /// early, and people need not hear of it at once.
 fn controller_alarm(state: &ClusterState, name: &str, text: &str) -> PresentTrouble {
-    let (severity, alarm_after) = match name {
-        NO_PRIMARY => (TroubleSeverity::Critical, NO_PRIMARY_FOR),
-        NOT_OPEN => (TroubleSeverity::Critical, COMMITS_WAIT_FOR),
-        // Commits do not wait, but only the primary has the latest ones.
-        TOO_FEW_STANDBYS if state.durability() == Durability::Available => {
-            (TroubleSeverity::Warning, MISSING_FOR)
-        }
-        TOO_FEW_STANDBYS => (TroubleSeverity::Critical, COMMITS_WAIT_FOR),
-        _ => (TroubleSeverity::Critical, AT_ONCE),
+    let severity = state.severity_of(name);
+    let alarm_after = match name {
+        _ if severity == TroubleSeverity::Warning => MISSING_FOR,
+        NO_PRIMARY => NO_PRIMARY_FOR,
+        NOT_OPEN | TOO_FEW_STANDBYS => COMMITS_WAIT_FOR,
+        _ => AT_ONCE,
     };
     PresentTrouble::new(name.to_owned(), severity, alarm_after, text)
 }
@@ -256,10 +252,4 @@ fn reported_problem(
         let text = format!("{node}: {}", problem.text);
         PresentTrouble::new(format!("{kind}/{first}/{second}"), severity, alarm_after, &text)
     })
-}
-
-/// Cuts a text to at most this number of bytes.
-fn cut(text: &str, most: usize) -> String {
-    let end = (0..=most.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
-    end.and_then(|end| text.get(..end)).unwrap_or_default().to_owned()
 }

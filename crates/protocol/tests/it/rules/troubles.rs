@@ -287,6 +287,29 @@ fn an_alarm_of_the_controller_is_a_trouble_and_leaves_no_event_of_its_own() {
 }
 
 #[test]
+fn the_rules_read_the_troubles_and_only_the_controller_ends_their_hold() {
+    let (mut c, id) = (Monitored::new(), || "last-survivor".to_owned());
+    c.state.level = FeatureLevel::TROUBLES;
+    apply_ok(
+        &mut c.state,
+        Change::RaiseAlarm { alarm: id(), text: "ä".repeat(600), evidence: Evidence::new() },
+    );
+    c.pass(1);
+    assert!(c.state.alarms.len() == 1 && !c.state.troubles[&id()].is_held, "as released versions have it");
+
+    apply_ok(&mut c.state, Change::RaiseLevel { level: FeatureLevel::SPECIFICATION });
+    let late = Change::EndTrouble { id: id(), since_ms: c.state.troubles[&id()].since_ms, lasted_ms: 0 };
+    assert!(matches!(apply(&mut c.state, late), ApplyOutcome::Refused(_)));
+    c.pass(QUIET + 1);
+    assert!(c.state.opens_alone() && c.state.alarms.is_empty());
+
+    apply_ok(&mut c.state, Change::ClearAlarm { alarm: id() });
+    assert!(!c.state.opens_alone() && c.is_alarm(&id()), "the rules do not wait for the trouble's end");
+    c.pass(QUIET);
+    assert_eq!(c.steps(&id()), [TroubleStep::Raised, TroubleStep::Over]);
+}
+
+#[test]
 fn a_new_leader_continues_the_troubles() {
     let mut c = Monitored::new();
     c.silent = names(&[2]);
