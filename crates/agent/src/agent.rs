@@ -288,7 +288,14 @@ pub async fn start(
     if let Some(pending_reform) = pending_reform {
         task("reform", Box::pin(never_ends(complete_reform(node.clone(), disk.clone(), pending_reform))));
     } else if is_seed {
-        task("seed", Box::pin(never_ends(crate::reconciler::create(node.clone(), disk.clone()))));
+        task(
+            "seed",
+            Box::pin(never_ends(crate::reconciler::create(
+                node.clone(),
+                disk.clone(),
+                specification.clone(),
+            ))),
+        );
     }
     if awaits_new_vote {
         task("vote", Box::pin(never_ends(announce_new_vote(node.clone(), disk.clone()))));

@@ -67,7 +67,10 @@ pub use agent::{Machine, OpenEngine, run_with, start};
 #[cfg(feature = "engines")]
 pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;
-pub use incarnation::{IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, install_copy};
+pub use incarnation::{
+    IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, fit_specification, hand_down, install_copy,
+    loaded_specification,
+};
 pub use installed::InstalledPrograms;
 pub use node::StoreClaim;
 pub use preflight::preflight;

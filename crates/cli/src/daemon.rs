@@ -257,7 +257,8 @@ pub(crate) fn check_new_seed(config: &Config) -> CliResult {
         return Err(Failure::wrong_use(message)
             .hint("use the configuration of the node whose folder contains the file seed"));
     }
-    if !create::list_entries(&config.state_dir())?.is_empty() {
+    if create::list_entries(&config.state_dir())?.iter().any(|name| name != trine_config::SPECIFICATION_FILE)
+    {
         let message = format!("the agent of {} has run before: the cluster has its first copy", config.node);
         return Err(Failure::not_safe(message).hint("only a new cluster can get its data from elsewhere"));
     }

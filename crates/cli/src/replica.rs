@@ -11,7 +11,8 @@ use trine_config::{Config, EngineKind, Secrets};
 use trine_engine::{EngineError, ReplicaOptions};
 use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority};
 use trine_replica::{
-    Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, inherit_access_rules, replaces,
+    Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, inherit_access_rules,
+    inherited_parameters, replaces,
 };
 use trine_store::{Descriptor, Store, StoreUrl};
 use trine_transport::{Authority, Identity};
@@ -28,13 +29,13 @@ const MAX_STATUS_AGE: Duration = Duration::from_secs(15);
 pub(crate) fn run(args: &AgentArgs) -> CliResult {
     let runtime = daemon::start_runtime("replica", ThreadPriority::Work)?;
     let must_restart = runtime.block_on(async {
-        let settings = prepare(args).await?;
+        let (settings, own) = prepare(args).await?;
         let link = replica_link::open(&args.replica, &settings).await?;
         daemon::start_log()?;
         daemon::prepare_process(&settings.config)?;
         let shutdown = CancellationToken::new();
         daemon::stop_on_signals(&shutdown)?;
-        let replica = Replica::new(settings).map_err(failure)?;
+        let replica = Replica::new(settings).map_err(failure)?.following_parameters(own);
         let stopped = CancellationToken::new();
         let link = link.map(|link| tokio::spawn(link.run(replica.handle(), stopped.clone())));
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
@@ -46,7 +47,7 @@ pub(crate) fn run(args: &AgentArgs) -> CliResult {
         match ended {
             Err(ReplicaError::AccessChanged) if shutdown.is_cancelled() => Ok(false),
             Err(ReplicaError::AccessChanged) => {
-                tracing::info!("the cluster has new rules for clients: the replica starts again");
+                tracing::info!("the cluster has new settings: the replica starts again");
                 Ok(true)
             }
             ended => ended.map(|()| false).map_err(failure),
@@ -61,8 +62,9 @@ pub(crate) fn run(args: &AgentArgs) -> CliResult {
     Ok(())
 }
 
-/// Checks the arguments against the store. Only then is the replica's folder changed.
-async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
+/// Checks the arguments against the store. Only then is the replica's folder changed. Also returns the
+/// replica's own configuration, without what it inherits.
+async fn prepare(args: &AgentArgs) -> CliResult<(ReplicaSettings, Config)> {
     let (place, own) = (&args.instance, &args.replica);
     let dir = solo::absolute(&place.dir)?;
     let url = place.store.as_deref().unwrap_or_default().parse::<StoreUrl>();
@@ -70,6 +72,8 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
     let key_file = solo::absolute(place.key_file.as_deref().unwrap_or(Path::new("")))?;
     let store = open_store(&url, &key_file, place.cluster.as_deref()).await?;
     let mut config = configure(args, store.descriptor(), &key_file, &dir)?;
+    let given = config.clone();
+    config.engine.parameters = inherited_parameters(&given, store.specification().await?);
     let access = store.access_rules().await?;
     access.iter().for_each(|rules| inherit_access_rules(&mut config, rules));
     let store_config = config.store.clone().ok_or_else(|| Failure::wrong_use("--store is missing"))?;
@@ -90,7 +94,7 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
         view_drain: Duration::from_millis(own.view_drain_ms),
     });
     let unsupported = || Failure::wrong_use(format!("the engine {} has no read replicas", engine.kind()));
-    Ok(ReplicaSettings {
+    let settings = ReplicaSettings {
         config,
         store_config,
         store,
@@ -101,7 +105,8 @@ async fn prepare(args: &AgentArgs) -> CliResult<ReplicaSettings> {
         max_staleness: Some(Duration::from_millis(own.max_staleness_ms)).filter(|limit| !limit.is_zero()),
         drain_timeout: Duration::from_millis(own.drain_ms),
         clock: Arc::new(BootClock),
-    })
+    };
+    Ok((settings, given))
 }
 
 /// Opens the series that the cluster writes now.

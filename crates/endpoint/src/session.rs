@@ -86,8 +86,8 @@ pub(crate) async fn serve(
             };
             let Some(_open) = free.or_else(evict_login) else {
                 shared.counters.refused.fetch_add(1, Relaxed);
-                debug!(endpoint = %shared.kind, %from, limit = shared.limits().max_connections, "refused: too \
-                    many connections");
+                let limit = shared.limits().max_connections;
+                debug!(endpoint = %shared.kind, %from, limit, "refused: too many connections");
                 send_termination(shared, &mut client, &too_many_connections(shared)).await;
                 return;
             };

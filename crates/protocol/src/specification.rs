@@ -60,6 +60,9 @@ pub struct SpecificationEdit {
     pub records: BTreeMap<String, Option<String>>,
     /// The settings of the rules, if they change.
     pub settings: Option<ClusterSettings>,
+    /// After a restore: the machines of the earlier group. The nodes have started with the values of this
+    /// edit, so these need no trial.
+    pub inherited: Option<Machines>,
     /// A member that is to get another machine. It needs `members`.
     pub replaces: Option<NodeName>,
     /// All wanted members, if they change.
@@ -104,6 +107,8 @@ pub struct NodeSpecification {
     pub revision: u64,
     /// The values of this revision.
     pub values: Values,
+    /// The records. A node keeps them for the consensus group that follows a restore in place.
+    pub records: Records,
     /// Which machine may use each name.
     pub machines: Machines,
     /// The present members. `None`: the file names them.
@@ -159,6 +164,7 @@ impl ClusterState {
             version: (self.generation, wanted.steps),
             revision,
             values: wanted.values_at(revision),
+            records: wanted.records.clone(),
             machines: wanted.machines.clone(),
             members: wanted.members.as_ref().map(|_| self.members.clone()),
         }

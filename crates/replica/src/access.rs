@@ -1,11 +1,13 @@
-//! Applies the cluster's rules for clients, so that a replica admits nobody whom the nodes refuse.
+//! Applies the cluster's rules for clients, so that a replica admits nobody whom the nodes refuse, and
+//! the database's parameters from the cluster specification.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_config::{ClientTls, Config, StoreConfig, load_store_keys};
 use trine_platform::error_chain;
-use trine_store::{AccessRules, Store, StoreError};
+use trine_protocol::{NodeSpecification, Values};
+use trine_store::{AccessRules, PrimarySettings, Store, StoreError};
 
 use crate::ReplicaError;
 
@@ -28,16 +30,38 @@ pub fn inherit_access_rules(config: &mut Config, rules: &AccessRules) {
     }
 }
 
-/// Returns when the store has other rules than `applied`.
+/// Adds the specification's parameters to the replica's own, which count first. Those in the nodes' files
+/// stay there: they suit these machines, and may name their programs.
+#[must_use]
+pub fn inherited_parameters(own: &Config, specification: NodeSpecification) -> Values {
+    let mut parameters = Values::new();
+    for value in specification.values.into_iter().filter(|(key, _)| key.starts_with("engine.parameters.")) {
+        let alone = NodeSpecification { values: [value].into(), ..Default::default() };
+        parameters.extend(own.with_specification(&alone).into_iter().flat_map(|with| with.engine.parameters));
+    }
+    let plain = |name: &str| name.to_ascii_lowercase().replace('-', "_");
+    parameters.retain(|name, _| own.engine.parameters.keys().all(|own| plain(own) != plain(name)));
+    parameters.extend(own.engine.parameters.clone());
+    parameters
+}
+
+/// Returns when the store has other rules than `applied`, or a specification that `is_new`.
 pub(crate) async fn wait_for_change(
     mut store: Store,
     config: &StoreConfig,
     applied: Option<&AccessRules>,
+    is_new: impl Fn(NodeSpecification) -> bool,
 ) -> ReplicaError {
     loop {
         sleep(if applied.is_some() { CHECK_INTERVAL } else { WAIT_INTERVAL }).await;
-        match store.access_rules().await {
-            Ok(Some(rules)) if Some(&rules) != applied => return ReplicaError::AccessChanged,
+        match store.settings_at(u64::MAX).await {
+            Ok(Some(PrimarySettings { hba, requires_tls, specification, .. })) => {
+                if Some(&AccessRules { hba, requires_tls }) != applied
+                    || is_new(specification.unwrap_or_default())
+                {
+                    return ReplicaError::AccessChanged;
+                }
+            }
             Err(error) if error.is_damage() => {
                 tracing::warn!(error = error_chain(&error), "can't read the cluster's rules for clients");
                 if matches!(error, StoreError::WrongKey { .. }) {
@@ -45,7 +69,7 @@ pub(crate) async fn wait_for_change(
                 }
             }
             // The follower reports a store that fails.
-            Ok(_) | Err(_) => {}
+            Ok(None) | Err(_) => {}
         }
     }
 }

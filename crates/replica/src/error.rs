@@ -66,8 +66,8 @@ pub enum ReplicaError {
     /// The threads for the sessions can't be started.
     #[error("can't start a thread")]
     Threads(#[source] io::Error),
-    /// The cluster has new rules for clients. They apply from the replica's next start on.
-    #[error("the cluster has changed engine.hba or endpoint.tls: start the replica again")]
+    /// The cluster has new rules for clients, or new parameters. They apply from the replica's next start on.
+    #[error("the cluster has changed its settings: start the replica again")]
     AccessChanged,
     /// The cluster ships its log into another folder of the store now.
     #[error(

@@ -36,7 +36,7 @@ mod replica;
 mod series;
 mod session;
 
-pub use access::inherit_access_rules;
+pub use access::{inherit_access_rules, inherited_parameters};
 pub use cluster::{ClusterLink, ClusterLinkError};
 pub use condition::{ReplicaCondition, ReplicaPhase};
 pub use error::ReplicaError;

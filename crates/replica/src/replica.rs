@@ -11,7 +11,7 @@ use trine_platform::{Blocking, Clock};
 use trine_store::{AccessRules, Store};
 use trine_transport::Identity;
 
-use crate::access::{NO_RULES, wait_for_change};
+use crate::access::{NO_RULES, inherited_parameters, wait_for_change};
 use crate::follower::{Attempts, Follower};
 use crate::port::ClientPort;
 use crate::series::{cluster_id_of, wait_for_end};
@@ -51,6 +51,8 @@ pub struct ReplicaSettings {
 pub struct Replica {
     settings: ReplicaSettings,
     handle: ReplicaHandle,
+    /// The replica's own settings, if it follows the cluster's parameters.
+    own: Option<Config>,
 }
 
 impl Replica {
@@ -66,7 +68,13 @@ impl Replica {
         }
         let wire = config.engine.kind.wire();
         let handle = ReplicaHandle::new(database.clone(), wire, clock.clone(), *max_staleness);
-        Ok(Self { settings, handle })
+        Ok(Self { settings, handle, own: None })
+    }
+
+    /// Lets the replica end when its [parameters](inherited_parameters) change. `own` has inherited nothing.
+    #[must_use]
+    pub fn following_parameters(self, own: Config) -> Self {
+        Self { own: Some(own), ..self }
     }
 
     /// The handle of this replica.
@@ -84,12 +92,14 @@ impl Replica {
     /// [`ReplicaError::SeriesEnded`], [`ReplicaError::AccessChanged`], or a failure that only a person can
     /// repair. The database is stopped.
     pub async fn run(self, shutdown: &CancellationToken) -> Result<(), ReplicaError> {
-        let Self { settings, handle } = self;
+        let Self { settings, handle, own } = self;
         let ReplicaSettings { config, store_config, store, folder, database, identity, clock, .. } = settings;
         let port = ClientPort::open(&config, &identity, handle.clone(), clock.clone()).await?;
         let (folder, closing) = (Arc::new(folder), CancellationToken::new());
         let served = tokio::spawn(port.serve(closing.clone()));
         let unit = OffsetUnit::of_store(store.descriptor());
+        let parameters = config.engine.parameters.clone();
+        let is_new = |stored| own.as_ref().is_some_and(|own| inherited_parameters(own, stored) != parameters);
         let status = tokio::spawn(write_status(handle.clone(), config, unit, folder.clone()));
         let follower = Follower {
             handle: handle.clone(),
@@ -107,7 +117,7 @@ impl Replica {
         }
         let ended = tokio::select! {
             error = follower.run(), if access.is_some() => Err(error),
-            error = wait_for_change(store.clone(), &store_config, access) => Err(error),
+            error = wait_for_change(store.clone(), &store_config, access, is_new) => Err(error),
             error = wait_for_end(&store) => Err(error),
             () = drain(&handle, shutdown, settings.drain_timeout) => Ok(()),
         };

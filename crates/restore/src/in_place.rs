@@ -7,7 +7,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use trine_agent::{IncarnationSwitch, NodeLock, RestoreOrigin};
+use trine_agent::{
+    IncarnationSwitch, NodeLock, RestoreOrigin, fit_specification, hand_down, loaded_specification,
+};
 use trine_clone::CloneFolder;
 use trine_config::Config;
 use trine_platform::{BootClock, Clock};
@@ -102,6 +104,26 @@ impl Nodes {
         self.seed.incarnation == newest && IncarnationSwitch::waiting_origin(&self.seed) == Some(origin(job))
     }
 
+    /// Gives the nodes the store's specification if the seed node has missed it, or has lost its state.
+    /// Returns the configuration of the seed node.
+    async fn catch_up(&self, store: &Store) -> RestoreResult<Config> {
+        let seed = &self.seed;
+        let mut stored = match store.specification().await {
+            Err(error) if error.is_damage() => return Ok(seed.clone()),
+            stored => stored?,
+        };
+        let incarnation = seed.incarnation_of(&store.descriptor().series);
+        let own = loaded_specification(&seed.dir)?.map(|own| (seed.incarnation, own.revision));
+        if stored.revision == 0 || incarnation.map(|number| (number, stored.revision)) <= own {
+            return Ok(seed.clone());
+        }
+        // New machines may have other addresses, which only their files know.
+        stored.members.take_if(|all| !seed.state_dir().exists() || !all.contains_key(&seed.node));
+        let (config, _) = fit_specification(seed, &mut stored);
+        self.all().try_for_each(|node| hand_down(&node.dir, &stored))?;
+        Ok(config)
+    }
+
     /// Replaces the data of the nodes, and returns their incarnation. After any error but
     /// [`RestoreError::Switch`], the old data is unchanged.
     pub async fn replace(
@@ -118,7 +140,7 @@ impl Nodes {
             folder.remove();
             observer(RestoreEvent::AlreadyRestored(&seed.node));
         } else {
-            let restored = Config { incarnation, ..seed.clone() };
+            let restored = Config { incarnation, ..self.catch_up(&job.store).await? };
             let (store, is_latest) = (job.store.clone(), job.target == RestoreTarget::Latest);
             job.make_copy(&restored, &folder, &[seed.copy_dir()], observer).await?;
             if is_latest {

@@ -18,7 +18,7 @@ use trine_store::{BucketError, GroupPlace, NewSeries, Store, StoreError};
 
 use crate::keeper::{ClaimKeeper, PromotionRequest};
 use crate::origin::{DataOrigin, OriginFacts, has_inherited_commits, is_behind_store};
-use crate::restore::{end_database, restore};
+use crate::restore::{end_database, inherit_specification, restore};
 use crate::waiting::WaitingInstance;
 use crate::{SoloError, SoloFolder, SoloSecrets};
 
@@ -210,8 +210,9 @@ impl SoloInstance {
             // New passwords would not open the database, and would replace the last copy of the real ones.
             None => return Err(SoloError::NoSecrets),
         };
-        let engine =
-            || trine_engine::engine(config, &secrets.secrets, self.clock.clone()).map_err(AgentError::from);
+        let engine = |config: &Config| {
+            trine_engine::engine(config, &secrets.secrets, self.clock.clone()).map_err(AgentError::from)
+        };
         if let DataOrigin::Disk = origin {
             (self.write_files)(&secrets).map_err(SoloError::NodeFiles)?;
             keeper.set_origin(
@@ -220,7 +221,7 @@ impl SoloInstance {
             return Ok(Some(store));
         }
         if config.run_dir().exists() {
-            end_database(&*engine()?).await?;
+            end_database(&*engine(config)?).await?;
         }
         let kept = self.folder.renew_node(&store.descriptor().instance, epoch)?;
         (self.write_files)(&secrets).map_err(SoloError::NodeFiles)?;
@@ -232,7 +233,9 @@ impl SoloInstance {
             let phase = format!("it restores the database up to position {}", unit.format(point.position));
             self.folder.set_phase(Some(&phase));
             text = facts.describe_restore(point, unit, |position| planned.0.contains(position));
-            restore(&*engine()?, &config.dir, *planned, epoch).await?;
+            let (config, dropped) = inherit_specification(config, &store).await?;
+            text = std::iter::once(text).chain(dropped).collect::<Vec<_>>().join("; ");
+            restore(&*engine(&config)?, &config.dir, *planned, epoch).await?;
         }
         if let Some(kept) = kept {
             text = format!("{text}; this disk's earlier data is kept in {}", kept.display());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, NodeSpecification};
 
 use crate::{LogReader, Store, StoreError};
 
@@ -35,6 +35,9 @@ pub struct PrimarySettings {
     /// The settings of `alter system`.
     #[serde(default)]
     pub altered: BTreeMap<String, String>,
+    /// The settled revision of the cluster specification. The other fields contain its effects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub specification: Option<NodeSpecification>,
 }
 
 impl LogReader {
@@ -57,7 +60,14 @@ impl Store {
         let mut found: PrimarySettings = self.read_json(&object_name(newest)).await?;
         while let Some(version) = versions.pop().filter(|_| found.since > Some(offset)) {
             match self.read_json::<PrimarySettings>(&object_name(version)).await {
-                Ok(older) if older.since.is_some() => {
+                Ok(mut older) if older.since.is_some() => {
+                    // The older values must not override the newest rules.
+                    if let Some(old) = &mut older.specification {
+                        let is_rule = |key: &str| matches!(key, "engine.hba" | "endpoint.tls");
+                        let newest = found.specification.unwrap_or_default().values;
+                        old.values.retain(|key, _| !is_rule(key));
+                        old.values.extend(newest.into_iter().filter(|(key, _)| is_rule(key)));
+                    }
                     found = PrimarySettings { hba: found.hba, requires_tls: found.requires_tls, ..older };
                 }
                 Err(error) if !error.is_damage() => return Err(error),
@@ -65,6 +75,14 @@ impl Store {
             }
         }
         Ok(Some(found))
+    }
+
+    /// The specification that the newest primary has published. It is empty if there is none.
+    ///
+    /// # Errors
+    /// The storage fails, or the newest settings can't be read.
+    pub async fn specification(&self) -> Result<NodeSpecification, StoreError> {
+        Ok(self.settings_at(u64::MAX).await?.and_then(|newest| newest.specification).unwrap_or_default())
     }
 
     /// The rules that the newest primary has published. `None`: no primary has done so.

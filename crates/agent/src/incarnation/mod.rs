@@ -3,6 +3,7 @@
 //! A restore in place begins a new *incarnation* of the cluster: a new cluster with the old name, addresses,
 //! certificates and secrets. `controller/incarnations.rs` has the rules between the nodes.
 
+mod heritage;
 mod lock;
 mod switch;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use heritage::{fit_specification, hand_down, loaded_specification};
 pub use lock::NodeLock;
 pub use switch::{IncarnationSwitch, RestoreOrigin, install_copy};
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use trine_config::Config;
 use trine_protocol::Position;
 
-use super::SwitchError;
+use super::{SwitchError, hand_down, loaded_specification};
 
 /// The file of a switch that is decided and not complete, in the node's folder.
 const PENDING_FILE: &str = "incarnation.next";
@@ -121,6 +121,10 @@ impl IncarnationSwitch {
             entries(config).try_for_each(|name| move_aside(&config.dir.join(name), &aside.join(name)))?;
             sync(&aside)?;
             write(&config.incarnation_file(), &format!("{}\n", switch.incarnation))?;
+        }
+        // Settings, members and tokens stay as they are now, like the node's files.
+        if let Some(specification) = loaded_specification(&aside)? {
+            hand_down(&config.dir, &specification)?;
         }
         if switch.origin.is_some() {
             install_copy(config, &config.restore_dir())?;

@@ -4,21 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_platform::Disk;
-use trine_protocol::{ApplyOutcome, Change, Member};
+use trine_protocol::{
+    ApplyOutcome, Change, ClusterState, FeatureLevel, Member, NodeSpecification, SpecificationEdit, Values,
+};
 
 use crate::controller::wait_for_majority;
 use crate::node::Node;
 
-/// Proposes the new cluster until it exists, then removes the marker file.
-pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
+/// Proposes the new cluster until it exists with the specification that it inherits,
+/// then removes the marker file.
+pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>, inherited: NodeSpecification) {
     if node.config().incarnation != 0 {
         wait_for_majority(&node).await;
     }
     let mut states = node.consensus.state();
     let mut leader = node.consensus.leader();
-    while states.borrow_and_update().members.is_empty() {
-        if leader.borrow_and_update().as_ref() == Some(node.me())
-            && let Some(ApplyOutcome::Refused(why)) = node.propose(create_cluster_change(&node)).await
+    loop {
+        let state = states.borrow_and_update().clone();
+        let Some(change) = next_change(&node, &state, &inherited) else { break };
+        let leads = leader.borrow_and_update().as_ref() == Some(node.me());
+        if (leads || !state.members.is_empty())
+            && let Some(ApplyOutcome::Refused(why)) = node.propose(change).await
         {
             tracing::debug!(why, "the cluster exists");
         }
@@ -38,6 +44,28 @@ pub(crate) async fn create(node: Arc<Node>, disk: Arc<dyn Disk>) {
             "can't remove the one-time marker: remove it by hand, or this node could create a second cluster"
         ),
     }
+}
+
+fn next_change(node: &Node, state: &ClusterState, inherited: &NodeSpecification) -> Option<Change> {
+    if state.members.is_empty() {
+        return Some(create_cluster_change(node));
+    }
+    if *inherited == NodeSpecification::default() || !state.specification.is_unused() {
+        return None;
+    }
+    // The controller would wait for an open epoch. But no older version can run what is inherited.
+    if state.level < FeatureLevel::SPECIFICATION {
+        return Some(Change::RaiseLevel { level: FeatureLevel::SPECIFICATION });
+    }
+    let set = |all: &Values| all.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+    Some(Change::Revise(SpecificationEdit {
+        summary: "the settings from before the restore".to_owned(),
+        values: set(&inherited.values),
+        records: set(&inherited.records),
+        members: inherited.members.clone(),
+        inherited: Some(inherited.machines.clone()),
+        ..SpecificationEdit::default()
+    }))
 }
 
 fn create_cluster_change(node: &Node) -> Change {

@@ -136,8 +136,7 @@ impl Loader {
 
     async fn load(&mut self, wanted: NodeSpecification) -> Result<Option<PendingRestart>, LoadError> {
         let stored = &self.stored;
-        if (&wanted.values, &wanted.members, &wanted.machines)
-            != (&stored.values, &stored.members, &stored.machines)
+        if *stored != (NodeSpecification { version: stored.version, revision: stored.revision, ..wanted.clone() })
         {
             let config = self.started_with.with_specification(&wanted);
             let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;

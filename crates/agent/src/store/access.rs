@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trine_config::ClientTls;
 use trine_platform::{Clock, error_chain};
-use trine_protocol::{Epoch, Moment};
+use trine_protocol::{Epoch, Moment, NodeSpecification};
 use trine_store::PrimarySettings;
 
 use super::Context;
@@ -28,6 +28,7 @@ pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
     let (state, clock) = (&cx.node.store, &cx.node.clock);
     let (mut settings, mut seen_at) = (PrimarySettings::default(), None);
     let (mut opened, mut failures) = (state.open.subscribe(), 0_u32);
+    let mut states = cx.node.consensus.state();
     // When the store is asked again about unchanged settings.
     let mut due: Option<Moment> = None;
     loop {
@@ -54,6 +55,7 @@ pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
         tokio::select! {
             () = sleep(WATCH_INTERVAL) => {}
             () = state.publish_now.notified() => {}
+            Ok(()) = states.changed() => {}
             Ok(()) = opened.changed() => due = None,
         }
     }
@@ -63,7 +65,18 @@ pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
 async fn look(cx: &Context) -> Option<PrimarySettings> {
     let end = cx.source.log_end().await.ok()?;
     let altered = cx.source.altered_settings().await.ok()?;
-    let config = cx.node.config();
+    let (config, state) = (cx.node.config(), cx.node.state());
+    let wanted = &state.specification;
+    // A new consensus group may be about to inherit the specification that the store has.
+    if wanted.is_unused() && cx.node.claim.is_some() && config.seed_marker().exists() {
+        return None;
+    }
+    let specification = (!wanted.is_unused()).then(|| NodeSpecification {
+        version: (0, 0),
+        revision: wanted.settled,
+        values: wanted.values_at(wanted.settled),
+        ..state.specification_for(cx.node.me())
+    });
     Some(PrimarySettings {
         hba: config.engine.hba.clone(),
         requires_tls: config.endpoint.tls == ClientTls::Require,
@@ -71,6 +84,7 @@ async fn look(cx: &Context) -> Option<PrimarySettings> {
         bin_dir: config.engine.bin_dir.as_ref().map(|dir| dir.display().to_string()),
         parameters: config.engine.parameters.clone(),
         altered,
+        specification,
     })
 }
 

@@ -132,7 +132,8 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
         report_put_back(&cx.node, cx.node.store.audit.lock().await.0.keep_secrets(&store).await?);
     }
     let open = OpenStore { store, can_delete: features.can_delete, is_conditional: features.is_conditional };
-    tracing::info!(url = %cx.started_with.url, series, key_id, can_delete = open.can_delete, "the store is open");
+    let url = &cx.started_with.url;
+    tracing::info!(%url, series, key_id, can_delete = open.can_delete, "the store is open");
     *opened = Some(Opened { store: open.store.clone(), features, key_id, at: now });
     cx.node.store.open.send_replace(Some(open));
     Ok(())

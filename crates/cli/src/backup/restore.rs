@@ -55,14 +55,21 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let (summary, old) = (display::summary(&job), args.delta.as_slice());
     if let Some(dir) = &args.dir {
         let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
-        let set = inherit::with_original(&job, &set, true).await?;
+        let (set, values) = inherit::with_original(&job, &set, true).await?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,
                 None => volume::note_password(store.descriptor()),
             }
             // The folders of the nodes are removed after a failure.
-            restore_into(config, job, &config.dir.with_file_name(RESTORE_FOLDER), old).await
+            restore_into(
+                config,
+                job,
+                (values, config.dir.parent()),
+                &config.dir.with_file_name(RESTORE_FOLDER),
+                old,
+            )
+            .await
         };
         return local::up_with_data(
             dir,
@@ -76,8 +83,8 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     if let Some(out) = &args.out {
         machines::restore_for_machines(args, out, job).await?;
     } else if let Some(config) = node {
-        inherit::compare(&job, &config).await?;
-        restore_into(&config, job, &config.restore_dir(), old).await?;
+        let values = inherit::compare(&job, &config).await?;
+        restore_into(&config, job, (values, None), &config.restore_dir(), old).await?;
         volume::note_password(store.descriptor());
         print::note("restored; start the agents now: the other nodes clone this copy");
     }
@@ -88,14 +95,20 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
 }
 
 /// Makes the restored data the first copy of the seed node of a new cluster. The restore works in `folder`.
-async fn restore_into(config: &Config, job: RestoreJob, folder: &Path, old: &[PathBuf]) -> CliResult {
+async fn restore_into(
+    config: &Config,
+    job: RestoreJob,
+    (values, others): (inherit::InheritedValues, Option<&Path>),
+    folder: &Path,
+    old: &[PathBuf],
+) -> CliResult {
     if config.copy_dir().exists() {
         let message = format!("{} exists, and a restore overwrites nothing", config.copy_dir().display());
         return Err(Failure::not_safe(message).hint("use the first node of a new cluster, or add --in-place"));
     }
     daemon::check_new_seed(config)?;
     check_engine(&job, config)?;
-    Ok(job.make_first_copy(config, folder, old, &observer()).await?)
+    Ok(job.make_first_copy(&values.give_to(config, others)?, folder, old, &observer()).await?)
 }
 
 /// Checks that the node runs the database of the backups.

@@ -46,6 +46,7 @@ impl ClusterState {
             new.settled_settings.get_or_insert_with(|| self.settings.clone());
             new.settings = Some(settings.clone());
         }
+        new.machines = edit.inherited.clone().unwrap_or(new.machines);
         new.members = edit.members.clone().or(new.members);
         if edit.members.is_some() {
             new.machines.replacing.extend(edit.replaces.clone());
@@ -56,7 +57,7 @@ impl ClusterState {
             new.values == new.values_at(new.settled),
         );
         self.specification = new;
-        if is_proved {
+        if is_proved || edit.inherited.is_some() {
             self.settle();
         }
         NewEvent::new(EventKind::ConfigurationChange, text).recorded()

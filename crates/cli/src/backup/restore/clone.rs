@@ -37,7 +37,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
             .hint("load the kernel module (modprobe fuse), or use `trine restore`"));
     }
     print::note(display::describe_as(&job, "clone"));
-    let set = inherit::with_original(&job, &set, true).await?;
+    let (set, values) = inherit::with_original(&job, &set, true).await?;
     let fill = async |config: &Config| {
         match &args.password_file {
             Some(file) => volume::set_password(config, file)?,
@@ -49,7 +49,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
             hold: (!args.without_hold).then(|| hold_name(config)),
             hydrate_mb_s: args.hydrate_mb_s,
         };
-        make_copy(config, job, &source, &address.key_file).await
+        make_copy(&values.give_to(config, None)?, job, &source, &address.key_file).await
     };
     // A standby would have to fetch all data before the first commit.
     local::up_with_data(dir, (store.descriptor().engine.clone(), 1), &set, args.json, fill).await?;

@@ -4,7 +4,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use toml::Value;
+use trine_agent::{fit_specification, hand_down};
 use trine_config::{ClientTls, Config};
+use trine_protocol::{NodeSpecification, Values};
 use trine_restore::RestoreJob;
 use trine_store::PrimarySettings;
 
@@ -16,27 +18,74 @@ const MEMORY: [&str; 4] = ["shared_buffers", "huge_pages", "innodb_buffer_pool_s
 const LOG_FILES: [&str; 4] =
     ["general_log_file", "log_slow_query_file", "server_audit_file_path", "slow_query_log_file"];
 
-/// Puts the original's settings before those of `--set`. `is_local`: the new cluster may share this machine
-/// with the original.
+/// The beginnings of the keys with which a new cluster would pass for the original, or start machines.
+const OF_ORIGINAL: [&str; 5] = ["alarms.", "api.", "autoscaling.", "dns.", "notify"];
+
+/// The values that the specification of a new cluster begins with. It has its own members and tokens.
+pub(super) struct InheritedValues(Values);
+
+impl InheritedValues {
+    /// Takes the specification's keys out of `old`, so that the new files do not get them.
+    fn take(old: &mut PrimarySettings, is_local: bool) -> Self {
+        let mut values = old.specification.take().unwrap_or_default().values;
+        old.parameters.retain(|name, _| !values.contains_key(&format!("engine.parameters.{name}")));
+        old.hba.retain(|_| !values.contains_key("engine.hba"));
+        old.requires_tls &= !values.contains_key("endpoint.tls");
+        values.retain(|key, _| {
+            let is_in =
+                |list: &[&str]| key.strip_prefix("engine.parameters.").is_some_and(|n| list.contains(&n));
+            let is_for_machine = is_in(&MEMORY) || is_in(&LOG_FILES) || key.starts_with("endpoint.proxy_");
+            if is_in(&ARCHIVE) || OF_ORIGINAL.iter().any(|start| key.starts_with(start)) {
+                note_dropped(key, "it belongs to the original");
+            } else if is_local && is_for_machine {
+                note_dropped(key, "it is meant for a machine of its own");
+            } else {
+                return true;
+            }
+            false
+        });
+        Self(values)
+    }
+
+    /// Gives the values to the seed node, and to the nodes whose folders are in `others`. Returns the seed
+    /// node's configuration with them.
+    pub(super) fn give_to(self, seed: &Config, others: Option<&Path>) -> CliResult<Config> {
+        let mut first = NodeSpecification { values: self.0, ..Default::default() };
+        let (config, dropped) = fit_specification(seed, &mut first);
+        first.values.keys().for_each(|key| note_kept(key));
+        dropped.iter().for_each(|(key, why)| note_dropped(key, why));
+        let others = seed.other_members().filter_map(|member| Some(others?.join(member.name.as_str())));
+        for folder in others.filter(|folder| folder.is_dir()).chain([seed.dir.clone()]) {
+            hand_down(&folder, &first)?;
+        }
+        Ok(config)
+    }
+}
+
+/// Puts the settings of the original's files before those of `--set`. `is_local`: the new cluster may share
+/// this machine with the original.
 pub(super) async fn with_original(
     job: &RestoreJob,
     set: &[String],
     is_local: bool,
-) -> CliResult<Vec<String>> {
-    let mut kept = keep(read(job).await?, is_local);
+) -> CliResult<(Vec<String>, InheritedValues)> {
+    let mut old = read(job).await?;
+    let mut values = InheritedValues::take(&mut old, is_local);
+    let mut kept = keep(old, is_local);
     let is_set = |key: &str| {
         set.iter().filter_map(|own| own.split_once('=')).any(|(own, _)| own.trim().replace('"', "") == key)
     };
+    values.0.retain(|key, _| !is_set(key));
     kept.retain(|(key, _)| !is_set(key));
-    // A value may contain a password.
-    kept.iter().for_each(|(key, _)| print::note(format!("  keeps        {key}")));
+    kept.iter().for_each(|(key, _)| note_kept(key));
     let setting = |(key, value): (String, Value)| format!("\"{}\"={value}", key.replace('.', "\".\""));
-    Ok(kept.into_iter().map(setting).chain(set.iter().cloned()).collect())
+    Ok((kept.into_iter().map(setting).chain(set.iter().cloned()).collect(), values))
 }
 
-/// Names the original's settings that a person's own `trine.toml` lacks.
-pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult {
+/// Names the settings of the original's files that a person's own `trine.toml` lacks.
+pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult<InheritedValues> {
     let mut old = read(job).await?;
+    let values = InheritedValues::take(&mut old, false);
     old.hba.retain(|line| !config.engine.hba.contains(line));
     old.requires_tls &= config.endpoint.tls != ClientTls::Require;
     old.parameters.retain(|name, value| config.engine.parameters.get(name) != Some(value));
@@ -48,7 +97,7 @@ pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult {
         let shown = if is_secret { "(hidden)" } else { &text };
         note_dropped(&format!("{key} = {shown}"), "to keep it, write it into the trine.toml of every node");
     }
-    Ok(())
+    Ok(values)
 }
 
 async fn read(job: &RestoreJob) -> CliResult<PrimarySettings> {
@@ -102,6 +151,11 @@ fn is_trusted(folder: &Path) -> bool {
     let owners = [0, rustix::process::geteuid().as_raw()];
     let is_own = |path: &Path| path.symlink_metadata().is_ok_and(|found| owners.contains(&found.uid()));
     folder.ancestors().all(is_own)
+}
+
+/// A value may contain a password, so only the key is shown.
+fn note_kept(key: &str) {
+    print::note(format!("  keeps        {key}"));
 }
 
 fn note_dropped(what: &str, why: &str) {

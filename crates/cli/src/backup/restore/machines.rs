@@ -26,7 +26,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     let out = std::path::absolute(out).map_err(|e| io_failure("use", out, &e))?;
     let old = job.store.descriptor().clone();
     let set = volume::new_settings(&old, &args.set, args.password_file.as_deref())?;
-    let set = inherit::with_original(&job, &set, false).await?;
+    let (set, values) = inherit::with_original(&job, &set, false).await?;
     let password = args.password_file.as_deref().map(volume::read_password).transpose()?;
     let overrides = settings::overrides(None, &set)?;
     let wanted = ClusterSpec {
@@ -57,7 +57,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     }
     print::note(format!("This machine is {} ({}), in {}.", seed.node, seed.me.address, seed.dir.display()));
     let seed = Config::load(&path)?;
-    restore_into(&seed, job, &seed.restore_dir(), args.delta.as_slice()).await?;
+    restore_into(&seed, job, (values, Some(&out)), &seed.restore_dir(), args.delta.as_slice()).await?;
     fs::remove_file(&marker).map_err(|e| io_failure("remove", &marker, &e))?;
     if args.password_file.is_none() {
         volume::note_password(&old);
