@@ -25,7 +25,7 @@ use crate::alarms::run_trouble_monitor;
 use crate::applications::run_extension_list;
 use crate::controller::{
     announce_new_vote, awaits_new_vote, complete_reform, give_up_vote, pending_reform, prepare_restart,
-    run_controller, run_peer_checks,
+    run_controller, run_file_comparison, run_peer_checks,
 };
 use crate::dns::Dns;
 use crate::endpoints::run_router;
@@ -119,6 +119,8 @@ async fn run_on_this_machine(
     let _lock = NodeLock::for_agent(&config)?;
     IncarnationSwitch::finish_pending(&config)?;
     config.incarnation = config.read_incarnation()?;
+    // The engine needs it, too. A group of one has made its configuration without the node's folder.
+    config = config.with_stored_specification()?;
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let clock = Arc::new(BootClock);
     let disk = Arc::new(FileDisk::open(config.state_dir())?);
@@ -241,7 +243,7 @@ pub async fn start(
         reconciler: watch::channel(ReconcilerState::default()).0,
         cluster_view: watch::channel(ClusterView::default()).0,
         positions: Mutex::default(),
-        member_list_differences: Mutex::default(),
+        files: crate::node::FileComparison::default(),
         investigation: Investigation::default(),
         notifier,
         progress: watch::channel(trine_engine_core::Progress::default()).0,
@@ -302,6 +304,7 @@ pub async fn start(
     }
     task("members", Box::pin(crate::rollout::run_members(node.clone(), specification.clone())));
     task("generation", Box::pin(run_peer_checks(node.clone())));
+    task("files", Box::pin(run_file_comparison(node.clone())));
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
     task("log", Box::pin(run_log_trimmer(node.clone(), Trimming::of(engine.clone()))));
     task("events", Box::pin(run_event_writer(node.clone())));

@@ -111,6 +111,12 @@ impl Config {
         self.settable_keys().filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned()))).collect()
     }
 
+    /// Like [`values`](Self::values), but also with the keys that only the file can hold.
+    #[must_use]
+    pub fn every_value(&self) -> Values {
+        self.source.effective.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect()
+    }
+
     /// What [`values`](Self::values) would be without a specification.
     #[must_use]
     pub fn file_values(&self) -> Values {

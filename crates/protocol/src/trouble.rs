@@ -117,6 +117,8 @@ pub enum ProblemKind {
     Link,
     /// The member lists of this node and the other node differ.
     MemberLists,
+    /// The node's `trine.toml` differs from those of the others, or from what is in force.
+    Settings,
     /// The content of the other node's copy differs from the primary's.
     CopiesDiffer,
     /// Notifications wait, because a receiver does not accept them. The leader of consensus reports this.

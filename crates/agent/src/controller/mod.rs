@@ -1,7 +1,7 @@
 //! Runs the controller, and watches who belongs to the consensus group.
 
+mod files;
 mod incarnations;
-mod member_lists;
 mod new_vote;
 mod reform;
 mod runner;
@@ -10,10 +10,8 @@ mod second_group;
 mod tests;
 mod votes;
 
+pub(crate) use files::{config_findings, run_file_comparison, shared_values, swap_member_lists};
 pub(crate) use incarnations::{Greeting, own_greeting, wait_for_majority};
-pub(crate) use member_lists::{
-    compare_member_list, config_findings, member_list_difference, own_member_list,
-};
 pub(crate) use new_vote::{announce_new_vote, awaits_new_vote, give_up_vote};
 pub(crate) use reform::{complete_reform, pending_reform, prepare_restart, run_peer_checks};
 pub(crate) use runner::run_controller;

@@ -9,7 +9,7 @@ use trine_platform::{Disk, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, EventKind, Evidence, FeatureLevel};
 
 use super::incarnations::IncarnationCheck;
-use super::{member_lists, second_group, votes};
+use super::{second_group, votes};
 use crate::errors::AgentError;
 use crate::node::{Node, archive_events};
 use crate::restart::RestartReason;
@@ -102,7 +102,7 @@ pub(crate) async fn complete_reform(node: Arc<Node>, disk: Arc<dyn Disk>, pendin
 }
 
 /// Asks the other nodes for the generation of their consensus group, and restarts the agent when another node
-/// belongs to a newer group. Also compares the incarnations, the groups and the member lists.
+/// belongs to a newer group. Also compares the incarnations and the groups.
 pub(crate) async fn run_peer_checks(node: Arc<Node>) {
     let mut incarnations = IncarnationCheck::default();
     loop {
@@ -127,10 +127,6 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
                 continue;
             };
             second_group::compare_group(&node, &member.name).await;
-            let list = member_lists::own_member_list(&node.config());
-            if let Ok(other) = node.peers.call(&member.name, "cluster/members", &list, POLL_INTERVAL).await {
-                member_lists::compare_member_list(&node, &member.name, &other);
-            }
             // One state for both questions. A node that joins meanwhile would otherwise take the new group
             // for an old one, and delete the vote that this group needs for its majority.
             let state = node.state();

@@ -83,7 +83,7 @@ async fn the_votes_of_strangers_are_shown_and_the_primary_removes_the_silent_one
     t.consensus.strangers.lock().unwrap().extend(["n4", "n5"].map(name));
     assert!(!are_votes_settled(&t.node));
     assert!(problem_in_status(&t, 0).contains("n4 votes in consensus"));
-    assert_eq!(config_findings(&t.node)[0].places.len(), 2);
+    assert_eq!(config_findings(&t.node).await[0].places.len(), 2);
     votes::remove_stranger(&t.node).await;
     assert!(t.consensus.removed().is_empty());
 

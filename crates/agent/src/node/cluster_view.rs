@@ -33,7 +33,7 @@ pub(crate) struct FullReport {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<NodeProblem>,
     /// The fingerprint of the node's `[autoscaling]`. 0: the node has no such table. `None`: the node runs an
-    /// older version, which does not say.
+    /// older version, which does not say. Only release 33c4ff34 reads this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) autoscaling: Option<u64>,
 }

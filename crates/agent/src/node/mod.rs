@@ -7,6 +7,7 @@ mod drill_queue;
 mod drill_store;
 mod duties;
 mod event_log;
+mod file_comparison;
 mod investigation;
 mod live_setting;
 mod log_witness;
@@ -26,7 +27,7 @@ mod ticks;
 mod upgrades;
 mod voter;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -59,6 +60,7 @@ pub(crate) use duties::{
     Trimming, Verifying,
 };
 pub(crate) use event_log::{EventLog, archive_events};
+pub(crate) use file_comparison::{FileComparison, Mismatch};
 pub(crate) use investigation::Investigation;
 pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;
@@ -143,8 +145,8 @@ pub(crate) struct Node {
     pub(crate) cluster_view: watch::Sender<ClusterView>,
     /// The furthest positions that nodes have reported.
     pub(crate) positions: Mutex<PositionHistory>,
-    /// The differences between this node's member list and those of other nodes.
-    pub(crate) member_list_differences: Mutex<BTreeMap<NodeName, String>>,
+    /// How this node's `trine.toml` differs from what it should agree with.
+    pub(crate) files: FileComparison,
     /// What is known about this node's disk and links, for the checks that follow a trouble.
     pub(crate) investigation: Investigation,
     /// Who is told about alarms and events.

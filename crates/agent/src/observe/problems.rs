@@ -1,6 +1,5 @@
 //! The problems that this node reports.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
@@ -119,12 +118,12 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
 /// A finding of `trine doctor` about the problems that this node reports. Leaves out what the findings in
 /// `found` say already.
 pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding> {
-    use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Store};
+    use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Settings, Store};
     let seen = node.inspection.borrow().clone();
     let reconciler = node.reconciler.borrow().clone();
     let is_new = |problem: &NodeProblem| {
         // These kinds have findings of their own.
-        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Store)
+        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Settings | Store)
             && !found.iter().any(|finding| finding.places.contains(&problem.text))
     };
     let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
@@ -205,8 +204,6 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         text: strip_os_error_codes(text),
     };
     all.extend(node.investigation.broken_links().iter().map(|link| with(ProblemKind::Link, link)));
-    let lists = node.member_list_differences.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    all.extend(lists.iter().map(|list| with(ProblemKind::MemberLists, list)));
     let votes = crate::controller::vote_problems(node).into_iter();
     all.extend(votes.map(|(_, text)| NodeProblem { kind: ProblemKind::MemberLists, other: None, text }));
     // Only the primary compares the copies.
@@ -231,6 +228,7 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
     }
     all.extend(node.rotation.problems.borrow().iter().cloned());
+    all.extend(node.files.problems());
     all.extend(node.replicas.problems.borrow().iter().cloned());
     let overdue = node.notifier.overdue.borrow().join(", ");
     if !overdue.is_empty() {

@@ -64,7 +64,8 @@ pub(crate) struct NodeFindings {
 
 /// Examines this node.
 pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
-    let (examined, disk, versions) = tokio::join!(
+    let (of_files, examined, disk, versions) = tokio::join!(
+        crate::controller::config_findings(node),
         timeout(EXAMINE_TIMEOUT, node.engine.diagnose()),
         timeout(DISK_TIMEOUT, disk_space(node)),
         timeout(EXAMINE_TIMEOUT, node.engine.versions())
@@ -92,7 +93,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
             .filter(|_| node.reconciler.borrow().leading.is_some())
             .and_then(differing_copies),
     );
-    found.extend(crate::controller::config_findings(node));
+    found.extend(of_files);
     found.extend(store_finding(node));
     found.extend(expiry_finding(node));
     found.extend(claim_finding(node));

@@ -10,7 +10,7 @@ use trine_config::{Config, MemberConfig};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{ClusterState, Durability, Event, NodeName, ProblemKind, SyncSetting, sync_setting};
 
-use crate::controller::{are_votes_settled, member_list_difference, vote_problems};
+use crate::controller::{are_votes_settled, vote_problems};
 use crate::node::{ClusterView, Node};
 
 /// The status of the whole cluster, from the controller's latest view and this node's own state.
@@ -38,10 +38,15 @@ pub(crate) fn status(node: &Node) -> Status {
         // A node that is not in this node's file has no row of its own.
         let is_here = |about| node.config().member(about).unwrap_or(&node.config().me).name == member.name;
         let of_votes = votes.iter().filter(|(about, _)| is_here(about)).map(|(_, text)| text.clone());
-        for differs in member_list_difference(node, &member.name).into_iter().chain(of_votes) {
+        let of_lists = node.files.problems().into_iter().filter(|p| p.other.as_ref() == Some(&member.name));
+        let reported = cluster_view.reports.get(&member.name).into_iter().flat_map(|report| &report.problems);
+        let of_file = reported.filter(|p| p.kind == ProblemKind::Settings).cloned();
+        for differs in of_lists.chain(of_file).map(|problem| problem.text).chain(of_votes) {
             let problem = shown.problem.map(|problem| format!("{problem}; ")).unwrap_or_default();
             shown.problem = Some(problem + &differs);
         }
+        // Elections read the cluster's state, whatever a file says.
+        shown.priority = state.members.get(&member.name).map_or(shown.priority, |member| member.priority);
         let leads = state.primary() == Some(&member.name);
         shown.sync = rule.as_ref().is_some_and(|r| r.standbys.contains(&member.name));
         shown.writable = leads && writable;

@@ -15,7 +15,7 @@ use trine_transport::{CallRefused, GREETING, Service, parse, response_body};
 
 use super::engine_streams::EnginePreface;
 use crate::alarms::{CheckRequest, own_checks};
-use crate::controller::{compare_member_list, own_greeting, own_group, own_member_list};
+use crate::controller::{own_greeting, own_group, shared_values, swap_member_lists};
 use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
@@ -135,9 +135,9 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             response_body(&page.map_err(|e| CallRefused::Failed(e.to_string()))?)
         }
         "cluster/members" => {
-            compare_member_list(node, from, &parse(&body)?);
-            response_body(&own_member_list(&node.config()))
+            response_body(&swap_member_lists(&node.files, &node.config(), from, parse(&body)?))
         }
+        "cluster/settings" => response_body(&shared_values(&node.files, &node.config())),
         "cluster/group" => response_body(&own_group(node)),
         "cluster/generation" => response_body(&node.state().generation),
         "cluster/await-revision" => response_body(&await_revision(&*node.consensus, parse(&body)?).await),

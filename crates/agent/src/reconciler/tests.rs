@@ -211,7 +211,8 @@ async fn the_seed_creates_the_cluster_once_and_then_removes_its_marker() {
     let marker = t.node.config().seed_marker();
     std::fs::write(&marker, "").unwrap();
     t.consensus.edit(|state| *state = trine_protocol::ClusterState::default());
-    let task = tokio::spawn(create(t.node.clone(), t.disk.clone(), trine_protocol::NodeSpecification::default()));
+    let task =
+        tokio::spawn(create(t.node.clone(), t.disk.clone(), trine_protocol::NodeSpecification::default()));
     sleep(Duration::from_secs(10)).await;
     assert!(marker.exists() && t.consensus.proposed().is_empty());
     t.consensus.set_leader(Some("n1"));

@@ -29,19 +29,9 @@ pub(super) async fn observe(node: &Node) {
         let load = reader_load(node, metric, &statuses, direct);
         node.replicas.autoscaler(|autoscaler| autoscaler.observe(now, &observed, load));
         let problem = node.replicas.autoscaler(|autoscaler| autoscaler.problem()).flatten();
-        let problem = problem.filter(|_| node.consensus.is_leader()).or_else(|| other_settings(node));
+        let problem = problem.filter(|_| node.consensus.is_leader());
         set_problem(node, ProblemKind::Autoscaling, problem);
     }
-}
-
-/// Finds a node whose `[autoscaling]` differs. Only the first node that has the table reports this. The
-/// leader can't do so, because it may have none.
-fn other_settings(node: &Node) -> Option<String> {
-    let view = node.cluster_view.borrow();
-    let mut reports = view.reports.iter().filter_map(|(name, report)| Some((name, report.autoscaling?)));
-    let (me, own) = reports.clone().find(|(_, table)| *table != 0).filter(|(name, _)| *name == node.me())?;
-    let (other, _) = reports.find(|(_, table)| *table != own)?;
-    Some(format!("{other} does not have the same [autoscaling] as {me}: make it the same on all nodes"))
 }
 
 fn observed((registration, status): (&Registration, &ReplicaStatus)) -> ObservedReplica {

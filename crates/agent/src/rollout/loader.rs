@@ -136,7 +136,8 @@ impl Loader {
 
     async fn load(&mut self, wanted: NodeSpecification) -> Result<Option<PendingRestart>, LoadError> {
         let stored = &self.stored;
-        if *stored != (NodeSpecification { version: stored.version, revision: stored.revision, ..wanted.clone() })
+        if *stored
+            != (NodeSpecification { version: stored.version, revision: stored.revision, ..wanted.clone() })
         {
             let config = self.started_with.with_specification(&wanted);
             let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
+use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
 use trine_store::{LogHistory, Mark, Marks};
 
 use super::access::publish_rules;
@@ -179,8 +179,14 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         if order.last_backup_ms.is_some() {
             had_backup = cx.node.clock.now();
         }
-        let difference = settings_difference(cx, &answers);
-        change_order(&cx.node, |next| next.settings_differ = difference.is_some());
+        // No backup may expire while one node would keep it, as in the middle of a rollout.
+        let own = cx.config().shared_settings();
+        let differ = answers.values().flatten().any(|a| !a.settings.is_empty() && a.settings != own);
+        change_order(&cx.node, |next| next.settings_differ = differ);
+        // Released versions take no part in the comparison of the files.
+        let is_untold = differ && cx.node.state().level < FeatureLevel::SPECIFICATION;
+        let difference =
+            is_untold.then(|| "no backup expires: make [store] the same on all nodes".to_owned());
         let problem = log_problem(cx, &takeover, &answers).or(difference);
         let problem = problem.or_else(|| backup_problem(cx, &order, had_backup));
         cx.node.store.set_problem(StoreTask::Coordinator, problem);
@@ -351,21 +357,6 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
          directory between them",
         node.me()
     ))
-}
-
-/// Describes a setting that a node has with another value than the primary.
-fn settings_difference(cx: &Context, answers: &Answers) -> Option<String> {
-    let own = cx.config().shared_settings();
-    answers.iter().find_map(|(other, answer)| {
-        answer.as_ref().ok()?.settings.iter().find_map(|(key, theirs)| {
-            let ours = own.get(key).filter(|ours| *ours != theirs)?;
-            Some(format!(
-                "store.{key} is {theirs} on {other}, but {ours} on {}: make [store] the same on all nodes. \
-                 Until then, no backup expires",
-                cx.node.me()
-            ))
-        })
-    })
 }
 
 /// Finds a base backup or a test restore that is overdue, whichever node should have made it. `had_backup` is

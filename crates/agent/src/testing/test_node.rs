@@ -100,7 +100,7 @@ impl TestNode {
             reconciler: watch::Sender::new(ReconcilerState::default()),
             cluster_view: watch::Sender::new(ClusterView::default()),
             positions: Mutex::default(),
-            member_list_differences: Mutex::default(),
+            files: crate::node::FileComparison::default(),
             investigation: Investigation::default(),
             progress: watch::Sender::default(),
             verification: watch::Sender::default(),

@@ -83,6 +83,9 @@ const ADVICE: Record<string, Advice> = {
     "member-lists": {
         todo: "Make [[members]] in trine.toml the same on both nodes, and restart their agents.",
     },
+    "settings-differ": {
+        todo: "Run the command in the text, or correct trine.toml on NODE. The doctor lists all differences.",
+    },
     "writer-endpoint": {
         todo: "The text says why clients can't connect. See whether all connections are in use.",
     },

@@ -89,6 +89,18 @@ async fn one_connection_too_many_is_told_the_limit() {
 }
 
 #[tokio::test]
+async fn a_new_limit_counts_for_new_connections_and_ends_no_session() {
+    let env = Setup::default().run(Route::local(Epoch(1))).await;
+    let db = env.database(Target::Local).await;
+    let _open = [env.session(&db).await, env.session(&db).await];
+    env.endpoint.set_limits(EndpointLimits { max_connections: 1, ..Setup::default().limits });
+    assert!(env.client().await.expect_fatal("53300").await.contains("limit 1;"));
+    env.endpoint.set_limits(EndpointLimits { max_logins_per_address: 1, ..Setup::default().limits });
+    let _third = env.session(&db).await;
+    assert_eq!(env.snapshot().open, 3);
+}
+
+#[tokio::test]
 async fn connections_that_say_nothing_keep_nobody_out() {
     let env = Setup::default().run(Route::local(Epoch(1))).await;
     let db = env.database(Target::Local).await;

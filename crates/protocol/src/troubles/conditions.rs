@@ -213,6 +213,7 @@ fn reported_problem(
         ProblemKind::Lag => ("lag", Warning, SLOW_FOR),
         ProblemKind::Link => ("link", Warning, MISSING_FOR),
         ProblemKind::MemberLists => ("member-lists", Warning, MISSING_FOR),
+        ProblemKind::Settings => ("settings-differ", Warning, MISSING_FOR),
         ProblemKind::CopiesDiffer => (COPIES_DIFFER, Critical, AT_ONCE),
         ProblemKind::Notifications => ("notifications-waiting", Warning, MISSING_FOR),
         ProblemKind::DnsUpdate => ("dns-update-fails", Warning, MISSING_FOR),

@@ -205,12 +205,9 @@ mod soak {
             let changes: [(fn(&mut toml::Table), _); 2] = [
                 (
                     |config| config["autoscaling"]["max"] = 3.into(),
-                    "n2 does not have the same [autoscaling] as n1",
+                    "autoscaling.max is 3 on n1, but 2 on n2, n3",
                 ),
-                (
-                    |config| drop(config.remove("autoscaling")),
-                    "n1 does not have the same [autoscaling] as n2",
-                ),
+                (|config| drop(config.remove("autoscaling")), "[autoscaling] is not set on n1"),
             ];
             for (change, problem) in changes {
                 cluster.kill_node("n1")?;
