@@ -5,6 +5,7 @@ mod error;
 mod members;
 mod rotation;
 mod sender;
+mod specification;
 mod tokens;
 mod upgrade;
 

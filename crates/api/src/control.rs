@@ -32,6 +32,26 @@ pub trait Control: NodeHealth {
     /// [`ApiError`]: the disk can't be read.
     async fn events(&self, after: u64, since_ms: u64, limit: usize) -> Result<Vec<EventView>, ApiError>;
 
+    /// The settings of the cluster, and their history. Asks all nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`]: this node has not joined the cluster.
+    async fn specification(&self) -> Result<crate::SpecificationView, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Changes settings, or says what the change would do. Asks consensus and all nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why the change can't be made.
+    async fn change_settings(
+        &self,
+        _request: crate::SettingsRequest,
+        _actor: Actor,
+    ) -> Result<crate::SettingsPlan, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Says how far the rollout is, and whether `revision` was rolled back. Asks consensus.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ mod replica;
 mod rotate;
 mod setup;
 mod solo;
+mod specification;
 mod store;
 mod token;
 mod upgrade;
@@ -49,6 +50,7 @@ pub(crate) use replica::ReplicaArgs;
 pub(crate) use rotate::{Account, IssuerArgs, NewSecretArgs, RotateCommand};
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
 pub(crate) use solo::SoloArgs;
+pub(crate) use specification::{ApplyArgs, SetArgs, SettingsArgs, SettingsChangeArgs, UnsetArgs};
 pub(crate) use store::{
     AddHoldArgs, CopyStoreArgs, GcArgs, HoldCommand, InitStoreArgs, RemoveHoldArgs, StoreCommand,
 };
@@ -135,6 +137,15 @@ pub(crate) enum CliCommand {
     /// Bring a new trine or a new version of the database into use
     #[command(long_about = upgrade::UPGRADE_HELP)]
     Upgrade(UpgradeArgs),
+    /// Show the settings with their sources, differences between nodes, and the history
+    Settings(SettingsArgs),
+    /// Change settings of the running cluster
+    #[command(long_about = specification::SET_HELP)]
+    Set(SetArgs),
+    /// Take back what `trine set` has set
+    Unset(UnsetArgs),
+    /// Set the keys of a file, and unset all others
+    Apply(ApplyArgs),
     /// Pause automatic repair until `trine resume`
     Pause(PauseArgs),
     /// Resume automatic repair after a pause

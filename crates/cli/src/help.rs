@@ -13,9 +13,10 @@ use crate::failure::{CliResult, Exit};
 use crate::print;
 
 /// The order of `trine --help`. A command that is not named here joins the last group.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Set up", &["local", "init", "check", "adopt", "agent", "cert", "token", "replica-token"]),
     ("Use the database", &["endpoints", "database", "user", "sql", "import"]),
+    ("Configure", &["settings", "set", "unset", "apply"]),
     ("Watch", &["status", "alarms", "events", "availability", "console", "doctor", "verify", "notify"]),
     (
         "Operate",

@@ -39,6 +39,7 @@ mod rotate;
 mod settings;
 mod since;
 mod solo;
+mod specification;
 mod sql;
 mod status;
 mod token;
@@ -150,6 +151,10 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::User(command) => applications::user(command).await,
         CliCommand::Import(args) => import::import(&args).await,
         CliCommand::Sql(args) => sql::sql(&args).await,
+        CliCommand::Settings(args) => specification::settings(&args).await,
+        CliCommand::Set(args) => specification::set(&args).await,
+        CliCommand::Unset(args) => specification::unset(&args).await,
+        CliCommand::Apply(args) => specification::apply(&args).await,
         CliCommand::Pause(args) => requests::pause(&args).await,
         CliCommand::Resume(args) => requests::resume(&args).await,
         CliCommand::Cancel(args) => requests::cancel(&args).await,

@@ -180,6 +180,20 @@ pub(crate) fn check_config(text: &str, file: Option<&Path>) -> CliResult<Config>
     })
 }
 
+/// Refuses a new value in a node's file that the specification would override.
+pub(crate) fn refuse_overridden(old: &Config, new: &Config) -> CliResult {
+    let (before, after) = (old.file_values(), new.file_values());
+    for (key, value) in old.specified().iter().filter(|(key, _)| new.is_in_file(key)) {
+        if ![before.get(key), Some(value)].contains(&after.get(key)) {
+            return Err(Failure::wrong_use(format!(
+                "{key} was set with `trine set`, which overrides the files"
+            ))
+            .hint("start the cluster without it, and use `trine set`"));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

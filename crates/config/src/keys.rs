@@ -200,6 +200,8 @@ impl SettingKey {
     /// Returns the declaration of a key.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
+        let of_member = crate::member_key(name).map(|(_, field)| format!("members.{field}"));
+        let name = of_member.as_deref().unwrap_or(name);
         let covers = |pattern: &str| pattern.strip_suffix('*').is_some_and(|table| name.starts_with(table));
         KEYS.iter().find(|key| key.name == name || covers(key.name))
     }

@@ -7,6 +7,7 @@ mod autoscaling;
 mod backup_window;
 mod check;
 mod dns;
+mod edit;
 mod engine;
 mod error;
 mod fields;
@@ -47,6 +48,7 @@ pub use trine_protocol::Durability;
 
 pub use autoscaling::{AutoscalingConfig, ScalingHook};
 pub use backup_window::BackupWindow;
+pub use edit::{member_key, typed_key, typed_value};
 pub use error::ConfigError;
 pub use file_only::is_settable;
 pub use keys::{PARAMETERS, SettingKey};

@@ -21,7 +21,7 @@ pub const SPECIFICATION_FILE: &str = "specification.json";
 /// What a [`Config`] was made from.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConfigSource {
-    text: String,
+    pub(crate) text: String,
     in_file: BTreeSet<String>,
     file_values: Values,
     specified: Values,

@@ -55,6 +55,7 @@ duty! {
     fn request_progress();
     fn writer_probe() -> Option<Arc<dyn WriterProbe>>;
     async fn inspect() -> Inspection;
+    async fn judge_settings(settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError>;
     async fn history() -> Result<EpochHistory, EngineError>;
     async fn check_reachable(other: &Upstream) -> io::Result<()>;
     async fn applications() -> Result<Applications, EngineError>;

@@ -44,6 +44,18 @@ impl Control for NodeControl {
         Ok(found.map_err(|e| ApiError::failed(e.to_string()))?.iter().map(event_view).collect())
     }
 
+    async fn specification(&self) -> Result<trine_api::SpecificationView, ApiError> {
+        super::settings::show(&self.0).await
+    }
+
+    async fn change_settings(
+        &self,
+        request: trine_api::SettingsRequest,
+        actor: Actor,
+    ) -> Result<trine_api::SettingsPlan, ApiError> {
+        super::settings::change(&self.0, actor, request).await
+    }
+
     async fn rollout(&self, revision: u64) -> Result<trine_api::RolloutStatus, ApiError> {
         super::rollout::progress(&self.0, revision).await
     }

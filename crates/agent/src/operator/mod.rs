@@ -18,6 +18,7 @@ mod preview;
 mod request;
 mod rollout;
 mod secrets;
+mod settings;
 mod status;
 mod store_log;
 mod survivors;
@@ -34,6 +35,7 @@ pub(crate) use doctor::{check_disks, missing_addresses, own_findings};
 pub(crate) use drill::end_own_database;
 pub(crate) use drill_runner::{drill_database, run_drills};
 pub(crate) use request::switch_over;
+pub(crate) use settings::{judge_values, own_settings};
 pub(crate) use status::status;
 pub(crate) use survivors::{own_position, read_own_position};
 pub(crate) use switchover::{

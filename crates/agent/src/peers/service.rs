@@ -20,8 +20,8 @@ use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
-    await_revision, await_writes, check_successor, check_switchover, end_own_database, own_findings,
-    own_position, read_own_position, start_verification, switchover_blocker,
+    await_revision, await_writes, check_successor, check_switchover, end_own_database, judge_values,
+    own_findings, own_position, own_settings, read_own_position, start_verification, switchover_blocker,
 };
 use crate::rotation::{secret_sets, tls_files};
 use crate::store::{accept_order, next_sample};
@@ -189,6 +189,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "secrets/offer" => response_body(&secret_sets::offer(node, parse(&body)?).await),
         "certificates/view" => response_body(&tls_files::view(node)),
         "certificates/install" => response_body(&tls_files::install(node, parse(&body)?).await),
+        "settings/judge" => response_body(&judge_values(&node.config(), &node.engine, parse(&body)?).await),
+        "settings/report" => response_body(&own_settings(&node.config(), &node.engine, &node.rollout).await),
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
         "store/checkpoint" => {
             crate::store::move_log_on(node).await.map_err(|e| CallRefused::Failed(e.chain()))?;

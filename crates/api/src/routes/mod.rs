@@ -13,6 +13,7 @@ mod refusals;
 mod replicas;
 mod requests;
 mod rotation;
+mod specification;
 mod table;
 mod tokens;
 mod upgrade;
@@ -56,6 +57,8 @@ fn routes() -> Routes {
         .route("/v1/history/series", get(metrics::history_series, "listSeries", "The series with a history"))
         .route("/v1/status", get(cluster::status, "getStatus", "The cluster, its nodes and its alarms"))
         .route("/v1/rollout", get(cluster::rollout, "getRollout", "How far a change has come"))
+        .route("/v1/specification", get(specification::show, "getSpecification", "Settings and history"))
+        .route("/v1/specification", post(specification::change, "changeSettings", "Change settings"))
         .route("/v1/events", get(cluster::events, "listEvents", "The cluster's decisions, oldest first"))
         .route("/v1/availability", get(cluster::availability, "getAvailability", "A month's availability"))
         .route("/v1/stream", get(stream::stream, "stream", "The status and the events as they happen"))

@@ -40,6 +40,7 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
                     report.error(ConfigError::Read { path: secrets, source });
                     return report.finish(path, args.json);
                 }
+                report.ok(config.clone().with_stored_specification());
                 parameters::check(&config, &text, &mut report).await;
                 machine::check(&config, &mut report).await;
             }

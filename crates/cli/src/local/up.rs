@@ -292,7 +292,10 @@ fn merge_settings(
         settings::merge(&mut table, overrides.clone());
         scale::add_hooks(&mut table, &cluster.dir)?;
         let text = settings::to_toml(&table)?;
-        settings::check_config(&text, args.config.as_deref())?;
+        let new = settings::check_config(&text, args.config.as_deref())?;
+        if let Ok(old) = node.config() {
+            settings::refuse_overridden(&old, &new)?;
+        }
         Ok((path, text))
     });
     files.collect()

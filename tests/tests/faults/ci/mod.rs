@@ -40,6 +40,7 @@ mod secrets;
 mod semisync_adopt;
 mod semisync_repairs;
 mod service;
+mod settings;
 mod slow_apply;
 mod solo;
 mod store_backups;

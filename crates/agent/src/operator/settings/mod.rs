@@ -1,0 +1,76 @@
+//! Shows and changes the settings of the cluster for people.
+
+mod draft;
+mod nodes;
+mod plan;
+#[cfg(test)]
+mod tests;
+mod view;
+mod wanted;
+
+use trine_api::{ApiError, SettingsPlan, SettingsRequest, SpecificationView};
+use trine_protocol::{Actor, Change, ClusterState, DatabaseState, NodeName};
+
+use self::draft::Draft;
+pub(crate) use self::nodes::{judge_values, own_settings};
+use self::wanted::Wanted;
+use super::members::wanted_members;
+use super::request::{check_change, joined_state, read_state};
+use super::rollout::{revise, status};
+use crate::node::Node;
+
+/// Also answers without a majority, with what this node knows.
+pub(super) async fn show(node: &Node) -> Result<SpecificationView, ApiError> {
+    let (state, config) = (read_state(node).await.or_else(|_| joined_state(node))?, node.config());
+    let own = own_settings(&config, &node.engine, &node.rollout);
+    let reports =
+        nodes::ask_all(&node.peers, node.me(), &others(node, &state), nodes::REPORT, &(), own).await;
+    let wanted = Wanted::of(&config, &state, wanted_members(node, &state));
+    let (settings, history) = (view::settings(&wanted, &state, &reports), view::history(&state));
+    Ok(SpecificationView { rollout: status(node, &state), settings, history })
+}
+
+pub(super) async fn change(
+    node: &Node,
+    actor: Actor,
+    request: SettingsRequest,
+) -> Result<SettingsPlan, ApiError> {
+    let (state, config) = (read_state(node).await?, node.config());
+    let before = Wanted::of(&config, &state, wanted_members(node, &state));
+    let draft = Draft::new(before, &state, &request).map_err(ApiError::wrong_use)?;
+    if node.claim.is_some() && draft.after.config.store.as_ref().is_some_and(|s| s.allow_unconditional) {
+        let why = "store.allow_unconditional can't be set: two instances could both get the claim";
+        return Err(ApiError::not_safe(why));
+    }
+    let mut edit = draft.edit();
+    edit.after = request.expected_revision.unwrap_or(state.specification.revision);
+    check_change(node, &state, Change::Revise(edit.clone())).map_err(ApiError::failed)?;
+
+    let values = draft.after.config.specified();
+    let own = judge_values(&config, &node.engine, values.clone());
+    let mut verdicts =
+        nodes::ask_all(&node.peers, node.me(), &others(node, &state), nodes::JUDGE, values, own).await;
+    if let Some((name, why)) = verdicts.iter().find_map(|(name, v)| Some((name, v.rejected.as_ref()?))) {
+        return Err(ApiError::wrong_use(format!("{name} rejects this: {why}")));
+    }
+    // A database that does not run gets everything with its next start.
+    verdicts.retain(|name, _| {
+        node.cluster_view.borrow().reports.get(name).is_none_or(|full| {
+            matches!(full.report.database, DatabaseState::Primary { .. } | DatabaseState::Following { .. })
+        })
+    });
+    let mut plan = plan::plan(&draft, &state, &verdicts);
+    if !request.dry_run && !plan.changes.is_empty() {
+        if let Some(unmet) = plan.preview.checks.iter().find(|check| !check.ok) {
+            return Err(ApiError::not_safe(&unmet.text));
+        }
+        plan.revision = revise(node, Some(actor), &state, edit).await?;
+    }
+    Ok(plan)
+}
+
+/// The other members that report. A call to a machine that is off would only run into its limit.
+fn others(node: &Node, state: &ClusterState) -> Vec<NodeName> {
+    let away = status(node, state).away;
+    state.members.keys().filter(|name| *name != node.me() && !away.contains(name)).cloned().collect()
+}

@@ -1,0 +1,109 @@
+//! What each node says about settings. Files, programs and memory may differ from node to node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{TcpListener, UdpSocket};
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use trine_config::{Config, PARAMETERS};
+use trine_engine_core::{DatabaseSettings, EngineError};
+use trine_platform::Blocking;
+use trine_protocol::{NodeName, PendingRestart, RolloutReport, Values};
+use trine_transport::Peers;
+
+use super::wanted::with_values;
+use crate::node::Observation;
+
+/// The calls, and how long they may take.
+pub(super) const JUDGE: (&str, Duration) = ("settings/judge", Duration::from_secs(12));
+pub(super) const REPORT: (&str, Duration) = ("settings/report", Duration::from_secs(4));
+
+/// What new values would mean for a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SettingsVerdict {
+    pub(super) rejected: Option<String>,
+    /// Why the database could not be asked.
+    pub(super) untried: Option<String>,
+    /// The keys for which the node restarts.
+    pub(super) restarts_for: BTreeSet<String>,
+}
+
+/// The values that a node has.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeSettings {
+    pub(super) values: Values,
+    pub(super) specified: Values,
+    /// What has changed in the file since the agent has read it.
+    pub(super) edited: BTreeMap<String, Option<String>>,
+    /// What was set in the database itself.
+    pub(super) altered: Values,
+    pub(super) restart: Option<PendingRestart>,
+}
+
+/// The answers of those members that give one in time. `own` is this node's.
+pub(super) async fn ask_all<T: DeserializeOwned + Send>(
+    peers: &Peers,
+    me: &NodeName,
+    others: &[NodeName],
+    (method, limit): (&str, Duration),
+    body: &(impl Serialize + Sync),
+    own: impl Future<Output = T>,
+) -> BTreeMap<NodeName, T> {
+    let calls: Vec<_> = others.iter().map(|name| peers.call(name, method, body, limit)).collect();
+    let (own, theirs) = tokio::join!(timeout(limit, own), join_all(calls));
+    let answers = others.iter().zip(theirs.into_iter().map(Result::ok)).chain([(me, own.ok())]);
+    answers.filter_map(|(name, answer)| Some((name.clone(), answer?))).collect()
+}
+
+/// Tries all values of a specification, and changes nothing.
+pub(crate) async fn judge_values(config: &Config, engine: &Observation, values: Values) -> SettingsVerdict {
+    let mut verdict = SettingsVerdict::default();
+    let new = match with_values(config, values).and_then(|new| check_dns_port(config, &new).map(|()| new)) {
+        Ok(new) => new,
+        Err(why) => return SettingsVerdict { rejected: Some(why), ..verdict },
+    };
+    verdict.restarts_for.extend(config.keys_needing_agent_restart(&new));
+    let (parameters, hba) = (new.engine.parameters, new.engine.hba);
+    if (&parameters, &hba) != (&config.engine.parameters, &config.engine.hba) {
+        match engine.judge_settings(&DatabaseSettings { parameters, hba }).await {
+            Ok(names) => verdict.restarts_for.extend(names.iter().map(|name| format!("{PARAMETERS}{name}"))),
+            Err(error @ EngineError::Config { .. }) => verdict.rejected = Some(error.chain()),
+            Err(error) => verdict.untried = Some(error.chain()),
+        }
+    }
+    verdict
+}
+
+/// An agent that can't open a port does not start, and would not hear of the rollback.
+fn check_dns_port(old: &Config, new: &Config) -> Result<(), String> {
+    let Some(dns) = new.dns.as_ref().filter(|_| old.dns.is_none()) else { return Ok(()) };
+    let at = new.listen_address(dns.port);
+    let opened = UdpSocket::bind(at).and_then(|_| TcpListener::bind(at));
+    opened.map(drop).map_err(|e| format!("dns.zone needs {at}: {e}; set another dns.port in trine.toml"))
+}
+
+pub(crate) async fn own_settings(
+    config: &Config,
+    engine: &Observation,
+    rollout: &watch::Sender<RolloutReport>,
+) -> NodeSettings {
+    let (path, then) = (config.file.clone(), config.file_values());
+    let now = Blocking::Threads.run(move || Config::load(&path).ok()).await;
+    let now = now.as_ref().unwrap_or(config).file_values();
+    let altered = timeout(REPORT.1 / 2, engine.altered_settings()).await.ok().and_then(Result::ok);
+    let edited = now.keys().chain(then.keys()).filter(|key| now.get(*key) != then.get(*key));
+    let as_key = |(name, value): (String, String)| (format!("{PARAMETERS}{name}"), format!("{value:?}"));
+    NodeSettings {
+        values: config.values(),
+        specified: config.specified().clone(),
+        edited: edited.map(|key| (key.clone(), now.get(key).cloned())).collect(),
+        altered: altered.into_iter().flatten().map(as_key).collect(),
+        restart: rollout.borrow().restart.clone(),
+    }
+}

@@ -1,0 +1,170 @@
+//! Says what a change of settings will do, and what it costs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trine_api::{Preview, PreviewCheck, SettingChange, SettingEffect, SettingsPlan};
+use trine_config::{SettingKey, shown_value};
+use trine_protocol::{ClusterState, NodeName};
+
+use super::draft::Draft;
+use super::nodes::SettingsVerdict;
+
+/// The verdicts of the nodes whose databases run.
+type Verdicts = BTreeMap<NodeName, SettingsVerdict>;
+
+pub(super) fn plan(draft: &Draft, state: &ClusterState, verdicts: &Verdicts) -> SettingsPlan {
+    let changes = changes(draft, verdicts);
+    let mut preview = Preview { title: "nothing changes".to_owned(), allowed: true, ..Preview::default() };
+    if !changes.is_empty() {
+        preview.title = draft.summary();
+        preview.warnings = changes.iter().filter_map(|change| risk(draft, state, change)).collect();
+        preview.warnings.dedup();
+        let is_risky = !preview.warnings.is_empty();
+        let restarts = add_steps(&mut preview, draft, state, verdicts, &changes);
+        add_obstacles(&mut preview, state, verdicts, restarts);
+        preview.allowed = preview.checks.iter().all(|check| check.ok);
+        preview.confirm = (is_risky || restarts).then(|| state.cluster.clone());
+    }
+    preview.warnings.extend(draft.notes.clone());
+    SettingsPlan { revision: state.specification.revision, changes, preview }
+}
+
+/// The keys that are named, and those whose defaults follow them.
+fn changes(draft: &Draft, verdicts: &Verdicts) -> Vec<SettingChange> {
+    let (before, after) = (draft.before.values(), draft.after.values());
+    let differing = after.keys().filter(|key| before.get(*key) != after.get(*key));
+    let keys: BTreeSet<&String> = differing.chain(draft.values.keys()).collect();
+    let change = |key: &String| {
+        let restarts = verdicts.values().any(|verdict| verdict.restarts_for.contains(key));
+        let is_known = verdicts.values().any(|verdict| verdict.untried.is_none());
+        let effect = match SettingKey::named(key).map_or(SettingEffect::Live, |declared| declared.effect) {
+            SettingEffect::Database if restarts => SettingEffect::DatabaseRestart,
+            SettingEffect::Database if is_known => SettingEffect::Reload,
+            SettingEffect::AgentRestart | SettingEffect::NextEpoch
+                if !restarts && before.get(key) == after.get(key) =>
+            {
+                SettingEffect::Live
+            }
+            effect => effect,
+        };
+        let [from, to] = [&before, &after].map(|all| all.get(key).map(|value| shown_value(key, value)));
+        SettingChange { key: key.clone(), from, to, effect }
+    };
+    keys.into_iter().map(change).collect()
+}
+
+/// Follows the order of [`trine_protocol::next_step`]. Returns whether sessions end.
+fn add_steps(
+    preview: &mut Preview,
+    draft: &Draft,
+    state: &ClusterState,
+    verdicts: &Verdicts,
+    changes: &[SettingChange],
+) -> bool {
+    let has = |effect| changes.iter().any(|change| change.effect == effect);
+    let what = if has(SettingEffect::AgentRestart) { "its agent and its database" } else { "its database" };
+    let restarting: Vec<_> =
+        verdicts.iter().filter(|(_, v)| !v.restarts_for.is_empty()).map(|(n, _)| n).collect();
+    let (standbys, primary): (Vec<_>, Vec<_>) = verdicts.keys().partition(|n| Some(*n) != state.primary());
+    let order: Vec<&str> = standbys.iter().chain(&primary).map(|name| name.as_str()).collect();
+    for name in standbys.iter().filter(|name| restarting.contains(name)) {
+        preview.steps.push(format!("{name} restarts {what}, and streams again. Its sessions end."));
+    }
+    let ends_epoch = |name: &&NodeName| {
+        let steps_down = draft.after.members.get(*name).is_some_and(|member| member.priority == 0);
+        restarting.contains(name) || has(SettingEffect::NextEpoch) || steps_down
+    };
+    if let Some(name) = state.primary().filter(ends_epoch) {
+        preview.steps.extend(if state.has_successor() {
+            vec![
+                format!("A standby takes over from {name}. Writers pause for one switchover, and reconnect."),
+                format!("{name} restarts {what} as a standby."),
+            ]
+        } else {
+            vec![format!("{name} restarts {what}. No other node may lead: all clients wait, and reconnect.")]
+        });
+    }
+    if preview.steps.is_empty() {
+        let cost =
+            if has(SettingEffect::Database) { "They restart if they must" } else { "Nothing restarts" };
+        preview.steps.push(format!("The nodes reload: {}. {cost}.", order.join(", ")));
+        return has(SettingEffect::Database);
+    }
+    // A new number of acknowledgements comes after the restarts, and before a new timing.
+    let during_restarts = if restarting.is_empty() { 0 } else { state.settings.acks };
+    let needs_own_epoch = has(SettingEffect::NextEpoch) && !primary.iter().any(|n| restarting.contains(n));
+    let acks = during_restarts.max(if needs_own_epoch { draft.after.rules.acks } else { 0 });
+    if acks > 0 && acks + 1 >= state.next_voters().count() {
+        let text = format!(
+            "with sync.acks = {acks}, commits need every node, so none can restart: make this change while \
+             sync.acks is {}",
+            (acks - 1).max(1)
+        );
+        preview.checks.push(PreviewCheck { text, ok: false });
+    }
+    true
+}
+
+/// What makes the rollout wait.
+fn add_obstacles(preview: &mut Preview, state: &ClusterState, verdicts: &Verdicts, restarts: bool) {
+    for name in state.members.keys() {
+        preview.warnings.extend(match verdicts.get(name) {
+            None => Some(format!("{name} is away, and could not try the values.")),
+            Some(verdict) => {
+                verdict.untried.as_ref().map(|why| format!("{name} could not try the values: {why}."))
+            }
+        });
+    }
+    let working = state.voters().filter(|name| verdicts.contains_key(*name)).count();
+    if restarts
+        && working < state.voters().count()
+        && working <= state.majority().max(state.settings.acks + 1)
+    {
+        preview
+            .warnings
+            .push("No node can be spared now: the restarts wait until another is back.".to_owned());
+    }
+    if restarts && state.paused.is_some() {
+        preview.warnings.push("The cluster is paused: the restarts wait for `trine resume`.".to_owned());
+    }
+}
+
+/// What can cost data or lock clients out.
+fn risk(draft: &Draft, state: &ClusterState, change: &SettingChange) -> Option<String> {
+    let [from, to] = [&change.from, &change.to].map(|v| v.as_deref().unwrap_or_default().trim_matches('"'));
+    let is_lower = to.parse::<u64>().ok() < from.parse().ok();
+    let (before, after) = (&draft.before.config, &draft.after.config);
+    let text = match (change.key.as_str(), to) {
+        _ if from == to => return None,
+        ("sync.acks", _) if draft.after.rules.acks + 1 >= state.next_voters().count() => {
+            "Commits will need every standby: the loss of one node stops the writes."
+        }
+        ("sync.durability", "available") => {
+            "Without standbys the primary will commit alone. If it is lost then, so are these commits."
+        }
+        ("volume.grade", "memory") => "A standby will acknowledge writes that are not on its disk yet.",
+        ("endpoint.tls", "require") => "Clients that do not encrypt will be refused.",
+        ("endpoint.tls", "off") => "Clients that insist on encryption will not connect.",
+        ("endpoint.proxy_protocol", "true") => "Connections without a PROXY header will be refused.",
+        ("endpoint.proxy_protocol", _) => "Connections with a PROXY header will fail.",
+        ("engine.hba", _) if before.engine.hba.iter().any(|rule| !after.engine.hba.contains(rule)) => {
+            "The list replaces the present one, and lacks some of its rules."
+        }
+        ("dns.zone", _) if after.dns.is_some() => {
+            "Clients that check certificates need the new names in them: run `trine rotate certificate`."
+        }
+        ("store.allow_unconditional", "true") => "Such a storage does not keep two clusters apart.",
+        (key, _) if is_lower && (key == "store.retention_days" || key.starts_with("store.keep_")) => {
+            "Older backups will be deleted, and no later change brings them back."
+        }
+        (key, zone) if key.starts_with("members.") && key.ends_with(".zone") => {
+            let voters = || draft.after.members.values().filter(|member| member.voter);
+            let here = voters().filter(|member| member.zone == zone).count();
+            return (here > 1 && 2 * here > voters().count()).then(|| {
+                format!("Zone {zone} has a majority of the voters: its loss would stop the cluster.")
+            });
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
