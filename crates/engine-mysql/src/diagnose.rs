@@ -252,7 +252,7 @@ fn settings_findings(
             info.wait_setting,
             if leads { role.waits.map(|waits| if waits { "ON" } else { "OFF" }) } else { Some("OFF") },
             if leads {
-                "[sync] in trine.toml decides what commits wait for"
+                "the key sync.acks decides what commits wait for"
             } else {
                 "the standby's applier would wait for other standbys"
             },

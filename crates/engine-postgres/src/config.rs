@@ -55,7 +55,7 @@ const MANAGED: &[(&str, &str)] = &[
     ("unix_socket_directories", "the agent and the endpoints use their own sockets"),
     ("unix_socket_permissions", "only the node's endpoints may use the socket"),
     ("unix_socket_group", "only the node's endpoints may use the socket"),
-    ("synchronous_standby_names", "[sync] in trine.toml decides"),
+    ("synchronous_standby_names", "the key sync.acks decides"),
     ("primary_conninfo", "the cluster decides who follows whom"),
     ("primary_slot_name", "the cluster decides who follows whom"),
     ("promote_trigger_file", "the cluster decides who is the primary"),

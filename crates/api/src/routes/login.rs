@@ -76,7 +76,7 @@ impl FromRequestParts<Arc<ServerState>> for Visitor {
         if !s.access.is_known_host(&parts.headers) {
             return Err(forbidden(
                 "nobody can log in under this host name: use the node's address, or add the name to \
-                 api.names in trine.toml",
+                 api.names with `trine set`",
             ));
         }
         Ok(Self)

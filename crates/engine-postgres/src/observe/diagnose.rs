@@ -210,7 +210,7 @@ fn rule_findings(
     Finding::warning(
         "a setting was changed while the database runs",
         vec![NAME.into()],
-        &format!("It is {is:?}, and must be {must:?}: [sync] in trine.toml decides what commits wait for."),
+        &format!("It is {is:?}, and must be {must:?}: the key sync.acks decides what commits wait for."),
         &format!("alter system reset {NAME}; select pg_reload_conf()"),
     )
 }

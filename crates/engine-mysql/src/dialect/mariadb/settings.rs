@@ -24,7 +24,7 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("rpl_semi_sync_master_timeout", "18446744073709551615", "a commit must wait for the standbys"),
         ("rpl_semi_sync_master_wait_no_slave", "ON", "a commit must wait for the standbys"),
         ("rpl_semi_sync_master_enabled", "OFF", "the cluster decides who is the primary"),
-        ("rpl_semi_sync_slave_enabled", "OFF", "[sync] in trine.toml decides"),
+        ("rpl_semi_sync_slave_enabled", "OFF", "the key sync.acks decides"),
         ("read_only", "ON", "the cluster decides who is the primary"),
         ("skip_slave_start", "ON", "the cluster decides who follows whom"),
         ("slave_net_timeout", "4", "a lost primary must be noticed"),
