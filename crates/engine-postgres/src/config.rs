@@ -375,7 +375,6 @@ pub(super) fn chosen(config: &PostgresConfig, data: &Path, major: u32, parameter
 /// The text of `postgresql.conf` with these [`chosen`] settings, without `live.conf`.
 pub(super) fn render(config: &PostgresConfig, paths: &PgPaths, major: u32, chosen: &Settings) -> String {
     let mut text = String::from("# Written by trine. To change a value, use `trine set`.\n");
-    text.push_str("include_if_exists 'extensions.conf'\n");
     text.push_str(&text_of(chosen));
     if tablespaces::has_in_place(&paths.data) {
         write_setting(&mut text, "allow_in_place_tablespaces", "on");

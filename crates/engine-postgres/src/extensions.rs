@@ -16,8 +16,10 @@ use trine_engine_core::{EngineError, Finding};
 use crate::Postgres;
 use crate::config::file::{settings_in, text_of};
 
-/// The file with the setting that names the copies. `postgresql.conf` includes it.
+/// The file with the setting that names the copies.
 const SETTING_FILE: &str = "extensions.conf";
+/// The line of `postgresql.conf` that reads this file. Only the running programs are sure to accept it.
+pub(crate) const INCLUDE: &str = "include_if_exists 'extensions.conf'\n";
 
 /// Where the extensions are, which setting can name another place, and the file that has set it.
 /// `extension_destdir` is an addition of Debian, Ubuntu and apt.postgresql.org.

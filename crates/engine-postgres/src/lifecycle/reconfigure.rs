@@ -64,7 +64,7 @@ impl Postgres {
             self.note_start(settings_in(&fs::read_to_string(&path).unwrap_or_default()))?;
         }
         let main = config::render(&self.config, &self.paths, self.binaries()?.major, &chosen);
-        write_readable(&path, &(main + "include 'live.conf'\n"))?;
+        write_readable(&path, &format!("{}{main}include 'live.conf'\n", crate::extensions::INCLUDE))?;
         let admin = self.account.is_other().then_some(self.account.name.as_str());
         write_readable(&self.paths.conf.join("pg_hba.conf"), &hba::render(&settings.hba, admin))?;
         Ok(chosen)

@@ -1,6 +1,7 @@
 //! What each node needs for a major upgrade, and what a rehearsal on a copy would not find.
 
 use trine_engine_core::EngineError;
+use trine_engine_core::common::files::write_readable;
 use trine_engine_core::common::tool::Tool;
 
 use super::{DATABASES, texts};
@@ -30,12 +31,15 @@ impl Postgres {
             let missing = lists.iter().flat_map(|list| new.missing_libraries(list));
             obstacles.extend(missing.map(|name| format!("install {name} for PostgreSQL {}", new.major)));
         }
+        let (present, trial) = (self.paths.conf.join("postgresql.conf"), self.paths.conf.join("newer.conf"));
+        let settings = std::fs::read_to_string(&present).map_err(EngineError::io("read", &present))?;
+        write_readable(&trial, &settings.replace(crate::extensions::INCLUDE, ""))?;
         // With `-C`, PostgreSQL reads all settings in order to print one of them.
         let args = [
             "-C".to_owned(),
             "port".to_owned(),
             format!("-D{}", self.paths.data.display()),
-            format!("--config_file={}", self.paths.conf.join("postgresql.conf").display()),
+            format!("--config_file={}", trial.display()),
         ];
         let tool =
             Tool { program: new.program("postgres"), account: &self.account, workdir: &self.paths.tools };
