@@ -74,6 +74,12 @@ pub(crate) fn why_not(engine: EngineKind, key: &str, value: &Value) -> Option<St
         }
         (Some(name), Value::String(text)) => is_path(engine, name, text),
         (_, Value::Array(rules)) if key == "engine.hba" => {
+            if rules.iter().filter_map(Value::as_str).any(delegates_login) {
+                return Some(format!(
+                    "ldap, radius, pam and bsd could admit a superuser without its password, which no token \
+                     of the API may arrange: {EDIT}"
+                ));
+            }
             rules.iter().filter_map(Value::as_str).any(includes)
         }
         _ => false,
@@ -103,6 +109,12 @@ fn is_path(engine: EngineKind, name: &str, text: &str) -> bool {
         || (engine == EngineKind::Postgres && name.contains('.') && !name.contains("lib"));
     let text = text.trim_start_matches([' ', '"', '\'']);
     text.starts_with(['/', '~']) || text.contains("./") || (!is_free_text && text.contains(['/', '\\']))
+}
+
+/// Whether a line of pg_hba.conf lets another system judge passwords. That system may accept any.
+fn delegates_login(rule: &str) -> bool {
+    let mut words = rule.split_ascii_whitespace().skip(3).flat_map(|word| word.split('#'));
+    words.any(|word| ["ldap", "radius", "pam", "bsd"].contains(&word.replace('"', "").as_str()))
 }
 
 /// Whether a line of pg_hba.conf reads another file, or goes on in the next line.

@@ -32,3 +32,28 @@ pub fn shown_value(key: &str, value: &str) -> String {
     };
     shown.to_string()
 }
+
+/// Hides the credentials of these values in a message, such as a database's reason for refusing one.
+#[must_use]
+pub fn without_credentials(message: &str, values: &BTreeMap<String, String>) -> String {
+    let hidden = values.iter().filter(|(key, value)| shown_value(key, value).contains(HIDDEN));
+    hidden.fold(message.to_owned(), |message, (_, value)| match value.parse() {
+        Ok(Value::String(secret)) if !secret.is_empty() => {
+            let mark = HIDDEN.to_string();
+            message.replace(&format!("{secret:?}"), &mark).replace(&secret, &mark)
+        }
+        _ => message,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_keeps_only_harmless_values() {
+        let values = [("app.secret", r"'a\b'"), ("work_mem", "'1XB'")];
+        let values = values.map(|(name, value)| (format!("{PARAMETERS}{name}"), value.to_owned())).into();
+        assert_eq!(without_credentials(r#""a\\b": not a\b, not 1XB"#, &values), "…: not …, not 1XB");
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_config::{Config, SPECIFICATION_FILE};
+use trine_config::{Config, SPECIFICATION_FILE, without_credentials};
 use trine_engine_core::{DatabaseSettings, EngineError};
 use trine_platform::{Disk, error_chain};
 use trine_protocol::{ClusterState, Epoch, NodeSpecification, PendingRestart, RolloutReport};
@@ -102,7 +102,11 @@ impl Loader {
                 report.restart = self.node.rotation.pending(state).or(self.hidden_parameter(state).await)
             }
             Ok(restart) => report.restart = restart,
-            Err(LoadError::Rejected(why)) => report.rejected = Some(why),
+            // The reason goes into the status and the events, which viewers read.
+            Err(LoadError::Rejected(why)) => {
+                report.rejected =
+                    Some(without_credentials(&why, &state.specification.values_at(report.revision)))
+            }
             Err(LoadError::Failed(why)) => {
                 tracing::debug!(why, "the specification is not loaded yet");
                 return None;

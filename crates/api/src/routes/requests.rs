@@ -26,7 +26,6 @@ pub(super) async fn request(
     }
     // The other requests leave events of their own.
     let deed = match &request {
-        Request::Replace { node } => Some(format!("{node} is to join again as an empty machine")),
         Request::EndDatabase { node } => Some(format!("the database of {node} was killed on request")),
         Request::Verify => Some("a comparison of the copies was requested".to_owned()),
         _ => None,

@@ -101,9 +101,13 @@ fn no_node_takes_a_program_or_a_path_from_the_specification() {
         let why = load(engine, &format!("engine.parameters.{name}"), value).expect_err(name);
         assert!(why.contains("edit trine.toml"), "{why}");
     }
-    for (key, value) in
-        [("engine.hba", "['local all @a md5']"), ("engine.user", "'a'"), ("database.args", "[]")]
-    {
+    for (key, value) in [
+        ("engine.hba", "['local all @a md5']"),
+        ("engine.hba", "['local all all ldap ldapserver=a']"),
+        ("engine.hba", "['local a, b all \"pam\"#']"),
+        ("engine.user", "'a'"),
+        ("database.args", "[]"),
+    ] {
         assert!(load("postgres", key, value).expect_err(key).contains("edit trine.toml"));
     }
     for name in ["general_log", "innodb_log_file_size", "log_error_verbosity", "plugin_load_add", "userstat"]
