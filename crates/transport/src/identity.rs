@@ -24,6 +24,7 @@ pub struct Identity {
     addresses: Vec<HostAddress>,
     expiry: i64,
     revocations: crate::Revocations,
+    rotated: crate::Revocations,
     cluster_id: String,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) rpc: Arc<ClientConfig>,
@@ -193,6 +194,7 @@ impl Identity {
     /// session tickets, so no peer gets past its authorities by resuming a session.
     pub fn replace(&self, mut successor: Self) {
         successor.revocations = self.revocations.clone();
+        successor.rotated = self.rotated.clone();
         self.shown.set(successor.shown.get());
         *self.successor.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(successor));
     }
@@ -236,6 +238,19 @@ impl Identity {
     #[must_use]
     pub fn revocations(&self) -> &crate::Revocations {
         &self.revocations
+    }
+
+    /// The certificates that members have exchanged for newer ones. Only new connections are refused, because
+    /// the open ones carry clients' sessions.
+    #[must_use]
+    pub fn rotated(&self) -> &crate::Revocations {
+        &self.rotated
+    }
+
+    /// Whether this node makes no new connection with the certificate that `node` got at `issued_ms`.
+    #[must_use]
+    pub fn refuses(&self, node: &NodeName, issued_ms: u64) -> bool {
+        self.revocations.contains(node, issued_ms) || self.rotated.contains(node, issued_ms)
     }
 
     /// The id of this node's cluster.
@@ -319,6 +334,7 @@ impl Identity {
             addresses: info.addresses,
             expiry: info.not_after.0,
             revocations: crate::Revocations::default(),
+            rotated: crate::Revocations::default(),
             cluster_id: cluster_id.to_owned(),
             server: Arc::new(server),
             rpc: Arc::new(rpc),

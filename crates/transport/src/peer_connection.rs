@@ -213,7 +213,7 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     })?;
     let found =
         peer_name(tls.get_ref().1.peer_certificates(), identity.cluster_id()).map_err(ConnectError::Peer)?;
-    if identity.revocations().contains(&found, issued_ms(tls.get_ref().1.peer_certificates())) {
+    if identity.refuses(&found, issued_ms(tls.get_ref().1.peer_certificates())) {
         return Err(ConnectError::Tls(std::io::Error::other("the machine's certificate is revoked")));
     }
     if found == *node {

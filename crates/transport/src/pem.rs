@@ -23,6 +23,12 @@ pub fn expiry(pem: &str) -> Option<i64> {
     certificates(pem).iter().filter_map(|der| Some(CertificateInfo::parse(der).ok()?.not_after.0)).min()
 }
 
+/// When an agent's certificate was issued, in milliseconds since the Unix epoch. 0: it does not say.
+#[must_use]
+pub fn issued_ms(pem: &str) -> u64 {
+    crate::certificate::issued_ms(Some(certificates(pem).as_slice()))
+}
+
 /// Whether one of `authorities` has issued `certificate` for `node`. It may have expired.
 #[must_use]
 pub fn is_issued(certificate: &str, authorities: &str, node: &NodeName) -> bool {

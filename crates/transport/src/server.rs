@@ -150,6 +150,8 @@ pub(crate) enum HandshakeError {
     Tls(io::Error),
     #[error("its certificate is refused: {0}")]
     Certificate(CertificateError),
+    #[error("{0} shows a certificate that was replaced: copy the files of `trine cert` to its tls/")]
+    Rotated(NodeName),
     #[error("the handshake took longer than {HANDSHAKE_TIMEOUT:?}")]
     TooSlow,
     #[error("too many connections were in their handshake at the same time")]
@@ -249,6 +251,13 @@ impl Shared {
         let (_, session) = tls.get_ref();
         let node = peer_name(session.peer_certificates(), self.identity.cluster_id())
             .map_err(HandshakeError::Certificate)?;
+        // A removed machine is let in, to be told so.
+        let issued = issued_ms(session.peer_certificates());
+        if self.identity.rotated().contains(&node, issued)
+            && !self.identity.revocations().contains(&node, issued)
+        {
+            return Err(HandshakeError::Rotated(node));
+        }
         let purpose = match session.alpn_protocol() {
             Some(name) if name == self.identity.rpc_protocol() => Purpose::Calls,
             Some(name) if name == self.identity.stream_protocol() => {

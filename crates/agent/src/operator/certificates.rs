@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use trine_api::{ApiError, CertificateRotation, ClusterCertificates, NodeTlsFiles, Rotated};
 use trine_protocol::{Actor, NodeName, SpecificationEdit};
-use trine_transport::pem::{is_issued, sections};
+use trine_transport::pem::{is_issued, issued_ms, sections};
 
 use super::members::wanted_members;
 use super::request::read_state;
 use super::rollout::revise;
 use super::secrets::revisable_state;
 use crate::node::Node;
-use crate::rotation::tls_files::{LOAD_TIMEOUT, install, view};
+use crate::rotation::tls_files::{LOAD_TIMEOUT, install, record_key, view};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -45,6 +45,13 @@ pub(super) async fn rotate(
     if request.dry_run {
         return Ok(planned);
     }
+    let mut edit = SpecificationEdit { summary, ..SpecificationEdit::default() };
+    // A group of one has no peers, and makes a new certificate at each start.
+    for (name, files) in request.nodes.iter().filter(|_| node.claim.is_none()) {
+        let Some(Some(old)) = present.nodes.get(name) else { continue };
+        let valid_from = issued_ms(&old.certificate).saturating_add(1).min(issued_ms(&files.certificate));
+        edit.records.insert(record_key(name), Some(valid_from.to_string()));
+    }
     let give = |(member, files): (NodeName, NodeTlsFiles)| async move {
         let outcome = if member == *node.me() {
             install(node, files).await
@@ -55,8 +62,7 @@ pub(super) async fn rotate(
         outcome.map_err(|why| ApiError::failed(format!("{member}: {why}. Run the command again")))
     };
     join_all(request.nodes.into_iter().map(give)).await.into_iter().collect::<Result<(), _>>()?;
-    let (state, edit) =
-        (read_state(node).await?, SpecificationEdit { summary, ..SpecificationEdit::default() });
+    let state = read_state(node).await?;
     Ok(Rotated { revision: Some(revise(node, Some(actor), &state, edit).await?), ..planned })
 }
 

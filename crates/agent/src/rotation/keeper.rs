@@ -9,7 +9,9 @@ use trine_api::NodeTlsFiles;
 use trine_config::{Config, EngineKind, Secrets};
 use trine_engine_core::Credentials;
 use trine_platform::Disk;
-use trine_protocol::{Change, ClusterState, NodeProblem, PendingRestart, ProblemKind, SpecificationEdit};
+use trine_protocol::{
+    Change, ClusterState, FeatureLevel, NodeProblem, PendingRestart, ProblemKind, SpecificationEdit,
+};
 use trine_transport::pem;
 
 use super::{expiry, secret_sets, tls_files};
@@ -63,10 +65,12 @@ pub(crate) async fn run_rotation(node: Arc<Node>, engine: Rotating, disk: Arc<dy
         let record = SecretsRecord::of(&state);
         let left = keeper.apply(&state, record).await.unwrap_or_else(|why| Some(PendingRestart::Later(why)));
         let (earlier, _) = node.rotation.progress.send_replace((record, left));
+        keeper.restore_record(&state, record).await;
+        let is_new = async { states.wait_for(|new| SecretsRecord::of(new) != record).await.is_ok() };
         tokio::select! {
             () = node.ticks.wait(INTERVAL) => {}
             () = node.rotation.look_now.notified() => {}
-            true = async { states.wait_for(|new| SecretsRecord::of(new) != record).await.is_ok() } => continue,
+            true = is_new => continue,
         }
         if earlier != record && node.config().engine.kind == EngineKind::MySql {
             // Until one login has shown it a new password, MySQL refuses many clients without TLS.
@@ -77,10 +81,18 @@ pub(crate) async fn run_rotation(node: Arc<Node>, engine: Rotating, disk: Arc<dy
 
 impl Keeper {
     async fn look_at_certificates(&mut self) {
+        let state = self.node.state();
+        let rotated = state.members.keys().filter_map(|name| {
+            Some((
+                name.clone(),
+                state.specification.records.get(&tls_files::record_key(name))?.parse::<u64>().ok()?,
+            ))
+        });
+        self.node.peers.identity().rotated().set(rotated.collect());
         let refused = self.reload_certificates().await.err().map(|why| NodeProblem {
             kind: ProblemKind::CertificateFiles,
             other: None,
-            text: format!("it refuses the files in tls/, and would not start with them: {why}"),
+            text: format!("the files in tls/ are refused: {why}"),
         });
         let node = &self.node;
         let ends = self.ends.get_or_insert_with(|| {
@@ -101,8 +113,10 @@ impl Keeper {
         let (node, config) = (&self.node, self.node.config());
         let _lock = node.rotation.tls_lock.lock().await;
         let files = self.disk.blocking().run(move || tls_files::load(&config)).await?;
-        if files != *node.rotation.tls.borrow() {
-            node.peers.identity().replace(tls_files::check(&files, &node.config(), node.clock.wall_ms())?);
+        // The agent may have started with a certificate that the others refuse.
+        let is_refused = node.peers.identity().refuses(node.me(), pem::issued_ms(&files.certificate));
+        if is_refused || files != *node.rotation.tls.borrow() {
+            node.peers.identity().replace(tls_files::check(&files, node)?);
             node.rotation.tls.send_replace(files);
             self.ends = None;
             tracing::info!("the agent uses new certificates");
@@ -135,7 +149,7 @@ impl Keeper {
         Ok(restart)
     }
 
-    /// The primary changes the password once, and says so in the record. After that, `app` is the users' again.
+    /// The primary changes the password once, and says so in the record. Later, users may change it.
     async fn set_app_password(&self, state: &ClusterState, record: SecretsRecord) -> Result<(), String> {
         let node = &self.node;
         let old_app_until_ms = record.old_app_until_ms.filter(|end| *end > node.clock.wall_ms());
@@ -156,14 +170,33 @@ impl Keeper {
                 Some(_) => "the database accepts the new and the old password of app",
                 None => "the database accepts only the new password of app",
             };
-            let edit = SpecificationEdit {
-                after: state.specification.revision,
-                summary: summary.to_owned(),
-                records: [done.entry()].into(),
-                ..SpecificationEdit::default()
-            };
-            node.propose(Change::Revise(edit)).await;
+            self.write_record(state, done, summary).await;
         }
         Err("the database gets the new password".to_owned())
+    }
+
+    /// A restore in place begins without a record. A node that has missed the last rotation still needs it.
+    async fn restore_record(&self, state: &ClusterState, record: Option<SecretsRecord>) {
+        let own = self.node.rotation.history.lock().await.current.as_ref().map(|set| set.id);
+        let newer = own.filter(|id| id.serial > record.map_or(0, |record| record.id.serial));
+        if let Some(id) = newer.filter(|_| state.is_open() && state.level >= FeatureLevel::SPECIFICATION) {
+            let record = SecretsRecord {
+                id,
+                is_app_pending: self.node.config().volume.is_none(),
+                old_app_until_ms: None,
+            };
+            self.write_record(state, record, "the secrets of the last rotation stay in force").await;
+        }
+    }
+
+    /// Consensus refuses this if `state` is outdated.
+    async fn write_record(&self, state: &ClusterState, record: SecretsRecord, summary: &str) {
+        let edit = SpecificationEdit {
+            after: state.specification.revision,
+            summary: summary.to_owned(),
+            records: [record.entry()].into(),
+            ..SpecificationEdit::default()
+        };
+        self.node.propose(Change::Revise(edit)).await;
     }
 }

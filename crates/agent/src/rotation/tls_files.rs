@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use trine_api::{CertificateView, NodeTlsFiles};
 use trine_config::{Config, EngineKind};
 use trine_platform::{Blocking, error_chain};
+use trine_protocol::NodeName;
 use trine_transport::{Identity, pem};
 
 use super::{read, read_json, write};
@@ -18,6 +19,11 @@ const PENDING_FILE: &str = "tls/pending.json";
 
 /// How long the agent and the database may take to load new files.
 pub(crate) const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The key of the record with the time of issue before which the certificates of a node are replaced.
+pub(crate) fn record_key(node: &NodeName) -> String {
+    format!("certificate.{node}")
+}
 
 /// Completes a replacement, and reads the files. Blocks.
 pub(super) fn load(config: &Config) -> Result<NodeTlsFiles, String> {
@@ -39,11 +45,17 @@ pub(super) fn load(config: &Config) -> Result<NodeTlsFiles, String> {
 }
 
 /// Returns the identity, if the agent and the database can work with these files.
-pub(super) fn check(files: &NodeTlsFiles, config: &Config, now_ms: u64) -> Result<Identity, String> {
+pub(super) fn check(files: &NodeTlsFiles, node: &Node) -> Result<Identity, String> {
+    let (config, now_ms) = (node.config(), node.clock.wall_ms());
     let identity = Identity::load(&files.ca, &files.certificate, &files.key, &config.cluster_id);
     let (identity, me) = (identity.map_err(|e| error_chain(&e))?, &config.node);
     if identity.name() != me {
         return Err(format!("node.pem belongs to {}, not to {me}", identity.name()));
+    }
+    if node.peers.identity().refuses(me, pem::issued_ms(&files.certificate)) {
+        return Err(
+            "node.pem was replaced or revoked, or lacks its time of issue: use `trine cert`".to_owned()
+        );
     }
     // The other databases replicate through the agents.
     if config.engine.kind == EngineKind::Postgres {
@@ -71,7 +83,7 @@ pub(crate) fn view(node: &Node) -> CertificateView {
 /// Replaces the files, and returns when they are in use.
 pub(crate) async fn install(node: &Node, files: NodeTlsFiles) -> Result<(), String> {
     let (config, rotation) = (node.config(), &node.rotation);
-    check(&files, &config, node.clock.wall_ms())?;
+    check(&files, node)?;
     // This proves that the caller has the key of the CA. A token alone must not make its holder a node.
     if !pem::is_issued(&files.certificate, &rotation.tls.borrow().ca, node.me()) {
         return Err("it does not trust the authority of the new certificate".to_owned());

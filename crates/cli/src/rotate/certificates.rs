@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use trine_api::{CertificateRotation, Client, NodeTlsFiles, Rotated};
 use trine_protocol::NodeName;
+use trine_transport::pem::issued_ms;
 
 use super::ca_files::{CaFiles, Phase};
 use crate::args::{ClusterArgs, IssuerArgs};
@@ -118,6 +119,10 @@ async fn issue(
     if let Some(stranger) = nodes.iter().find(|node| !members.contains_key(*node)) {
         return Err(Failure::wrong_use(format!("there is no node {stranger}")).hint("see `trine status`"));
     }
+    // Later than the certificates that they replace, whatever this machine's clock says.
+    let later = members.values().flatten().map(|view| issued_ms(&view.certificate).saturating_add(1));
+    let time_ms = later.fold(authority.time_ms(), u64::max);
+    let authority = authority.at_time(time_ms);
     let mut issued = BTreeMap::new();
     for (node, view) in members.iter().filter(|(node, _)| nodes.is_empty() || nodes.contains(node)) {
         let failed = |e| Failure::with_cause(format!("can't create the certificate of {node}"), &e);

@@ -96,6 +96,22 @@ fn postgres_gets_new_secrets_and_a_new_authority() -> Result<()> {
         wait_event(cluster, &["node.pem expires on"], SOON)?;
         rotate(cluster, &["certificate", "n1"])?;
 
+        // A node that starts with its former certificate is refused, until it has the new one again.
+        let paths = ["tls/node.pem", "tls/node.key"].map(|name| dir.join(name));
+        let read = || paths.iter().map(fs::read).collect::<Result<Vec<_>, _>>();
+        let put =
+            |texts: Vec<Vec<u8>>| paths.iter().zip(texts).try_for_each(|(path, text)| fs::write(path, text));
+        let former = read()?;
+        rotate(cluster, &["certificate", &away])?;
+        let present = read()?;
+        put(former)?;
+        wait_doctor(cluster, "was replaced")?;
+        cluster.kill_node(&away)?;
+        cluster.start_node(&away)?;
+        wait_until("the refusal", SOON, || Ok(cluster.node("n1").agent_log().contains("that was replaced")))?;
+        put(present)?;
+        cluster.wait_healthy()?;
+
         rotate(cluster, &["ca", "--prepare"])?;
         ensure!(is_served(cluster, &token, &old_ca)?, "clients had no time to get the new CA");
         rotate(cluster, &["ca"])?;
