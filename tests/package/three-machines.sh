@@ -95,3 +95,10 @@ on 3 'sudo systemctl stop trine; sudo mv secrets.toml /var/lib/trine'
 for n in 3 2 1; do on "$n" "sudo systemctl start trine; : </dev/tcp/10.0.$n.11/6432"; done
 healthy
 [ "$(sql 'select sum(n) from kept')" = 500500 ]
+
+echo '==> A machine that is replaced ends for good, and an empty one joins with one command'
+on 1 'sudo trine node replace n3 --address 10.0.3.11 --ca-dir prod/ca --yes'
+on 3 'until systemctl is-failed trine; do sleep 1; done; sudo find /var/lib/trine -mindepth 1 -delete'
+on 1 'sudo cat n3.join | ssh 10.0.3.11 "cat >n3.join"'
+on 3 'sudo trine node join n3.join; systemctl is-enabled trine'
+healthy

@@ -35,7 +35,7 @@ impl Document<'_> {
             file: f.path.to_owned(),
             listen: f.listen(me_in_file)?,
             me: members.iter().find(|m| m.name == node).unwrap_or(me_in_file).clone(),
-            dns: f.dns(&cluster, &in_file, &ports)?,
+            dns: f.dns(&cluster, &members, &ports)?,
             autoscaling: f.autoscaling(store.is_some())?,
             sync: f.sync(kind, &members, specified.is_some())?,
             timing: f.timing()?,

@@ -96,6 +96,11 @@ impl Rollout<'_> {
         if !state.is_open() || working.len() <= state.settings.acks || !self.has_majorities(None) {
             return wait(format!("too few nodes stream for a switchover to {because}"));
         }
+        // The rule stands still in a switchover, and open transactions could not commit under the old one.
+        let is_named = |node: &&NodeName| self.led.rule.nodes().any(|named| named == *node);
+        if state.settings.acks > 0 && !working.iter().all(is_named) {
+            return wait("the sync rule changes".to_owned());
+        }
         if working.iter().any(|node| *node != primary && self.may_lead(node) && !state.is_leaving(node)) {
             return Err(NextStep::SwitchOver(because));
         }
@@ -111,7 +116,13 @@ impl Rollout<'_> {
             return take(RolloutStep::Members(MemberStep::Drop(node.clone())));
         }
         if self.state.is_leaving(node) && *node != self.led.primary {
-            if self.works(node) {
+            // Its copy may be evidence until the epoch opens, unless only a new machine can let it open.
+            let others = self.state.next_voters().filter(|n| *n != node && self.reports.contains_key(*n));
+            let runs = self.reports.contains_key(node);
+            if !self.state.is_open() && (runs || others.count() > self.state.settings.acks) {
+                return wait("the primary changes".to_owned());
+            }
+            if runs && self.led.rule.standbys.contains(node) {
                 self.can_spare(node)?;
             }
             if !self.has_majorities(Some(node)) {

@@ -36,7 +36,7 @@ fn settle(state: &mut ClusterState, away: &[usize]) -> (u64, String) {
             changes.extend(led.pending.last().cloned().map(|rule| Change::RuleRuns { epoch, rule, number }));
             changes.extend((!led.opened).then_some(Change::BarrierPassed { epoch }));
         }
-        changes.extend(step(&mut controller, state, &all, at(0)));
+        changes.splice(..0, step(&mut controller, state, &all, at(0)).into_iter().rev());
         let loaded = RolloutReport { revision: state.specification.revision, epoch, ..Default::default() };
         match next_step(state, &all.iter().map(|(node, report)| (node, (report, &loaded))).collect()) {
             NextStep::Take(step) => changes.push(state.new_step(step)),
@@ -46,7 +46,16 @@ fn settle(state: &mut ClusterState, away: &[usize]) -> (u64, String) {
             next if changes.is_empty() => return (epoch.0 - first.0, next.to_string()),
             _ => {}
         }
-        apply_ok(state, changes.swap_remove(0));
+        // The rollout may be faster than the controller.
+        let change = changes.pop().unwrap();
+        match &change {
+            Change::Roll { step: RolloutStep::Members(MemberStep::Retire(_)), .. } => {
+                assert!(state.is_open())
+            }
+            Change::Request { .. } => assert!(state.leadership().unwrap().rule.acks >= state.settings.acks),
+            _ => {}
+        }
+        apply_ok(state, change);
     }
     panic!("no end: {state:#?}");
 }
