@@ -151,6 +151,7 @@ impl From<ClientError> for Failure {
         let hint = match &e {
             // The error itself says what to do.
             ClientError::NoResponse { tried } if tried.iter().any(|t| t.contains(": use http")) => None,
+            ClientError::NoResponse { tried } if tried.iter().any(|t| t.contains("its certificate")) => None,
             ClientError::NoResponse { .. } => Some("are the agents running?"),
             ClientError::NoCa { .. } => Some("use --ca with the cluster's ca.pem, or set TRINE_CA"),
             ClientError::Refused(r) if r.code == ErrorCode::Unauthorized => {

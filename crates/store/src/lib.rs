@@ -16,7 +16,7 @@
 //! | `holds/NAME.ID` | a [`Hold`] |
 //! | `boundaries/ID` | what lies before this boundary has expired |
 //! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
-//! | `claims/NUMBER`, `secrets/solo` | only in a group of one: who may lead, and the passwords |
+//! | `claims/NUMBER`, `secrets/solo[-N]` | only in a group of one: who may lead, and the passwords |
 //! | `place` | only until a group of one has served: its [`GroupPlace`] may get a new database |
 //!
 //! # Invariants

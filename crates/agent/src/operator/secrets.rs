@@ -115,9 +115,9 @@ fn effects(node: &Node, secret: SecretKind, before: SecretsRecord, old_until_ms:
              password that the database keeps in its data does not change"
                 .to_owned()
         }
-        SecretKind::AppPassword => format!("The old password of app {old}. Open sessions go on"),
+        SecretKind::AppPassword => format!("Open sessions go on, and the old password of app {old}"),
         SecretKind::SuperuserPassword => "The cluster's own accounts get a new password".to_owned(),
-        SecretKind::ApiToken => format!("The old API token {old}. Named tokens stay"),
+        SecretKind::ApiToken => format!("Named tokens stay, and the old API token {old}"),
     }];
     if is_app && before.old_app_until_ms.is_some() {
         effects.push("The grace time of the last rotation ends".to_owned());

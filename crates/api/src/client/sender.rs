@@ -63,7 +63,7 @@ impl RequestSender {
         let stream = match timeout(CONNECT_TIMEOUT, self.connect(server)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(e)) if is_not_tls(&e) => return SendOutcome::NotSent(USE_HTTP_HINT.to_owned()),
-            Ok(Err(e)) => return SendOutcome::NotSent(os_message(&e)),
+            Ok(Err(e)) => return SendOutcome::NotSent(bad_certificate(&e).unwrap_or_else(|| os_message(&e))),
             Err(_) => return SendOutcome::NotSent("it does not answer".to_owned()),
         };
         match timeout(deadline, self.exchange(stream, server, method, path, body)).await {
@@ -167,6 +167,21 @@ const USE_HTTPS_HINT: &str = "it does not use plain HTTP: use https://, and --ca
 fn is_not_tls(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     matches!(error, Some(rustls::Error::InvalidMessage(_)))
+}
+
+/// What to do about the server's certificate, if the handshake has failed because of it.
+fn bad_certificate(error: &io::Error) -> Option<String> {
+    use rustls::CertificateError::{BadSignature, ExpiredContext, UnknownIssuer};
+    match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+        rustls::Error::InvalidCertificate(ExpiredContext { not_after, .. }) => {
+            let date = jiff::Timestamp::from_second(not_after.as_secs().cast_signed()).ok()?;
+            Some(format!("its certificate has expired on {date}: copy the files of `trine cert` to its tls/"))
+        }
+        rustls::Error::InvalidCertificate(BadSignature | UnknownIssuer) => {
+            Some("its certificate is from another CA: use a node's present tls/ca.pem".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// The message of the operating system.

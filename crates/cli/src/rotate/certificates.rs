@@ -47,7 +47,7 @@ pub(super) async fn rotate_ca(only_prepares: bool, args: &IssuerArgs) -> CliResu
     let mut done = cluster.client.rotate_certificates(&issue(&cluster.client, &ca, &[], true).await?).await?;
     done.effects.clear();
     if !options.dry_run && !options.yes && !only_prepares {
-        confirm(&status, &format!("{FOR_CLIENTS} (--prepare makes it beforehand)"))?;
+        confirm(&status, &format!("{FOR_CLIENTS} (see --prepare)"))?;
     }
     for (phase, text) in phases {
         if options.dry_run {

@@ -76,7 +76,9 @@ fn postgres_gets_new_secrets_and_a_new_authority() -> Result<()> {
         let second = rotate(cluster, &["token"])?;
         ensure!(is_served(cluster, &old.api_token, &ca)?, "the old token has no grace time");
         let token = rotate(cluster, &["token", "--grace", "0"])?.trim().to_owned();
-        ensure!(!is_served(cluster, &old.api_token, &ca)? && !is_served(cluster, &second, &ca)?);
+        wait_until("the old tokens to be refused", SOON, || {
+            Ok(!is_served(cluster, &old.api_token, &ca)? && !is_served(cluster, &second, &ca)?)
+        })?;
         ensure!(rotate(cluster, &["ca"]).is_err_and(|e| e.to_string().contains("locked out")));
         cluster.start_node(&away)?;
         let dir = &cluster.node(&away).dir;
@@ -90,9 +92,14 @@ fn postgres_gets_new_secrets_and_a_new_authority() -> Result<()> {
         fs::rename(&certificate, &spare)?;
         fs::copy(dir.join("tls/node.pem"), &certificate)?;
         wait_doctor(cluster, "does not belong to")?;
-        let mut sign = Command::new("openssl");
-        sign.args(["x509", "-days", "3", "-set_serial", "7", "-CA", "ca/ca.pem", "-CAkey", "ca/ca.key"]);
-        namespace::run(sign.current_dir(cluster.dir()).arg("-in").arg(spare).arg("-out").arg(certificate))?;
+        for arguments in [
+            "-x509toreq -in node.pem -key n1/tls/node.key -out request",
+            "-req -in request -days 3 -set_serial 7 -CA ca/ca.pem -CAkey ca/ca.key -out n1/tls/node.pem",
+        ] {
+            let mut openssl = Command::new("openssl");
+            openssl.args(["x509", "-copy_extensions", "copyall"]).args(arguments.split(' '));
+            namespace::run(openssl.current_dir(cluster.dir()))?;
+        }
         wait_event(cluster, &["node.pem expires on"], SOON)?;
         rotate(cluster, &["certificate", "n1"])?;
 
@@ -172,6 +179,7 @@ fn the_old_password_has_a_grace_time(database: TestDatabase) {
 
 mod soak {
     use trine_tests::solo::solo_scenario;
+    use trine_tests::volume::redis_scenario;
 
     use super::*;
 
@@ -200,14 +208,17 @@ mod soak {
 
     #[test]
     fn a_volume_restarts_for_a_new_password() {
-        scenario("rotation-volume", &Options::local().volume("redis"), |s| {
-            s.cluster.wait_healthy()?;
-            let writer = s.writer()?;
+        redis_scenario("rotation-volume", Options::local(), |s| {
+            let clients = s.clients()?;
             rotate(&s.cluster, &["ca"])?;
             let password = rotate(&s.cluster, &["password"])?;
-            writer.stop()?;
+            clients.stop()?;
             ensure!(s.cluster.writers()?.contains(password.trim()));
-            fail_over_and_rebuild(s)
+            let (clients, (primary, epoch)) = (s.clients()?, s.primary()?);
+            s.cluster.kill_node(&primary)?;
+            s.cluster.wait_new_primary(epoch)?;
+            clients.wait_acked(50)?;
+            s.cluster.start_node(&primary)
         });
     }
 
