@@ -197,12 +197,14 @@ fn backups(store: &StoreStatus) -> String {
 
 fn sync(s: &Status) -> String {
     let names: Vec<&str> = s.sync.standbys.iter().map(|n| n.as_str()).collect();
-    match (names.len(), s.sync.acks) {
+    let rule = match (names.len(), s.sync.acks) {
         (_, 0) if s.writable => "commits wait for no standby".to_owned(),
         (_, 0) => "no standby can acknowledge commits".to_owned(),
         (n, acks) if n == acks => format!("commits wait for {}", names.join(" and ")),
         (_, acks) => format!("commits wait for {acks} of {}", names.join(", ")),
-    }
+    };
+    let others: Vec<&str> = s.nodes.iter().filter(|n| !n.voter).map(|n| n.name.as_str()).collect();
+    if others.is_empty() { rule } else { format!("{rule}; without a vote: {}", others.join(", ")) }
 }
 
 /// Lists the addresses of the clients at all endpoints.

@@ -118,7 +118,8 @@ impl TroubleMonitor {
                 seen.last = now;
             }
             let quiet = now.since(seen.last);
-            if quiet >= QUIET_TIME {
+            let has_left = known.about.as_ref().is_some_and(|node| !state.members.contains_key(node));
+            if quiet >= QUIET_TIME || has_left {
                 let lasted_ms = wall_ms.saturating_sub(known.since_ms).saturating_sub(millis(quiet));
                 changes.push(Change::EndTrouble { id: id.clone(), since_ms: known.since_ms, lasted_ms });
             }
