@@ -37,7 +37,7 @@ pub const WAITS_FOR_APPLY: &str = "the election waits for nodes that still apply
 /// The name of the alarm that an epoch has a primary and its open barrier does not pass. The alarm also
 /// allows a node to rebuild a copy that must not be rewound because it is evidence (see
 /// [`goal`](crate::goal())).
-pub(crate) const NOT_OPEN: &str = "not-open";
+pub const NOT_OPEN: &str = "not-open";
 
 /// The name of the alarm that fewer standbys are available than must acknowledge a commit.
 pub(crate) const TOO_FEW_STANDBYS: &str = "too-few-standbys";

@@ -34,7 +34,7 @@ pub use command::{
     Actor, ActorRole, Change, ClusterSettings, Command, Durability, Event, EventKind, Evidence, Member,
     OperatorRequest,
 };
-pub use controller::{CONTROLLER_ALARMS, Controller, NO_PRIMARY, ReceivedReport, WAITS_FOR_APPLY};
+pub use controller::{CONTROLLER_ALARMS, Controller, NO_PRIMARY, NOT_OPEN, ReceivedReport, WAITS_FOR_APPLY};
 pub use election::{ElectionResult, elect, rule_for};
 pub use feature_level::FeatureLevel;
 pub use goal::{Condition, Goal, SyncSetting, goal, must_fence, sync_setting};

@@ -47,6 +47,9 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
             // While all is well, the node's own reports are the only timer that the controller needs.
             pause = if is_all_well(&node, &reports) { MAX_REPORT_GAP } else { STEP_INTERVAL };
             for change in controller.step(&now_state, &reports, node.clock.now()) {
+                if crate::node::is_alarm_of_upgrade(&now_state, &change) {
+                    continue;
+                }
                 tracing::info!(?change, "proposing");
                 if let Some(ApplyOutcome::Refused(why)) = node.propose(change).await {
                     tracing::debug!(why, "refused: the cluster's state has changed");

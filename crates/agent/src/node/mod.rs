@@ -79,7 +79,7 @@ pub(crate) use store_state::{
 pub(crate) use survivor_state::{SurvivorState, SurvivorTask};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
-pub(crate) use upgrades::{ORDER_RECORD, RESTARTED_FILE, Upgrades, upgrade_order};
+pub(crate) use upgrades::{ORDER_RECORD, RESTARTED_FILE, Upgrades, is_alarm_of_upgrade, upgrade_order};
 pub(crate) use voter::LocalVoter;
 
 /// How long a proposal may take. After that, the caller checks the state again.

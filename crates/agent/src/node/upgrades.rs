@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use trine_api::UpgradeOrder;
+use trine_api::{UpgradeOrder, UpgradeStage};
 use trine_engine_core::{Engine, MajorUpgrade};
 use trine_platform::{Disk, DiskError};
-use trine_protocol::ClusterState;
+use trine_protocol::{Change, ClusterState, NO_PRIMARY, NOT_OPEN};
 
 /// The record with the latest [`UpgradeOrder`].
 pub(crate) const ORDER_RECORD: &str = "upgrade";
@@ -44,4 +44,34 @@ impl Upgrades {
 pub(crate) fn upgrade_order(state: &ClusterState) -> Option<UpgradeOrder> {
     let order: UpgradeOrder = serde_json::from_str(state.specification.records.get(ORDER_RECORD)?).ok()?;
     (order.cluster_id == state.cluster_id).then_some(order)
+}
+
+/// Whether `change` only reports the announced pause of a major upgrade. Such an alarm would make people
+/// think of a loss. A pause that lasts too long fails the upgrade, and is reported then.
+pub(crate) fn is_alarm_of_upgrade(state: &ClusterState, change: &Change) -> bool {
+    matches!(change, Change::RaiseAlarm { alarm, .. } if alarm == NO_PRIMARY || alarm == NOT_OPEN)
+        && upgrade_order(state).is_some_and(|order| {
+            order.failure.is_none() && matches!(order.stage, UpgradeStage::Converting | UpgradeStage::Opening)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pause_that_goes_as_planned_raises_no_alarm() {
+        let is_quiet = |stage, failure: Option<&str>, cluster_id: &str| {
+            let (failure, cluster_id) = (failure.map(str::to_owned), cluster_id.to_owned());
+            let order = UpgradeOrder { stage, failure, cluster_id, ..UpgradeOrder::default() };
+            let mut state = ClusterState::default();
+            state.specification.records.insert(ORDER_RECORD.to_owned(), serde_json::json!(order).to_string());
+            let (alarm, evidence) = (NO_PRIMARY.to_owned(), trine_protocol::Evidence::new());
+            is_alarm_of_upgrade(&state, &Change::RaiseAlarm { alarm, text: String::new(), evidence })
+        };
+        assert!(is_quiet(UpgradeStage::Converting, None, ""));
+        assert!(!is_quiet(UpgradeStage::Converting, None, "the original of a restore"));
+        assert!(!is_quiet(UpgradeStage::Opening, Some("n1 was lost"), ""));
+        assert!(!is_quiet(UpgradeStage::Rolling, None, ""));
+    }
 }

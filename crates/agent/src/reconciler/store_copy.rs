@@ -76,6 +76,11 @@ pub(super) async fn try_store_copy(
     history: &EpochHistory,
 ) -> Option<BackupId> {
     let interval = node.store.source.as_ref().and(node.config().store.as_ref())?.interval;
+    // Clients wait for the first copy of a new major version, of which the store has no backup yet.
+    if crate::node::upgrade_order(&node.state()).is_some_and(|o| o.stage == trine_api::UpgradeStage::Opening)
+    {
+        return None;
+    }
     let tried = node.reconciler.borrow().store_copy_at;
     if tried.is_some_and(|at| node.clock.now().since(at) < RETRY_AFTER) || !wait_redundant(node).await {
         return None;

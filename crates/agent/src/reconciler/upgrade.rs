@@ -75,7 +75,5 @@ pub(super) fn replace_other_version(
         return Err(error);
     }
     require_rebuild(node, "the primary has another major version");
-    // Clients wait for this copy, and the store has no backup of the new version yet.
-    node.update_reconciler(|r| r.store_copy_at = Some(node.clock.now()));
     Ok(Outcome::RetrySoon)
 }

@@ -1,8 +1,8 @@
 //! A major upgrade of PostgreSQL.
 //!
 //! To the rules, it is one more write at the end of the primary's epoch, which nobody has acknowledged. The
-//! upgraded copy reaches furthest, so it wins the next election, and the epoch opens when enough standbys have
-//! cloned it. If it is lost before, the old copies elect one of their own, as after any loss of a primary.
+//! upgraded copy reaches furthest, so it wins the next election, and the epoch opens when enough standbys
+//! have cloned it. If it is lost before, the old copies elect one of their own, as in any failover.
 //!
 //! # Invariants
 //! - No promise depends on the stages or their time limits. They only hold an election back, or let it go.

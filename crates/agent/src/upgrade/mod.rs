@@ -121,7 +121,7 @@ async fn begin_in_window(node: &Node, order: &UpgradeOrder) {
         let is_open =
             node.config().maintenance_window.is_some_and(|window| window.contains(node.clock.wall_ms()));
         let state = node.state();
-        if !is_open || !serves(node, &state) {
+        if !is_open || !serves(node, &state) || !state.specification.ahead.is_empty() {
             continue;
         }
         let plan = plan::survey(node, &state, order.major.is_some(), order.major).await;

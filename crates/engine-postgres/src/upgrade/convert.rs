@@ -18,8 +18,8 @@ use crate::{Postgres, tablespaces, timeline};
 
 /// The options with which initdb has made the old copy. The first one names its superuser.
 const INITDB_OPTIONS: &str = "select unnest(array['--username=' || pg_get_userbyid(10), \
-    '--encoding=' || pg_encoding_to_char(encoding), '--lc-collate=' || datcollate, '--lc-ctype=' || datctype]) \
-    from pg_database where datname = 'template0'";
+    '--encoding=' || pg_encoding_to_char(encoding), '--lc-collate=' || datcollate, \
+    '--lc-ctype=' || datctype]) from pg_database where datname = 'template0'";
 
 /// No extension runs jobs, and the old copy can still be rewound afterwards.
 const QUIET: [&str; 4] = ["max_worker_processes=0", "autovacuum=off", "wal_log_hints=on", SMALL_BUFFERS];

@@ -227,10 +227,10 @@ mod soak {
             ensure!(said.contains("was lost"), "{said}");
             writer.wait_acked(20)?;
             cluster.start_node(&primary)?;
-            cluster.wait_healthy()?;
+            let epoch = cluster.wait_healthy()?.epoch;
             let said = upgrade_with(cluster, folder.path(), |go_on| {
                 go_on()?;
-                wait_event(cluster, &["another major version"], WITHIN)?;
+                wait_event(cluster, &[&format!("is primary in epoch {}", epoch + 1)], WITHIN)?;
                 cluster.trine_ok(&["upgrade", "--cancel"]).map(drop)
             })?;
             ensure!(said.contains("was cancelled"), "{said}");
