@@ -26,6 +26,7 @@ pub fn member_key(key: &str) -> Option<(&str, &str)> {
 pub fn typed_key(typed: &str) -> Result<String, String> {
     let key = spelt(typed);
     let why = match SettingKey::named(&key) {
+        None if key.starts_with("notify") => why_not_key("notify.url"),
         None => Some(advice_for_unknown(&key)),
         Some(_) if matches!(member_key(&key), Some((_, "priority" | "zone"))) => None,
         Some(_) => why_not_key(&key),
@@ -48,7 +49,9 @@ pub fn typed_value(key: &str, typed: &str) -> Result<String, String> {
         (Kind::Texts, Ok(Value::String(text))) => list(&text),
         (_, Ok(array @ Value::Array(_))) => array,
         // The shell has taken the quotes out of `["a","b"]`.
-        (Kind::Texts, _) if key != "engine.hba" => list(typed.trim_matches(['[', ']'])),
+        (Kind::Texts, _) if key != "engine.hba" || !typed.contains([',', '"']) => {
+            list(typed.trim_matches(['[', ']']))
+        }
         (Kind::Texts, _) if !typed.starts_with('[') => list(typed),
         _ if typed.is_empty() => {
             return Err(format!("{key} has no value: use `trine unset {key}`, or '\"\"' for an empty text"));
@@ -87,7 +90,6 @@ fn advice_for_unknown(key: &str) -> String {
         }
         (Some(meant), _) => format!("unknown key; did you mean {meant}?"),
         (None, Some(name)) => format!("unknown key; for a setting of the database, write {PARAMETERS}{name}"),
-        (None, None) if key.starts_with("notify.") => why_not_key("notify.url").unwrap_or_default(),
         (None, None) => "unknown key; `trine settings` lists the keys".to_owned(),
     }
 }

@@ -14,7 +14,8 @@ const POWER: &str = "names a program or a file, which no token of the API may ch
 #[rustfmt::skip]
 const ENDINGS: &[&str] = &[
     "command", "cmd", "program", "script", "file", "filename", "dir", "directory", "directories", "path",
-    "location", "socket", "on_init", "plperl_init", "plperlu_init", "start_proc", "vmoptions",
+    "location", "socket", "on_init", "plperl_init", "plperlu_init", "start_proc", "vmoptions", "ssl_ca",
+    "ssl_cert", "ssl_crl", "ssl_key",
 ];
 
 /// The families of such parameters.
@@ -33,8 +34,16 @@ const MYSQL_OPTIONS: &str = "allow_suspicious_udfs aria_log_dir_path audit_log_f
     sql_error_log_filename ssl_capath ssl_cert ssl_crlpath ssl_key ssl_passphrase tmpdir user";
 
 /// Parameters that only look like the above.
-const HARMLESS: &[&str] =
-    &["search_path", "local_infile", "general_log", "slow_query_log", "log_slow_query", "server_audit"];
+const HARMLESS: &[&str] = &[
+    "search_path",
+    "local_infile",
+    "general_log",
+    "slow_query_log",
+    "log_slow_query",
+    "server_audit",
+    "lc_messages",
+    "innodb_buffer_pool_in_core_file",
+];
 
 /// Whether the specification can hold a key. Of `engine.parameters`, it refuses some values, too.
 #[must_use]
@@ -97,7 +106,7 @@ fn names_a_file(name: &str) -> bool {
     let is_listed = |name: &&str| {
         ENDINGS.iter().any(|end| name.ends_with(end))
             || BEGINNINGS.iter().any(|start| name.starts_with(start))
-            || MYSQL_OPTIONS.split(' ').any(|option| option.starts_with(name))
+            || (!name.is_empty() && MYSQL_OPTIONS.split(' ').any(|option| option.starts_with(name)))
     };
     !spellings.iter().any(|name| HARMLESS.contains(name)) && spellings.iter().any(is_listed)
 }

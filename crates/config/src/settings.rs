@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use toml::Value;
+use trine_protocol::{ClusterSettings, Values};
 
 use crate::fields::Fields;
 use crate::kind::is_name;
@@ -20,6 +21,21 @@ pub fn check_acks(acks: usize, voters: usize) -> Result<(), String> {
         0 => Err("use 0: this cluster has no standby that can acknowledge".to_owned()),
         standbys => Err(format!("use 1 to {standbys}: this cluster has {standbys} standbys with a vote")),
     }
+}
+
+/// The settings of the rules by their keys.
+#[must_use]
+pub fn rule_values(rules: &ClusterSettings) -> Values {
+    let ClusterSettings { lease_ms, heartbeat_ms, suspect_ms, acks, durability, grace_ms } = rules;
+    let values = [
+        ("timing.lease_ms", lease_ms.to_string()),
+        ("timing.heartbeat_ms", heartbeat_ms.to_string()),
+        ("timing.suspect_ms", suspect_ms.to_string()),
+        ("sync.acks", acks.to_string()),
+        ("sync.durability", serde_json::json!(durability).to_string()),
+        ("sync.grace_ms", grace_ms.to_string()),
+    ];
+    values.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
 impl Fields<'_> {

@@ -14,7 +14,11 @@ pub(super) fn plan(plan: &SettingsPlan) -> String {
     let mut lines = Vec::new();
     for change in &plan.changes {
         let [from, to] = [&change.from, &change.to].map(|value| value.as_deref().unwrap_or("not set"));
-        let values = if from == to { to.to_owned() } else { format!("{from} -> {to}") };
+        let values = if from == to && !to.contains(HIDDEN) {
+            format!("{to}, from another source")
+        } else {
+            format!("{from} -> {to}")
+        };
         lines.push(format!("{}: {values} ({})", change.key, change.effect.words()));
     }
     if plan.changes.is_empty() {

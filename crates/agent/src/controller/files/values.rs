@@ -1,7 +1,7 @@
 //! Brings files and the cluster's state into one form, so that one function compares them.
 
-use trine_config::{Config, PARAMETERS, is_settable};
-use trine_protocol::{ClusterSettings, ClusterState, Values};
+use trine_config::{Config, PARAMETERS, is_settable, rule_values};
+use trine_protocol::{ClusterState, Values};
 
 use super::MemberList;
 
@@ -28,19 +28,10 @@ pub(super) fn of_file(config: &Config) -> Values {
 
 /// What the rules read, or will read at the end of the rollout.
 pub(super) fn of_cluster(state: &ClusterState) -> Values {
-    let ClusterSettings { lease_ms, heartbeat_ms, suspect_ms, acks, durability, grace_ms } =
-        state.specification.settings.as_ref().unwrap_or(&state.settings);
-    let rules = [
-        ("timing.lease_ms", lease_ms.to_string()),
-        ("timing.heartbeat_ms", heartbeat_ms.to_string()),
-        ("timing.suspect_ms", suspect_ms.to_string()),
-        ("sync.acks", acks.to_string()),
-        ("sync.durability", format!("\"{durability:?}\"").to_lowercase()),
-        ("sync.grace_ms", grace_ms.to_string()),
-    ];
+    let rules = rule_values(state.specification.settings.as_ref().unwrap_or(&state.settings));
     let priorities =
         state.members.iter().map(|(n, m)| (format!("members.{n}.priority"), m.priority.to_string()));
-    rules.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(priorities).collect()
+    rules.into_iter().chain(priorities).collect()
 }
 
 pub(super) fn member_list(config: &Config) -> MemberList {

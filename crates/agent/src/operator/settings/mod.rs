@@ -53,13 +53,23 @@ pub(super) async fn change(
     if let Some((name, why)) = verdicts.iter().find_map(|(name, v)| Some((name, v.rejected.as_ref()?))) {
         return Err(ApiError::wrong_use(format!("{name} rejects this: {why}")));
     }
-    // A database that does not run gets everything with its next start.
-    verdicts.retain(|name, _| {
-        node.cluster_view.borrow().reports.get(name).is_none_or(|full| {
-            matches!(full.report.database, DatabaseState::Primary { .. } | DatabaseState::Following { .. })
-        })
+    let unsettled = state.specification.way_back_to(state.specification.settled);
+    verdicts.retain(|name, verdict| {
+        let view = node.cluster_view.borrow();
+        let Some(full) = view.reports.get(name) else { return true };
+        // The restarts of an unfinished revision are not this change's, and its undoing spares those to come.
+        verdict.restarts_for.retain(|key| match (unsettled.get(key), draft.values.get(key)) {
+            (Some(settled), Some(new)) => settled != new || full.rollout.restart.is_none(),
+            (earlier, _) => earlier.is_none(),
+        });
+        // A database that does not run gets everything with its next start.
+        matches!(full.report.database, DatabaseState::Primary { .. } | DatabaseState::Following { .. })
     });
     let mut plan = plan::plan(&draft, &state, &verdicts);
+    if unsettled.iter().any(|(key, settled)| draft.values.get(key) != Some(settled)) {
+        let warning = "An earlier change is still under way. This one finishes or is rolled back with it.";
+        plan.preview.warnings.push(warning.to_owned());
+    }
     if !request.dry_run && !plan.changes.is_empty() {
         if let Some(unmet) = plan.preview.checks.iter().find(|check| !check.ok) {
             return Err(ApiError::not_safe(&unmet.text));

@@ -58,6 +58,7 @@ fn typed_settings_are_understood_or_explained() {
         ("sync.acks=3", "use 1 to 2"),
         ("store.retention_days=3", "needs [store]"),
         ("engine.parameters.a=b\ninclude c", "line break"),
+        ("notify.a.url=b", "edit trine.toml"),
         ("engine.kind=mysql", "is fixed"),
     ] {
         let found = set(typed).map_or_else(|why| why, |draft| draft.summary());

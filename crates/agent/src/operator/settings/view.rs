@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trine_api::{RevisionView, SettingSource, SettingView};
-use trine_config::{PARAMETERS, SettingKey, member_key, shown_value};
+use trine_config::{PARAMETERS, SettingKey, member_key, rule_values, shown_value};
 use trine_protocol::{ClusterState, NodeName, PendingRestart, Revision};
 
 use super::nodes::NodeSettings;
-use super::wanted::{Wanted, rule_values};
+use super::wanted::Wanted;
 
 pub(super) fn settings(
     wanted: &Wanted,

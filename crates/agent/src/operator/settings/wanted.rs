@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trine_config::Config;
+use trine_config::{Config, rule_values};
 use trine_protocol::{ClusterSettings, ClusterState, Member, NodeName, NodeSpecification, Values};
 
 /// Consensus has had the rules and the members since the cluster's creation, so no file speaks for them.
@@ -40,20 +40,6 @@ impl Wanted {
         }
         values
     }
-}
-
-/// The settings of the rules by their keys.
-pub(crate) fn rule_values(rules: &ClusterSettings) -> Values {
-    let ClusterSettings { lease_ms, heartbeat_ms, suspect_ms, acks, durability, grace_ms } = rules;
-    let values = [
-        ("timing.lease_ms", lease_ms.to_string()),
-        ("timing.heartbeat_ms", heartbeat_ms.to_string()),
-        ("timing.suspect_ms", suspect_ms.to_string()),
-        ("sync.acks", acks.to_string()),
-        ("sync.durability", serde_json::json!(durability).to_string()),
-        ("sync.grace_ms", grace_ms.to_string()),
-    ];
-    values.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
 /// A node's configuration with other specified values, and the same members.
