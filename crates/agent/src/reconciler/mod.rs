@@ -140,6 +140,8 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
                     () = changes.wait_other_goal_or_context(&node, &goal, &retry_context) => {}
                 }
             }
+            // The order may have come during the run, whose wait has used up the notification.
+            None if node.reconciler.borrow().restart_ordered => {}
             None => changes.wait_any().await,
         }
     }

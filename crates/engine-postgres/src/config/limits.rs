@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use rustix::process::Signal;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::safe_fs;
 
@@ -88,10 +89,12 @@ impl Postgres {
         *floor != before
     }
 
-    /// Whether the replay has paused because the primary has raised a limit.
-    pub(crate) async fn is_below_floor(&self, session: &PgSession) -> Result<bool, EngineError> {
-        let paused = session.client.query_one("select pg_is_wal_replay_paused()", &[]).await;
-        let paused: bool = paused.map_err(EngineError::sql("report how far it has replayed"))?.get(0);
-        Ok(paused && !above(self.control().await?.min_settings, &running(session).await?).is_empty())
+    /// Stops a standby whose replay has paused because the primary has raised a limit, and returns whether
+    /// this was the reason. The agent starts it again.
+    pub(crate) async fn stop_if_below_floor(&self, session: &PgSession) -> bool {
+        let (Ok(control), Ok(running)) = (self.control().await, running(session).await) else { return false };
+        let Some((name, least)) = above(control.min_settings, &running).pop_first() else { return false };
+        self.notice(format!("{} restarts: the log of its primary needs {name} = {least}", self.config.me));
+        self.guard.signal(Signal::INT)
     }
 }

@@ -25,9 +25,9 @@ const CHECKPOINT_PATIENCE: Duration = Duration::from_millis(100);
 /// The file in `conf/` with the chosen settings of the last start.
 const STARTED_FILE: &str = "started.conf";
 
-/// The settings that only a start changes, and whether they have another value than the built-in one.
-const START_ONLY: &str = "select lower(name), setting is distinct from boot_val from pg_settings \
-    where context = 'postmaster'";
+/// The settings that only a start changes, whether they differ from the built-in value, and their value.
+const START_ONLY: &str = "select lower(name), setting is distinct from boot_val, current_setting(name) \
+    from pg_settings where context = 'postmaster'";
 /// The settings whose value in the files is wrong, or needs a restart.
 const NOT_APPLIED: &str =
     "select lower(name) from pg_file_settings where error is not null and name is not null";
@@ -108,8 +108,13 @@ impl Postgres {
                 return Err(refusal(name, value, &why));
             }
         }
-        let start_only = texts(&session, START_ONLY).await?;
-        names.retain(|name| start_only.contains(name) || name == LOG_LEVEL);
+        let start_only = query(&session, START_ONLY).await?;
+        names.retain(|name| match start_only.iter().find(|row| row.get::<_, &str>(0) == name) {
+            Some(row) => {
+                chosen.get(name).map_or(row.get::<_, bool>(1), |new| *new != row.get::<_, String>(2))
+            }
+            None => name == LOG_LEVEL,
+        });
         Ok(names)
     }
 

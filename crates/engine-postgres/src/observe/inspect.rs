@@ -155,11 +155,12 @@ impl Postgres {
             (seen.received, seen.replayed) = (offset(2), offset(3));
             let age =
                 state.get::<_, Option<f64>>(9).and_then(|s| Duration::try_from_secs_f64(s.max(0.0)).ok());
+            let is_paused = state.get::<_, bool>(11) && !self.stop_if_below_floor(&prepared.session).await;
             let replay = ReplayProgress {
                 is_streaming: seen.streaming,
                 received: seen.received,
                 replayed: seen.replayed.unwrap_or(0),
-                is_paused: state.get(11),
+                is_paused,
                 is_blocked: state.get(12),
                 age,
             };

@@ -64,15 +64,6 @@ impl Postgres {
             self.write_live(&live)?;
             self.reload()?;
         }
-        if self.is_below_floor(session).await? {
-            self.notice(format!(
-                "{} restarts: its primary has raised a limit such as max_connections",
-                self.config.me
-            ));
-            // The agent starts it again.
-            self.stop_locked().await?;
-            return Ok(FollowOutcome::Connecting);
-        }
         let streams = async {
             while !self.is_streaming(session).await? {
                 sleep(POLL_INTERVAL).await;
