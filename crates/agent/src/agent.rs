@@ -252,6 +252,7 @@ pub async fn start(
         clone_problem: watch::channel(None).0,
         held_log: watch::Sender::default(),
         low_disk_space: watch::channel(None).0,
+        rollout_problem: watch::Sender::default(),
         dns_problem: watch::channel(None).0,
         store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
         replicas: ReplicaRegistry::new(&config, network.clone()),

@@ -150,6 +150,9 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
     }
     lines.extend(s.availability.as_ref().and_then(availability::headline));
     lines.extend(s.store.iter().flat_map(|store| print::wrap(&backups(store), width, 2)));
+    if let Some(trine_api::RolloutStatus { revision, step: Some(step), .. }) = &s.rollout {
+        lines.extend(print::wrap(&format!("revision {revision} is under way: {step}"), width, 2));
+    }
     if let Some(reason) = &s.paused {
         lines.extend(
             print::wrap(&format!("paused: {reason}"), width, 2).into_iter().map(|l| colors.warning(&l)),

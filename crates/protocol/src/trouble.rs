@@ -123,6 +123,8 @@ pub enum ProblemKind {
     CopiesDiffer,
     /// Notifications wait, because a receiver does not accept them. The leader of consensus reports this.
     Notifications,
+    /// The rollout has waited for the same thing for long. The leader of consensus reports this.
+    Rollout,
     /// The DNS server does not accept the cluster's names. The leader of consensus reports this.
     DnsUpdate,
     /// The writer endpoint does not serve this node's probes, which connect as clients do.

@@ -168,6 +168,8 @@ pub(crate) struct Node {
     /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for
     /// people.
     pub(crate) dns_problem: watch::Sender<Option<String>>,
+    /// Set while this node leads consensus and the rollout does not get on: a text for people.
+    pub(crate) rollout_problem: watch::Sender<Option<String>>,
     /// This node's part in the backups.
     pub(crate) store: StoreState,
     /// The read replicas that report to this node.

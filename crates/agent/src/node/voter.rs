@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::{Blocking, Clock, Disk, DiskError};
-use trine_protocol::{Epoch, Grant, NodeName, Voter};
+use trine_protocol::{Epoch, Grant, Moment, NodeName, Voter};
 
 use crate::errors::AgentError;
 
@@ -88,6 +88,7 @@ impl PromiseFile {
 #[derive(Debug)]
 pub(crate) struct LocalVoter {
     clock: Arc<dyn Clock>,
+    started: Moment,
     blocking: Blocking,
     voter: Mutex<Voter>,
     /// The epoch and the primary of the lease that was granted last.
@@ -122,7 +123,7 @@ impl LocalVoter {
             longest_ms: longest_ms.clone(),
         };
         let (holder, file) = (Mutex::default(), Arc::new(tokio::sync::Mutex::new(file)));
-        Ok(Self { clock, blocking, voter, holder, file, promised, longest_ms })
+        Ok(Self { started: clock.now(), clock, blocking, voter, holder, file, promised, longest_ms })
     }
 
     /// Removes the promise from disk. The next voter that is opened has to read it from consensus.
@@ -165,6 +166,14 @@ impl LocalVoter {
     /// Whether this voter knows what it has promised.
     pub(crate) fn knows_promise(&self) -> bool {
         self.voter().knows_promise()
+    }
+
+    /// Makes a voter without a promise wait for a lease of the cluster's length, which its file may not know.
+    /// The length reaches the disk with the first promise.
+    pub(crate) async fn assume_lease(&self, lease_ms: u64) {
+        self.voter().assume_lease(self.started, Duration::from_millis(lease_ms));
+        let mut file = self.file.lock().await;
+        (file.record.lease_ms, file.is_written) = (file.record.lease_ms.max(lease_ms), false);
     }
 
     /// Promises `epoch`, which a linearizable read of consensus has returned. The voter can't have promised a

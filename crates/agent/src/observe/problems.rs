@@ -220,6 +220,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         );
         all.push(NodeProblem { kind: ProblemKind::WriterEndpoint, other: None, text });
     }
+    if let Some(text) = node.rollout_problem.borrow().clone() {
+        all.push(NodeProblem { kind: ProblemKind::Rollout, other: None, text });
+    }
     if let Some(text) = node.dns_problem.borrow().as_ref() {
         let text = strip_os_error_codes(text);
         all.push(NodeProblem { kind: ProblemKind::DnsUpdate, other: None, text });

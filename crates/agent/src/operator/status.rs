@@ -95,6 +95,7 @@ pub(crate) fn status(node: &Node) -> Status {
         primary: state.primary().cloned(),
         health,
         paused: state.paused.clone(),
+        rollout: writable.then(|| super::rollout::status(node, &state)).filter(|r| r.step.is_some()),
         sync: SyncStatus {
             standbys: rule.iter().flat_map(|r| r.standbys.iter().cloned()).collect(),
             acks: rule.as_ref().map_or(0, |r| r.acks),

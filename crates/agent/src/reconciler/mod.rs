@@ -168,6 +168,9 @@ async fn restore_promise(node: &Node) {
     while !node.voter.knows_promise() {
         node.update_reconciler(|r| r.work = Some("asking consensus which epoch this node may have promised"));
         let found = node.consensus.read(READ_TIMEOUT).await;
+        if let Some(state) = found.as_ref().ok().filter(|state| !state.members.is_empty()) {
+            node.voter.assume_lease(state.settings.lease_ms).await;
+        }
         match found {
             // An empty state tells nothing: the cluster does not exist yet, or this node has not joined it.
             Ok(state) if !state.members.is_empty() => match node.voter.restore_promise(state.epoch).await {

@@ -220,3 +220,14 @@ async fn the_seed_creates_the_cluster_once_and_then_removes_its_marker() {
     assert!(matches!(t.consensus.proposed()[..], [Change::Create { .. }]));
     assert!(!marker.exists());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_its_disk_waits_for_a_lease_that_is_longer_than_its_file_says() {
+    let t = TestNode::without_promise("n2").await;
+    t.consensus.begin_epoch(5);
+    t.consensus.edit(|state| state.settings.lease_ms = 9000);
+    super::restore_promise(&t.node).await;
+    let in_file = t.node.config().timing.lease;
+    let restarted = crate::node::LocalVoter::open(t.node.clock.clone(), t.disk.clone(), in_file).unwrap();
+    assert!(t.node.voter.lease_left() > 8 * in_file && restarted.lease_left() > 8 * in_file);
+}

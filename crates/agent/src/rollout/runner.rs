@@ -18,11 +18,15 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// does not help, clients must not pay for one after the other.
 const EPOCH_PAUSE: Duration = Duration::from_millis(500);
 
+/// After this time with the same next step, people should know.
+const MAX_STEP_TIME: Duration = Duration::from_secs(60);
+
 /// Never returns.
 pub(crate) async fn run_rollout(node: Arc<Node>) {
     let mut states = node.consensus.state();
     let _ = states.wait_for(|state| !state.specification.is_unused()).await;
     let (mut revision, mut pause, mut not_before) = (0, EPOCH_PAUSE, node.clock.now());
+    let (mut last, mut since, mut refusal) = (NextStep::Done, node.clock.now(), String::new());
     loop {
         let state = states.borrow_and_update().clone();
         if revision != state.specification.revision {
@@ -30,7 +34,15 @@ pub(crate) async fn run_rollout(node: Arc<Node>) {
         }
         let next =
             if node.consensus.is_leader() { node.reports.fresh().next_step(&state) } else { NextStep::Done };
-        let interval = if next == NextStep::Done { IDLE_INTERVAL } else { BUSY_INTERVAL };
+        if next != last {
+            (last, since, refusal) = (next.clone(), node.clock.now(), String::new());
+        }
+        let is_late = node.clock.now().since(since) > MAX_STEP_TIME;
+        // Other troubles speak of a missing primary.
+        let has_stopped = next != NextStep::Done && state.is_open() && (is_late || !refusal.is_empty());
+        node.rollout_problem
+            .send_replace(has_stopped.then(|| format!("revision {revision} waits: {next}{refusal}")));
+        let interval = if next == NextStep::Done || is_late { IDLE_INTERVAL } else { BUSY_INTERVAL };
         let ends_epoch =
             matches!(next, NextStep::SwitchOver(_) | NextStep::Take(RolloutStep::RenewEpoch { .. }));
         let is_taken = match next {
@@ -44,6 +56,7 @@ pub(crate) async fn run_rollout(node: Arc<Node>) {
                 Ok(()) => true,
                 Err(error) => {
                     tracing::info!(because, why = error.message, "the rollout can't switch over yet");
+                    refusal = format!(" ({})", error.message);
                     not_before = node.clock.now() + IDLE_INTERVAL;
                     false
                 }

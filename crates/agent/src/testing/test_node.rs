@@ -113,6 +113,7 @@ impl TestNode {
             claim: None,
             dns_problem: watch::Sender::default(),
             upgrades: crate::node::Upgrades::default(),
+            rollout_problem: watch::Sender::default(),
             restart: watch::Sender::default(),
             inspect_now: Notify::new(),
             report_now: Notify::new(),

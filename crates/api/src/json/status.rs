@@ -36,6 +36,9 @@ pub struct Status {
     pub health: Health,
     /// The reason why automatic operations are paused. `None`: they are not paused.
     pub paused: Option<String>,
+    /// The change that is under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<crate::RolloutStatus>,
     /// The sync rule in force.
     pub sync: SyncStatus,
     /// The addresses for clients.

@@ -216,6 +216,7 @@ fn reported_problem(
         ProblemKind::Settings => ("settings-differ", Warning, MISSING_FOR),
         ProblemKind::CopiesDiffer => (COPIES_DIFFER, Critical, AT_ONCE),
         ProblemKind::Notifications => ("notifications-waiting", Warning, MISSING_FOR),
+        ProblemKind::Rollout => ("rollout-stopped", Warning, SLOW_FOR),
         ProblemKind::DnsUpdate => ("dns-update-fails", Warning, MISSING_FOR),
         ProblemKind::WriterEndpoint => (WRITER_ENDPOINT, Critical, MISSING_FOR),
         ProblemKind::CertificateExpiry => ("certificate-expiry", Warning, AT_ONCE),
@@ -229,6 +230,7 @@ fn reported_problem(
     if matches!(
         problem.kind,
         ProblemKind::Notifications
+            | ProblemKind::Rollout
             | ProblemKind::DnsUpdate
             | ProblemKind::WriterEndpoint
             | ProblemKind::Replicas

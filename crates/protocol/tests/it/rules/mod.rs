@@ -7,6 +7,7 @@ mod epochs;
 mod levels;
 mod log_resets;
 mod members;
+mod rollout;
 mod standbys;
 mod survivors;
 mod troubles;
