@@ -4,7 +4,7 @@
 mod common;
 
 use common::{assert_noticed, assert_reproducible, campaign, outcome, plan, runner, step};
-use trine_sim::cluster::{Fault, InjectedBug, Plan, Product, TargetNode};
+use trine_sim::cluster::{Alteration, Fault, InjectedBug, Plan, Product, TargetNode};
 
 const POSTGRES: Product = Product::Postgres;
 
@@ -14,6 +14,24 @@ const SEEDS: u64 = 60;
 #[test]
 fn seeds() {
     campaign(POSTGRES, common::FIRST_SEEDS);
+}
+
+#[test]
+fn changes_and_faults_end_in_the_wanted_state() {
+    for product in [POSTGRES, Product::MariaDb] {
+        common::campaign_with(product, common::further_seeds(14), true);
+    }
+}
+
+#[test]
+fn only_a_restart_or_a_new_lease_costs_an_epoch() {
+    use Alteration::{Fatal, Lease, Reload, Restart};
+    let before = outcome(1, POSTGRES, &[]).epoch;
+    for (alteration, epochs) in [(Reload(1), 0), (Fatal, 0), (Restart(1), 1), (Lease(2000), 1)] {
+        let run = outcome(1, POSTGRES, &[step(500, 0, Fault::Alter(alteration))]);
+        assert_eq!((run.failures, run.epoch), (Vec::new(), before + epochs), "{alteration:?}");
+        assert_eq!(run.story.contains("rejects the values"), alteration == Fatal);
+    }
 }
 
 /// Another node takes over and accepts writes while the cut lasts. There is only one failover.

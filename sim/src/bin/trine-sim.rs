@@ -22,6 +22,9 @@ struct Args {
     /// Whose habits the databases have
     #[arg(long, value_enum, default_value_t = Product::Postgres)]
     database: Product,
+    /// Change settings and members during the faults
+    #[arg(long)]
+    changes: bool,
     /// Only this seed, and its story
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
@@ -73,6 +76,7 @@ fn run(args: &Args) -> io::Result<bool> {
     let program = std::env::current_exe()?;
     if let Some(seed) = args.seed {
         let plan = Plan::from_seed(seed).with_product(args.database);
+        let plan = if args.changes { plan.with_changes() } else { plan };
         let outcome = PlanRunner::new(&program, dir.path(), args.verbose)?.run(&plan)?;
         println!("{plan}\n{}\n{outcome}", outcome.story);
         return Ok(outcome.failures.is_empty());
@@ -81,8 +85,8 @@ fn run(args: &Args) -> io::Result<bool> {
         args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
     let runners =
         (0..jobs).map(|job| PlanRunner::new(&program, &dir.path().join(job.to_string()), args.verbose));
-    let Args { from, seeds, database: product, twice, keep_going, .. } = *args;
-    let campaign = Campaign { from, seeds, product, twice, keep_going };
+    let Args { from, seeds, database: product, changes, twice, keep_going, .. } = *args;
+    let campaign = Campaign { from, seeds, product, changes, twice, keep_going };
     let (runners, stop) = (runners.collect::<io::Result<Vec<_>>>()?, interrupted()?);
     let sum = campaign.run(&runners, &stop)?;
     println!("{sum}");

@@ -27,6 +27,8 @@ pub struct Campaign {
     pub seeds: u64,
     /// The database product whose behaviour is simulated.
     pub product: Product,
+    /// Whether settings and members change during the faults.
+    pub changes: bool,
     /// Whether to run each seed twice. The two traces must be the same.
     pub twice: bool,
     /// Whether to continue after a failure.
@@ -99,6 +101,7 @@ impl Campaign {
                 state.next - 1
             };
             let plan = Plan::from_seed(seed).with_product(self.product);
+            let plan = if self.changes { plan.with_changes() } else { plan };
             let outcome = runner.run(&plan)?;
             let failure = self.failure(runner, &plan, &outcome)?;
             let mut state = locked(state);

@@ -6,7 +6,7 @@ use trine_history::{list, register};
 use super::client::ClientHistory;
 use super::database::Database;
 use super::entry::EntryKind;
-use super::plan::{Fault, Plan, Step};
+use super::plan::{Alteration, Fault, Plan, Step};
 use super::product::Product;
 use super::world::World;
 
@@ -32,7 +32,7 @@ pub(super) fn check_run(world: &World, history: &ClientHistory, plan: &Plan) -> 
     // standby. In both cases these reads are not checked.
     let ends_waits = |step: &Step| match step.fault {
         Fault::WaitsCancelled => plan.product != Product::MySql,
-        Fault::ForeignReceiver(_) | Fault::LogReset(_) => true,
+        Fault::ForeignReceiver(_) | Fault::LogReset(_) | Fault::Alter(Alteration::Acks(_)) => true,
         _ => false,
     };
     if plan.acks == 1 && !plan.steps.iter().any(ends_waits) {
@@ -59,12 +59,12 @@ fn primary(world: &World) -> Option<&Database> {
 pub(super) fn is_healthy(world: &World) -> bool {
     let Some(primary) = primary(world) else { return false };
     let follows = |db: &Database| db.is_running() && db.copy == CopyState::Complete && db.is_streaming();
-    let follows = world.machines.iter().filter(|m| follows(&m.db)).count();
+    let follows = world.members().filter(|m| follows(&m.db)).count();
     let connected_count = match world.product.is_semisync() {
         true => newest_primary(world).map_or(0, |i| world.connected_count(i)),
         false => primary.confirmed.len(),
     };
-    follows + 1 == world.machines.len() && connected_count + 1 == world.machines.len()
+    follows + 1 == world.members().count() && connected_count + 1 == world.members().count()
 }
 
 /// Returns `true` if all copies are equal.
@@ -72,7 +72,7 @@ pub(super) fn copies_are_equal(world: &World) -> bool {
     let Some(primary) = primary(world) else { return false };
     let all = primary.flushed == primary.log.len() && primary.visible() == primary.log.len();
     let all = all && primary.semi.pending.is_empty();
-    all && world.machines.iter().all(|m| m.db.flushed == m.db.log.len() && m.db.log == primary.log)
+    all && world.members().all(|m| m.db.flushed == m.db.log.len() && m.db.log == primary.log)
 }
 
 /// Returns a description of all databases, for people who look for a problem.
@@ -97,5 +97,5 @@ pub(super) fn describe(world: &World) -> String {
         }
         format!("{name} {what}, {:?}, {flushed} of {log} on disk, timeline {}", db.copy, db.timeline())
     };
-    world.machines.iter().map(machine).collect::<Vec<_>>().join("; ")
+    world.machines.iter().map(machine).chain(world.unfinished.clone()).collect::<Vec<_>>().join("; ")
 }

@@ -8,6 +8,7 @@ use trine_engine::{CopyState, EpochHistory, Fork, ProcessState, Role};
 use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
 use super::entry::{Entry, EntryKind};
+use super::parameters::Parameters;
 use super::receiver::Receiver;
 use super::semisync_state::SemiSyncState;
 
@@ -68,6 +69,7 @@ pub(super) struct Database {
     pub(super) blocking_reader: bool,
     /// On a primary: the foreign receiver, which ends with the process.
     pub(super) foreign_receiver: ForeignReceiver,
+    pub(super) parameters: Parameters,
     pub(super) faults: DatabaseFaults,
     pub(super) semi: SemiSyncState,
 }
@@ -110,6 +112,7 @@ impl Database {
             stopping: false,
             blocking_reader: false,
             foreign_receiver: ForeignReceiver::Absent,
+            parameters: Parameters::default(),
             faults: DatabaseFaults::default(),
             semi: SemiSyncState::default(),
         }

@@ -19,7 +19,7 @@ impl Simulation<'_> {
         let leading = world.machines.iter().enumerate().filter(|(_, m)| m.db.is_primary());
         let primary = leading.max_by_key(|(_, m)| m.db.epoch).map_or(0, |(i, _)| i);
         match who {
-            TargetNode::Node(i) => i,
+            TargetNode::Node(i) => i % self.plan.nodes,
             TargetNode::Primary => primary,
             TargetNode::Standby(k) => (primary + 1 + k % (self.plan.nodes - 1)) % self.plan.nodes,
         }
@@ -107,6 +107,7 @@ impl Simulation<'_> {
                     self.queue_request(Request::Rebuild { node });
                 }
             }
+            Fault::Alter(alteration) => lock(&self.world).alterations.push_back(alteration),
             Paused => self.queue_request(Request::Pause { reason: "a simulation".to_owned() }),
             AgentFrozen(_) | MachineFrozen(_) | DatabaseHangs(_) | DiskSlow(..) | DiskHangs(_)
             | DiskFull(_) | SlowReplay(_) | Isolated(_) | Deaf(_) | Mute(_) | AgentsCut(_)

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_engine::{CopyId, CopyState, EngineError, Inspection, ProcessState, Role};
 use trine_engine_core::common::answer_gate::{AnswerGate, WaitWitness};
+use trine_engine_core::{DatabaseSettings, PendingRestart};
 use trine_platform::BoxStream;
 use trine_protocol::Moment;
 
@@ -121,6 +122,15 @@ impl DatabaseHandle {
         })
     }
 
+    pub(super) async fn reconfigure(&self, settings: &DatabaseSettings) -> Option<PendingRestart> {
+        self.delay(0, 20).await;
+        self.with(|w, i| {
+            let db = &mut w.machine(i).db;
+            db.parameters.written = settings.clone();
+            db.parameters.pending().filter(|_| db.is_running())
+        })
+    }
+
     pub(super) fn kill(&self) {
         self.with(|w, i| {
             let machine = w.machine(i);
@@ -181,6 +191,9 @@ impl DatabaseHandle {
             if db.faults.failing_starts > 0 {
                 db.faults.failing_starts -= 1;
                 return Err(EngineError::StartFailed { why: "it refuses".to_owned(), log: String::new() });
+            }
+            if !db.parameters.start() {
+                return Err(EngineError::StartFailed { why: "a bad value".to_owned(), log: String::new() });
             }
             Ok(true)
         })

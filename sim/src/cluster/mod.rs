@@ -10,6 +10,7 @@
 //! `database` and `world`, in this order. The modules above add behaviour to `Database` and `World`, and
 //! `tick` calls this behaviour in each millisecond.
 
+mod administrator;
 mod campaign;
 mod checks;
 mod client;
@@ -21,6 +22,7 @@ mod handle;
 mod machine;
 mod node;
 mod operator;
+mod parameters;
 mod plan;
 mod postgres;
 mod product;
@@ -39,7 +41,7 @@ mod world;
 
 pub use campaign::{Campaign, CampaignTotals};
 pub use node::Folders;
-pub use plan::{Fault, InjectedBug, Plan, Step, TargetNode};
+pub use plan::{Alteration, Fault, InjectedBug, Plan, Step, TargetNode};
 pub use product::Product;
 pub use runner::{PlanRunner, run_from_stdin};
 pub use shrink::shrink_plan;

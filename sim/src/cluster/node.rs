@@ -9,8 +9,9 @@ use std::{fs, io};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use trine_agent::{Config, Machine, Secrets};
+use trine_config::SPECIFICATION_FILE;
 use trine_engine::Engine;
-use trine_platform::RelayThreads;
+use trine_platform::{Disk as _, RelayThreads};
 use trine_protocol::NodeName;
 use trine_transport::Authority;
 
@@ -83,7 +84,8 @@ impl Folders {
 
     /// Returns the configuration of node `i`.
     pub(super) fn config(&self, plan: &Plan, i: usize) -> Option<Config> {
-        let (me, kind, acks) = (name(i)?, plan.product.engine().as_str(), plan.acks);
+        let count = if i < plan.founders() { plan.founders() } else { plan.nodes };
+        let (me, kind, acks) = (name(i)?, plan.product.engine().as_str(), plan.acks.min(count - 1));
         let durability = if plan.available { "available" } else { "strict" };
         let mut text = format!(
             "cluster = '{CLUSTER}'\ncluster_id = '{CLUSTER}'\nnode = '{me}'\ndir = '{}'\n\
@@ -92,7 +94,7 @@ impl Folders {
              endpoint = {{ max_connections = 100, reader_max_lag_ms = 0 }}\n",
             self.path.join(me.as_str()).display()
         );
-        for k in 0..plan.nodes {
+        for k in 0..count {
             let (name, ip, priority) = (name(k)?, address(k), plan.priorities.get(k).unwrap_or(&100));
             text += &format!(
                 "[[members]]\nname = '{name}'\nzone = '{name}'\naddress = '{ip}'\npriority = {priority}\n"
@@ -103,7 +105,7 @@ impl Folders {
 }
 
 /// Runs the agent and restarts it when it ends, as a service manager does.
-pub(super) async fn run(config: Config, world: Shared, i: usize) -> turmoil::Result {
+pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: bool) -> turmoil::Result {
     let text = |s: &str| s.to_owned();
     let secrets = Secrets {
         api_token: text(TOKEN),
@@ -118,6 +120,16 @@ pub(super) async fn run(config: Config, world: Shared, i: usize) -> turmoil::Res
         (machine.clock.clone(), machine.disk.clone(), semisync)
     };
     loop {
+        let invitation = lock(&world).machine(i).invitation.clone();
+        let is_new = !is_founder && matches!(disk.read(SPECIFICATION_FILE), Ok(None));
+        let is_ready = match invitation.filter(|_| is_new) {
+            Some(invitation) => disk.write(SPECIFICATION_FILE, &serde_json::to_vec(&invitation)?).is_ok(),
+            None => !is_new,
+        };
+        if !is_ready {
+            tokio::time::sleep(RESTART).await;
+            continue;
+        }
         let engine: Arc<dyn Engine> = match semisync {
             true => Arc::new(SemiSyncEngine::new(world.clone(), i)),
             false => Arc::new(SimEngine::new(world.clone(), i)),

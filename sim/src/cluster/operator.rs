@@ -47,7 +47,7 @@ pub(super) async fn run(
     }
 }
 
-fn client(ca: &Path, nodes: usize) -> Result<Client, trine_api::ClientError> {
+pub(super) fn client(ca: &Path, nodes: usize) -> Result<Client, trine_api::ClientError> {
     let port = trine_agent::Ports::default().api;
     let urls: Vec<String> = (0..nodes).map(|i| format!("https://{}:{port}", address(i))).collect();
     Ok(Client::new(&urls, Some(TOKEN.to_owned()), Some(ca))?.with_network(Arc::new(SimNetwork)))

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +95,27 @@ pub enum Fault {
     Rebuild(usize),
     /// A person pauses automatic repair, and later resumes it.
     Paused,
+    /// A person changes the cluster.
+    Alter(Alteration),
+}
+
+/// A change of the cluster's specification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Alteration {
+    /// A parameter that needs a reload gets this value.
+    Reload(u32),
+    /// A parameter that needs a restart gets this value.
+    Restart(u32),
+    /// That parameter gets a value with which no database starts.
+    Fatal,
+    /// The lease gets this length, in milliseconds.
+    Lease(u32),
+    /// Commits wait for this many standbys.
+    Acks(u32),
+    /// This machine becomes a member. It is not one of the founders.
+    Add(usize),
+    /// This member is removed.
+    Remove(usize),
 }
 
 /// A fault in a plan, with its time.
@@ -248,6 +270,60 @@ impl Plan {
             self.steps.sort_by_key(|s| s.at);
         }
         Self { product, ..self }
+    }
+
+    /// Returns the plan with changes of settings and members among its faults.
+    #[must_use]
+    pub fn with_changes(mut self) -> Self {
+        let rng = &mut StdRng::seed_from_u64(self.seed ^ 0x6368_616e);
+        let lives: [&[usize]; 7] = [&[3], &[3], &[3, 5], &[5, 3], &[3, 5, 3], &[1, 3, 5, 3], &[3, 1, 3]];
+        let sizes = lives.choose(rng).copied().unwrap_or_default();
+        let (mut members, mut alterations) = (Vec::new(), Vec::new());
+        self.nodes = 0;
+        for (phase, size) in sizes.iter().enumerate() {
+            while members.len() < *size {
+                alterations.extend((phase > 0).then_some(Alteration::Add(self.nodes)));
+                members.push(self.nodes);
+                self.nodes += 1;
+            }
+            while members.len() > *size {
+                alterations.push(Alteration::Remove(members.swap_remove(rng.random_range(0..members.len()))));
+            }
+            for _ in 0..rng.random_range(1..=3) {
+                alterations.extend(match rng.random_range(0..7) {
+                    0 => vec![Alteration::Reload(rng.random_range(1..9))],
+                    1 => vec![Alteration::Fatal],
+                    2 => vec![Alteration::Lease(rng.random_range(700..3000))],
+                    3 if !sizes.contains(&1) && !self.product.is_semisync() => {
+                        [2, 1].map(Alteration::Acks).into()
+                    }
+                    _ => vec![Alteration::Restart(rng.random_range(1..4))],
+                });
+            }
+        }
+        // The faults were drawn for other machines. And a cluster of one has no copy to spare.
+        let nodes = self.nodes;
+        self.steps.retain(|step| match step.fault {
+            Fault::Wiped(_) => sizes.is_sorted() && !sizes.contains(&1),
+            Fault::LogReset(_) | Fault::ForeignReceiver(_) => !sizes.contains(&1),
+            Fault::Pair(a, b) | Fault::OneWay(a, b) => a.max(b) < nodes,
+            _ => true,
+        });
+        let end = self.duration_ms();
+        let mut times: Vec<u64> = alterations.iter().map(|_| rng.random_range(0..end)).collect();
+        times.sort_unstable();
+        self.steps.extend(times.into_iter().zip(alterations).map(|(at, a)| Step {
+            at,
+            lasts: 0,
+            fault: Fault::Alter(a),
+        }));
+        self.steps.sort_by_key(|s| s.at);
+        Self { acks: 1, priorities: vec![100; nodes], ..self }
+    }
+
+    /// Returns the number of machines that are members from the beginning.
+    pub(super) fn founders(&self) -> usize {
+        self.nodes - self.steps.iter().filter(|s| matches!(s.fault, Fault::Alter(Alteration::Add(_)))).count()
     }
 
     /// Returns the time at which the last fault has ended, in milliseconds.

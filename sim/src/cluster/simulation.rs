@@ -17,6 +17,7 @@ use tracing::Level;
 use trine_agent::Ports;
 use turmoil::Sim;
 
+use super::administrator::Administrator;
 use super::client::{Client, ClientHistory, SharedHistory, lock_history};
 use super::database::Database;
 use super::machine::clock::SimClock;
@@ -24,7 +25,7 @@ use super::machine::disk::SimDisk;
 use super::machine::links::Links;
 use super::node::{self, Folders, address, name};
 use super::operator::{self, RequestQueue};
-use super::plan::{Plan, Step};
+use super::plan::{Fault, Plan, Step};
 use super::semisync::epoch_of_log;
 use super::trace::{self, Trace};
 use super::world::{MS, Machine, Shared, World, lock};
@@ -131,6 +132,8 @@ impl<'a> Simulation<'a> {
                     clock: SimClock::new(time.clone(), Duration::from_secs(offset), ppm),
                     disk: SimDisk::new(rng.random()),
                     db: Database { slow_flush: plan.sync, ..Database::new() },
+                    is_member: i < plan.founders(),
+                    invitation: None,
                     on: true,
                     agent_up: true,
                     agent_frozen: false,
@@ -159,13 +162,13 @@ impl<'a> Simulation<'a> {
         let mut hosts = Vec::new();
         for i in 0..plan.nodes {
             let Some(config) = folders.config(plan, i) else { continue };
-            let world = world.clone();
+            let (world, is_founder) = (world.clone(), i < plan.founders());
             hosts.push(address(i));
             sim.host(address(i), move || {
                 let (config, world) = (config.clone(), world.clone());
                 async move {
                     trace::set_current_node(config.node.to_string());
-                    node::run(config, world, i).await
+                    node::run(config, world, i, is_founder).await
                 }
             });
         }
@@ -184,10 +187,14 @@ impl<'a> Simulation<'a> {
         let clients: Vec<Client> = (0..CLIENTS).map(client).collect();
         let operator =
             operator::run(requests.clone(), world.clone(), history.clone(), folders.ca(), plan.nodes);
+        let has_changes = plan.steps.iter().any(|step| matches!(step.fault, Fault::Alter(_)));
+        let api = has_changes.then(|| operator::client(&folders.ca(), plan.nodes).ok()).flatten();
+        let administrator = api.map(|client| Administrator::new(client, world.clone()));
         let host = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
         hosts.push(host);
         sim.client(host, async move {
             let clients: Vec<_> = clients.into_iter().map(|c| tokio::spawn(c.run())).collect();
+            let _administrator = administrator.map(|person| tokio::task::spawn_local(person.run()));
             operator.await;
             for client in clients {
                 client.await?;
@@ -261,7 +268,11 @@ impl<'a> Simulation<'a> {
         let mended = lock(&self.world).now;
         self.run_until(RECOVERY_TIMEOUT_MS, |s| {
             let served = lock_history(&s.history).served.values().filter(|asked| **asked > mended).count();
-            served == CLIENTS && checks::is_healthy(&lock(&s.world))
+            let world = lock(&s.world);
+            served == CLIENTS
+                && world.alterations.is_empty()
+                && world.unfinished.is_none()
+                && checks::is_healthy(&world)
         })
         .map_err(|()| format!("it does not come back: {}", checks::describe(&lock(&self.world))))?;
         lock_history(&self.history).stop = true;

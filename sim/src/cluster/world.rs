@@ -1,20 +1,20 @@
 //! The simulated world around the agents: the machines, their databases, the links between them, and the
 //! time. `tick` lets the time pass.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use trine_engine::{CopyId, EpochHistory, ProcessState};
-use trine_protocol::{Epoch, NodeName};
+use trine_protocol::{Epoch, NodeName, NodeSpecification};
 
 use super::database::Database;
 use super::entry::{Entry, EntryKind};
 use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
-use super::plan::InjectedBug;
+use super::plan::{Alteration, InjectedBug};
 use super::product::Product;
 use super::trace::Trace;
 
@@ -28,6 +28,10 @@ pub(super) struct Machine {
     pub(super) clock: SimClock,
     pub(super) disk: SimDisk,
     pub(super) db: Database,
+    /// Whether the administrator wants the machine in the cluster.
+    pub(super) is_member: bool,
+    /// What a machine that is no founder needs to start its agent.
+    pub(super) invitation: Option<NodeSpecification>,
     /// Whether the machine has power.
     pub(super) on: bool,
     /// Whether the agent runs.
@@ -57,6 +61,10 @@ pub(super) struct World {
     pub(super) trace: Trace,
     /// The violations so far: things that must never happen.
     pub(super) violations: Vec<String>,
+    /// The changes that the administrator still has to make.
+    pub(super) alterations: VecDeque<Alteration>,
+    /// Why the cluster is not yet as the administrator wants it.
+    pub(super) unfinished: Option<String>,
     pub(super) bug: Option<InjectedBug>,
     /// The database product whose behaviour is simulated.
     pub(super) product: Product,
@@ -90,6 +98,8 @@ impl World {
             max_latency_us: 1000,
             trace,
             violations: Vec::new(),
+            alterations: VecDeque::new(),
+            unfinished: None,
             bug: None,
             product: Product::default(),
             atomic_rewind: false,
@@ -103,6 +113,10 @@ impl World {
     #[allow(clippy::indexing_slicing, reason = "the machines are counted from 0 and never go")]
     pub(super) fn machine(&mut self, i: usize) -> &mut Machine {
         &mut self.machines[i]
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.iter().filter(|machine| machine.is_member)
     }
 
     pub(super) fn name(&self, i: usize) -> String {

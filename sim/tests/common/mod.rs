@@ -29,13 +29,17 @@ pub(crate) fn further_seeds(last: u64) -> RangeInclusive<u64> {
 
 /// Checks that all these seeds pass.
 pub(crate) fn campaign(product: Product, seeds: RangeInclusive<u64>) {
+    campaign_with(product, seeds, false);
+}
+
+pub(crate) fn campaign_with(product: Product, seeds: RangeInclusive<u64>, changes: bool) {
     let dir = tempfile::tempdir().unwrap();
     let (from, seeds) = (*seeds.start(), seeds.count() as u64);
     // The other half is for the tests that run meanwhile.
     let cores = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
     let runners: Vec<PlanRunner> =
         (0..cores).map(|i| runner(&dir.path().join(i.to_string()), false)).collect();
-    let campaign = Campaign { from, seeds, product, twice: false, keep_going: false };
+    let campaign = Campaign { from, seeds, product, changes, twice: false, keep_going: false };
     let sum = campaign.run(&runners, &AtomicBool::new(false)).unwrap();
     println!("{product}: {sum}");
     assert!(sum.failed.is_empty(), "{:?}", sum.failed);

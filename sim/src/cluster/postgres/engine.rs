@@ -12,6 +12,7 @@ use trine_engine::{
     AdoptionResult, CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome, Inspection,
     ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream,
 };
+use trine_engine_core::{DatabaseSettings, PendingRestart};
 use trine_platform::BoxStream;
 use trine_protocol::{Epoch, Moment, NodeName, SyncSetting};
 
@@ -106,6 +107,10 @@ impl Engine for SimEngine {
 
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
         Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
+    }
+
+    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        Ok(self.handle.reconfigure(settings).await)
     }
 
     async fn start(&self) -> Result<(), EngineError> {
