@@ -13,6 +13,7 @@
 mod agents;
 mod baseline_mysql;
 mod baseline_postgres;
+mod changes;
 mod commits;
 mod commits_arguments;
 mod comparison;
@@ -63,6 +64,12 @@ enum Command {
     Faults(faults::FaultsArguments),
     /// Commits through the endpoint, and without the endpoint. On PostgreSQL also reads.
     Commits(CommitsArguments),
+    /// What changes of settings and members cost writers.
+    Changes {
+        /// The database.
+        #[arg(long, value_enum, default_value_t)]
+        engine: Engine,
+    },
     /// Memory and processor time of an idle agent.
     Idle(idle::IdleArguments),
     /// Agents at rest, scrapes, open consoles, and the console's files.
@@ -86,6 +93,7 @@ fn main() -> Result<()> {
         Command::Probe(a) => return probe::run(a),
         Command::Faults(a) => faults::run(&a, &mut results)?,
         Command::Commits(a) => commits::run(&a, &mut results)?,
+        Command::Changes { engine } => changes::run(engine, &mut results)?,
         Command::Idle(a) => idle::run(&a, &mut results)?,
         Command::Observability(a) => observability::run(&a, &mut results)?,
         Command::Flood(a) => flood::run(&a, &mut results)?,
@@ -103,6 +111,7 @@ fn main() -> Result<()> {
                     continue;
                 }
                 commits::run(&CommitsArguments::of(engine), &mut results)?;
+                changes::run(engine, &mut results)?;
                 faults::run(&faults::FaultsArguments::of(engine), &mut results)?;
             }
             volume::run_all(&volume::VolumeArguments::default(), &mut results)?;

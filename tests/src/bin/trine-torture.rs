@@ -49,6 +49,9 @@ struct Arguments {
     /// [default: all]
     #[arg(long, value_name = "COUNT")]
     epoch_ends: Option<usize>,
+    /// Change no settings or secrets during the faults
+    #[arg(long)]
+    no_changes: bool,
     /// Keep the cluster's directory (a failed run always keeps it)
     #[arg(long)]
     keep: bool,
@@ -65,7 +68,9 @@ fn main() -> ExitCode {
     let faults = arguments.faults.or(if arguments.seconds.is_none() { Some(20) } else { None });
     if arguments.plan {
         let plan = if arguments.restores > 0 { TorturePlan::with_store } else { TorturePlan::new };
-        let steps = plan(arguments.seed, arguments.engine).faults(faults.unwrap_or(20));
+        let steps = plan(arguments.seed, arguments.engine)
+            .with_changes(!arguments.no_changes)
+            .faults(faults.unwrap_or(20));
         steps.iter().filter_map(|s| serde_json::to_string(s).ok()).for_each(|line| println!("{line}"));
         return ExitCode::SUCCESS;
     }
@@ -75,7 +80,12 @@ fn main() -> ExitCode {
         eprintln!("trine-torture: can't make {}: {e}", out.display());
         return ExitCode::from(2);
     }
-    let limits = RunLimits { faults, time: arguments.seconds.map(Duration::from_secs), restores: None };
+    let limits = RunLimits {
+        faults,
+        time: arguments.seconds.map(Duration::from_secs),
+        restores: None,
+        has_changes: !arguments.no_changes,
+    };
     // A failed scenario panics. The panic has already printed its message.
     let outcome = catch_unwind(AssertUnwindSafe(|| torture(&arguments, limits)));
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -64,6 +64,17 @@ impl Node {
 }
 
 impl Cluster {
+    /// Asks the database of a node for the value of a parameter.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub fn parameter(&self, node: &str, name: &str) -> Result<String> {
+        if self.test_database() == super::TestDatabase::Postgres {
+            return self.sql(node, "postgres")?.value(&format!("show {name}"));
+        }
+        crate::mariadb::NodeSession::of(self, node)?.value(&format!("select @@global.{name}"))
+    }
+
     /// The process id of a node's agent.
     ///
     /// # Errors

@@ -31,6 +31,7 @@ pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &Affected
         FaultKind::Failover => vec!["failover"],
         FaultKind::Rebuild => vec!["node", "rebuild", standby],
         FaultKind::BaseBackup => vec!["backup"],
+        FaultKind::Change => return super::changes::make(cluster, command.salt),
         _ => return rolling_restart(cluster),
     };
     if named && matches!(command.kind, FaultKind::Switchover | FaultKind::Failover) {
@@ -40,14 +41,16 @@ pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &Affected
     if command.kind != FaultKind::BaseBackup {
         words.extend(["--timeout", COMMAND_TIMEOUT_S]);
     }
-    let output = cluster.trine(&words)?;
+    Ok(format!("trine {text}: {}", outcome(&cluster.trine(&words)?)))
+}
+
+pub(super) fn outcome(output: &std::process::Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
-    let outcome = if output.status.success() {
+    if output.status.success() {
         "done".to_owned()
     } else {
         format!("not done: {}", said.lines().rfind(|l| l.starts_with("trine: ")).unwrap_or_default())
-    };
-    Ok(format!("trine {text}: {outcome}"))
+    }
 }
 
 /// Stops every agent as a service manager would, and starts it again: first the standbys' agents, then the

@@ -112,6 +112,8 @@ pub enum FaultKind {
     StoreAway,
     /// `trine backup`.
     BaseBackup,
+    /// `trine set` or `trine rotate`. The other faults of the step meet its rollout.
+    Change,
 }
 
 /// Kinds that affect one node, which can be the primary or a standby.
@@ -160,7 +162,7 @@ impl FaultKind {
     /// Whether this is a command of an operator.
     #[must_use]
     pub fn is_operator_command(self) -> bool {
-        OPERATOR_COMMANDS.contains(&self) || self == Self::BaseBackup
+        OPERATOR_COMMANDS.contains(&self) || matches!(self, Self::BaseBackup | Self::Change)
     }
 
     /// Whether a majority of the nodes survives the fault.
@@ -212,6 +214,7 @@ impl FaultKind {
             Self::CopyWiped => "copy wiped",
             Self::StoreAway => "store away",
             Self::BaseBackup => "base backup",
+            Self::Change => "change",
         }
     }
 }

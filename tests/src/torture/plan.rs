@@ -55,6 +55,7 @@ pub struct TorturePlan {
     /// The random numbers for the faults of the store, which are separate, too. `None`: the plan has no such
     /// faults.
     store: Option<ChaCha8Rng>,
+    has_changes: bool,
 }
 
 impl TorturePlan {
@@ -62,13 +63,26 @@ impl TorturePlan {
     #[must_use]
     pub fn new(seed: u64, engine: TestedEngine) -> Self {
         let users = ChaCha8Rng::seed_from_u64(seed ^ 0x7573_6572);
-        Self { engine, random: ChaCha8Rng::seed_from_u64(seed), queue: Vec::new(), users, store: None }
+        Self {
+            engine,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            queue: Vec::new(),
+            users,
+            store: None,
+            has_changes: false,
+        }
     }
 
     /// Returns the same plan with faults of the store and of the shipper, and with base backups.
     #[must_use]
     pub fn with_store(seed: u64, engine: TestedEngine) -> Self {
         Self { store: Some(ChaCha8Rng::seed_from_u64(seed ^ 0x73_746F_7265)), ..Self::new(seed, engine) }
+    }
+
+    /// Returns the same plan, with or without a change of the cluster in every second step.
+    #[must_use]
+    pub fn with_changes(self, has_changes: bool) -> Self {
+        Self { has_changes, ..self }
     }
 
     /// Returns steps with `number` faults in total, or with a few more.
@@ -222,6 +236,9 @@ impl Iterator for TorturePlan {
         };
         let kind = kind.filter(|kind| self.engine.supports(*kind, on));
         faults.extend(kind.map(|kind| PlannedFault { kind, salt }));
+        if self.has_changes && (salt / 6).is_multiple_of(2) && first != FaultKind::RollingRestart {
+            faults.insert(0, PlannedFault { kind: FaultKind::Change, salt: salt / 12 });
+        }
         Some(TortureStep { on, salt, faults, hold_ms, rest_ms, until_healthy: !self.one_in(8) })
     }
 }

@@ -32,6 +32,8 @@ pub struct RunLimits<'a> {
     pub time: Option<Duration>,
     /// The restores after the last fault. `None`: the cluster has no store.
     pub restores: Option<Restores<'a>>,
+    /// Whether settings and secrets change during the faults.
+    pub has_changes: bool,
 }
 
 /// Runs the plan of this seed on the cluster. The record contains every problem that was found. `say` gets a
@@ -70,7 +72,7 @@ fn run_steps(
     let mut checked = 0;
     let store = limits.restores.filter(|restores| restores.has_faults).map(|restores| restores.store);
     let plan = if store.is_some() { TorturePlan::with_store } else { TorturePlan::new };
-    for (step, number) in plan(record.seed, record.engine).zip(1..) {
+    for (step, number) in plan(record.seed, record.engine).with_changes(limits.has_changes).zip(1..) {
         let out_of_time = limits.time.is_some_and(|t| Duration::from_nanos(now_ns() - start) >= t);
         if out_of_time || limits.faults.is_some_and(|n| record.faults >= n) {
             break;
@@ -105,7 +107,8 @@ fn run_steps(
         }
     }
     // The final check also runs after a problem, because it shows which writes were lost.
-    if let Err(e) = cluster.wait_healthy() {
+    let changes = if limits.has_changes { super::changes::check(cluster) } else { Ok(()) };
+    if let Err(e) = changes.and_then(|()| cluster.wait_healthy()) {
         record.wrong.push(format!("{e:#}"));
     }
     let history = workload.stop()?;
@@ -224,6 +227,10 @@ fn inject_and_repair(
             if fault.kind.is_operator_command() {
                 running_commands.push(scope.spawn(move || commands::run_command(cluster, *fault, affected)));
                 result.kinds.push(fault.kind);
+                if fault.kind == FaultKind::Change {
+                    // The faults begin at any point of the rollout.
+                    thread::sleep(Duration::from_millis(u64::from(fault.salt % 2503)));
+                }
                 continue;
             }
             match faults::inject(cluster, *fault, affected, &mut damage) {

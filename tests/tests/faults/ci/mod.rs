@@ -55,3 +55,4 @@ mod versions;
 mod volume_disks;
 mod volume_verify;
 mod votes;
+mod year;

@@ -129,7 +129,7 @@ mod soak {
         let store = &TestStore::create("deleted")?;
         let restores = Restores { store, count: 0, epoch_ends: Some(0), has_faults: true };
         let cluster = Cluster::up("store-deleted", &restores.options(engine.options()?))?;
-        let limits = RunLimits { faults: Some(0), time: None, restores: Some(restores) };
+        let limits = RunLimits { faults: Some(0), restores: Some(restores), ..RunLimits::default() };
         let record = run(&cluster, engine, 1, limits, |line| println!("{line}"));
         ensure!(record.wrong.is_empty(), "{:?}\n{}", record.wrong, cluster.describe());
         Ok(())

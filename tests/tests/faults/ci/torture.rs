@@ -60,6 +60,20 @@ fn twenty_faults_lose_nothing() {
 }
 
 #[test]
+fn changes_that_meet_faults_lose_nothing_and_arrive() {
+    let engine = TestedEngine::Postgres;
+    let body = |s: &trine_tests::Scenario| {
+        let limits = RunLimits { faults: Some(8), has_changes: true, ..RunLimits::default() };
+        let record = run(&s.cluster, engine, 1, limits, |line| println!("{line}"));
+        anyhow::ensure!(record.wrong.is_empty(), "{}", record.wrong.join("\n"));
+        trine_tests::scenario::wait_event(&s.cluster, &["restarts for"], Duration::from_secs(5)).map(drop)
+    };
+    scenario_with("torture-changes", &engine.options().unwrap(), body, |s, _| {
+        engine.verify(&s.cluster).map(drop)
+    });
+}
+
+#[test]
 fn redis_on_a_volume_loses_nothing() {
     torture_with_restores(TestedEngine::Redis, 385, 12, 11);
 }

@@ -1,0 +1,42 @@
+//! Changes of the cluster whose rollouts meet the faults.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, TestDatabase};
+
+/// Makes a change, and returns the command with its outcome. A fault may cause a refusal or a rollback.
+pub(super) fn make(cluster: &Cluster, salt: u32) -> Result<String> {
+    let (n, is_postgres) = (salt / 6 % 50, cluster.test_database() == TestDatabase::Postgres);
+    let command = match salt % 6 {
+        0 => format!("set timing.lease_ms={}", 1000 + 10 * n),
+        1 => format!("set members.n{}.priority={}", n % 3 + 1, 50 + n),
+        2 => "rotate password superuser".to_owned(),
+        _ if cluster.is_on_volume() => format!("set endpoint.max_connections={}", 900 + n),
+        3 if is_postgres => format!("set engine.parameters.shared_buffers={}MB", 32 + n),
+        3 | 4 if !is_postgres => format!("set engine.parameters.back_log={}", 100 + n),
+        _ => format!("set engine.parameters.max_connections={}", 80 + n),
+    };
+    let output = cluster.trine(&command.split(' ').chain(["--yes"]).collect::<Vec<_>>())?;
+    Ok(format!("trine {command}: {}", super::commands::outcome(&output)))
+}
+
+/// Waits for the end of all rollouts, and checks that each database runs with the wanted values.
+pub(super) fn check(cluster: &Cluster) -> Result<()> {
+    let is_done = |s: &crate::status::StatusOutput| s.is_healthy() && !s.more.contains_key("rollout");
+    cluster.wait_status("the end of the rollout", Duration::from_secs(120), is_done)?;
+    let shown: Value = serde_json::from_str(&cluster.trine_ok(&["settings", "--json"])?)?;
+    for setting in
+        shown["settings"].as_array().into_iter().flatten().filter(|s| s["source"] == "specification")
+    {
+        let name = setting["key"].as_str().and_then(|key| key.strip_prefix("engine.parameters."));
+        let Some((name, wanted)) = name.zip(setting["value"].as_str()) else { continue };
+        for node in cluster.nodes() {
+            let found = cluster.parameter(&node.name, name)?;
+            ensure!(found == wanted.trim_matches('"'), "{name} is {found} on {}, not {wanted}", node.name);
+        }
+    }
+    Ok(())
+}
