@@ -9,6 +9,7 @@ import { parseArgs } from "node:util";
 
 import { history, seriesNames } from "./fake/history.mjs";
 import { SCENARIOS } from "./fake/scenarios.mjs";
+import { SPECIFICATION } from "./fake/specification.mjs";
 
 export const TOKEN = "secret";
 const FILES = {
@@ -222,9 +223,9 @@ export class FakeServer {
                 return this.store(request, address).plan(query);
             case "POST /v1/backup":
                 return this.store(request, address).backUp(node, body);
-            case "GET /v1/settings":
+            case "GET /v1/specification":
                 this.requireChange(request, address);
-                return { parameters: { work_mem: "8MB" }, hba: ["local all all scram-sha-256"] };
+                return SPECIFICATION;
             case "GET /v1/doctor":
                 this.requireChange(request, address);
                 return FINDINGS;

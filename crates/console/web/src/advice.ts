@@ -86,6 +86,12 @@ const ADVICE: Record<string, Advice> = {
     "settings-differ": {
         todo: "Run the command in the text, or correct trine.toml on NODE. The doctor lists all differences.",
     },
+    "rollout-stopped": {
+        todo:
+            "Bring back the node that the text names: the change then goes on by itself. Or revert the " +
+            "change on the page Settings.",
+        command: LOG,
+    },
     "writer-endpoint": {
         todo: "The text says why clients can't connect. See whether all connections are in use.",
     },

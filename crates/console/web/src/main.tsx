@@ -4,6 +4,7 @@ import { effect } from "@preact/signals";
 import { type JSX, render } from "preact";
 
 import { ActionPanel } from "./actions/panel";
+import { ChangePanel } from "./changes/panel";
 import { BackupsPage } from "./pages/backups";
 import { DrillsPage } from "./pages/drills";
 import { LoginPage } from "./pages/login";
@@ -42,6 +43,7 @@ function App() {
                 <CurrentPage key={place.value.page} />
             </main>
             <ActionPanel />
+            <ChangePanel />
         </>
     );
 }

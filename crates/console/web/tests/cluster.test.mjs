@@ -5,7 +5,7 @@ import { createHash, createHmac } from "node:crypto";
 import { after, test } from "node:test";
 
 import { consoleOf, read, settled, shell, trine } from "./local-cluster.mjs";
-import { PAGES, closeBrowser, open, panelOf, visit } from "./target.mjs";
+import { PAGES, barriers, closeBrowser, open, panelOf, visit } from "./target.mjs";
 
 after(closeBrowser);
 
@@ -260,7 +260,84 @@ test("a standby shows commit times, and its settings without credentials", async
     const { page } = await open(t, { real: consoleOf(standby), place: "performance?range=minutes" });
     await page.getByRole("img", { name: /login and commit: now/ }).waitFor();
     await visit(page, "settings");
-    await page.locator("main", { hasText: /app.secret\s*…\s*work_mem\s*8MB.*ldap ldapserver=…$/s }).waitFor();
+    for (const name of [/app.secret\W+…/, /work_mem 8MB/, /ldap ldapserver=…/])
+        await page.getByRole("row", { name }).waitFor();
+    assert.doesNotMatch(await page.locator("main").innerText(), /a-secret/);
     await page.getByRole("banner").getByRole("button", { name: "Log out" }).click();
     await page.getByLabel("Token").waitFor();
+});
+
+/** Makes the change whose dry run the panel shows. */
+async function confirmChange(page, name, cluster) {
+    const button = panelOf(page).getByRole("button", { name, exact: true });
+    await button.waitFor();
+    for (const field of await panelOf(page).getByLabel(/^Type .* to confirm$/).all()) await field.fill(cluster);
+    await button.click();
+}
+
+async function closeWhenDone(page) {
+    await panelOf(page).getByText(/^Done: revision/).waitFor();
+    await panelOf(page).getByRole("button", { name: "Close" }).click();
+}
+
+test("a setting is changed after its dry run, and reverted, on a phone", async (t) => {
+    const { page, problems, cluster } = await openPrimary(t, "settings");
+    await page.setViewportSize({ width: 360, height: 740 });
+    const [key, panel] = ["engine.parameters.work_mem", panelOf(page)];
+    const { revision } = await read("/v1/rollout");
+    await page.getByRole("button", { name: `Change ${key}` }).click();
+    const dryRun = async (value) => {
+        await panel.getByLabel("Value").fill(value);
+        await panel.getByRole("button", { name: `Set ${key}` }).waitFor({ state: "detached" });
+        await panel.getByLabel("Value").press("Enter");
+    };
+    await dryRun("much");
+    await panel.locator(".note.bad").waitFor();
+    for (const value of ["9MB", "16MB"]) {
+        await dryRun(value);
+        await panel.getByText(`8MB → ${value}`).waitFor();
+    }
+    assert.equal((await read("/v1/rollout")).revision, revision);
+    assert.deepEqual(await barriers(page), []);
+    await confirmChange(page, `Set ${key}`, cluster);
+    await closeWhenDone(page);
+    await page.getByRole("row", { name: /work_mem.*16MB.*set for the cluster/ }).waitFor();
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+
+    await page.getByRole("button", { name: /^Revert \(/ }).click();
+    await confirmChange(page, /^Go back to revision/, cluster);
+    await closeWhenDone(page);
+    await page.getByRole("row", { name: /work_mem.*8MB.*trine.toml/ }).waitFor();
+    assert.deepEqual(problems, []);
+});
+
+test("controls that a role lacks are disabled, with the reason", async (t) => {
+    const { primary } = await settled();
+    for (const role of ["viewer", "operator"]) {
+        const { token } = JSON.parse(await trine("token", "create", `a-${role}`, "--role", role, "--json"));
+        const { page } = await open(t, { real: { ...consoleOf(primary), token }, place: "nodes" });
+        await page.getByText(`The token a-${role} has the role ${role}`).waitFor();
+        await page.getByTitle("needs the role admin").and(page.locator(":disabled")).getByText("Add a").waitFor();
+        assert.equal(await page.getByRole("button", { name: "Rebuild …" }).first().isDisabled(), role === "viewer");
+    }
+});
+
+test("a node is added, gets the command for its machine, and is removed", async (t) => {
+    const { page, problems, cluster } = await openPrimary(t, "nodes");
+    const panel = panelOf(page);
+    await page.getByRole("button", { name: "Add a node …" }).click();
+    for (const [label, value] of Object.entries({ Name: "n4", Zone: "d", Address: "127.0.0.4" }))
+        await panel.getByLabel(label).fill(value);
+    await panel.getByRole("button", { name: "Show the dry run" }).click();
+    await confirmChange(page, "Add n4", cluster);
+    await panel.getByText(/revision \d+ is/i).waitFor();
+    await panel.locator(".command", { hasText: "trine node add n4 --zone d --address 127.0.0.4" }).waitFor();
+    await panel.getByRole("button", { name: "Close" }).click();
+
+    const node = page.getByRole("article", { name: "Node n4" });
+    await node.getByRole("button", { name: "Remove …" }).click();
+    await confirmChange(page, "Remove n4", cluster);
+    await closeWhenDone(page);
+    await node.waitFor({ state: "detached" });
+    assert.deepEqual(problems, []);
 });

@@ -3,25 +3,12 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { after, test } from "node:test";
 
 import { SCENARIOS } from "../fake/scenarios.mjs";
-import { PAGES, closeBrowser, open, visit } from "./target.mjs";
-
-const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+import { PAGES, barriers, closeBrowser, open, visit } from "./target.mjs";
 
 after(closeBrowser);
-
-/** The serious findings of axe-core, as text. */
-async function barriers(page) {
-    await page.evaluate(AXE);
-    const { violations } = await page.evaluate(() => globalThis.axe.run(document));
-    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-    return serious.map(
-        ({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.html} ${node.failureSummary}`).join("\n")}`,
-    );
-}
 
 test("no page has barriers, light and dark", async (t) => {
     const { page } = await open(t, { scenario: "replicas" });
@@ -189,6 +176,16 @@ test("a clean stop is no failover, and other events are not its steps", async (t
     await page.getByText("something else").waitFor();
     const card = page.getByRole("article", { name: "Handover from n1 to n3" });
     assert.equal(await card.getByRole("listitem").count(), 2);
+});
+
+test("settings show where they are pending or differ, and a rollback says why", async (t) => {
+    const { page } = await open(t, { place: "settings" });
+    await page.getByRole("row", { name: /max_connections 300 pending on n1 set for the cluster/ }).waitFor();
+    await page.getByRole("row", { name: /work_mem 8MB n3 differs: 64MB/ }).waitFor();
+    const json = { revision: 3, step: null, away: [], rolled_back: "rolled back, because on n2: no memory" };
+    await page.route(/rollout\?revision=2$/, (route) => route.fulfill({ json }));
+    await page.evaluate(() => (location.hash = "#/settings?change=set&revision=2"));
+    await page.getByText("Revision 2 was undone. Rolled back, because on n2: no memory.").waitFor();
 });
 
 test("without backups, not all is well", async (t) => {

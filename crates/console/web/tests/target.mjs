@@ -1,5 +1,8 @@
 // Opens the console for a test, on the fake server or on a real cluster.
 
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+
 import { FakeServer, TOKEN } from "../fake-server.mjs";
 import { launch } from "./browser.mjs";
 
@@ -7,6 +10,8 @@ import { launch } from "./browser.mjs";
 export const PATIENCE_MS = 180_000;
 
 export const PAGES = ["overview", "timeline", "performance", "nodes", "backups", "drills", "settings"];
+
+const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 let browser;
 
@@ -47,6 +52,16 @@ export async function visit(page, place) {
     await page.evaluate((hash) => (location.hash = hash), `#/${place}`);
     await page.locator(`nav a[aria-current][href="#/${place}"]`).waitFor();
     await page.waitForFunction(() => !document.querySelector("main h1")?.textContent.startsWith("Reading"));
+}
+
+/** The serious findings of axe-core, as text. */
+export async function barriers(page) {
+    await page.evaluate(AXE);
+    const { violations } = await page.evaluate(() => globalThis.axe.run(document));
+    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+    return serious.map(
+        ({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.html} ${node.failureSummary}`).join("\n")}`,
+    );
 }
 
 export const panelOf = (page) => page.getByRole("dialog");

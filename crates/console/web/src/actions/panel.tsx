@@ -1,12 +1,13 @@
 // The panel of an action: what will happen, what the cluster has checked, and the button.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { ApiFailure, api, nodeNow } from "../api/client";
 import type { Accepted, Preview, Status } from "../api/types";
 import { LoginForm } from "../pages/login";
 import { status } from "../state/cluster";
-import { access } from "../state/session";
+import { access, lackOf } from "../state/session";
 import { Command } from "../ui/parts";
 import { Shape } from "../ui/shape";
 import { closeAction, draft, markSent, sent, unmarkSent } from "./draft";
@@ -18,27 +19,41 @@ import { ACTION_TABLE, type Draft } from "./table";
 
 /** The panel, if an action is open. */
 export function ActionPanel() {
-    const dialog = useRef<HTMLDialogElement>(null);
     const open = draft.value;
     const known = status.value;
-    const isOpen = open !== null && known !== null;
-    useEffect(() => {
-        if (!isOpen) return;
-        const opener = document.activeElement;
-        if (!dialog.current?.open) dialog.current?.showModal();
-        // The browser returns the focus only if the dialog is closed before it is removed.
-        return () => {
-            if (opener instanceof HTMLElement) opener.focus();
-        };
-    }, [isOpen]);
     if (!open || !known) return null;
     return (
-        <dialog ref={dialog} class="panel" onClose={closeAction} aria-labelledby="panel-title">
-            {access.value === "user" ? (
-                <Steps key={open.act} open={open} known={known} />
+        <Panel needs="operator" onClose={closeAction}>
+            <Steps key={open.act} open={open} known={known} />
+        </Panel>
+    );
+}
+
+interface PanelProps {
+    needs: "operator" | "admin";
+    onClose: () => void;
+    children: ComponentChildren;
+}
+
+/** The dialog at the side. A visitor without the role is asked to log in first. */
+export function Panel({ needs, onClose, children }: PanelProps) {
+    const dialog = useRef<HTMLDialogElement>(null);
+    useEffect(() => {
+        const opener = document.activeElement;
+        dialog.current?.showModal();
+        // The browser returns the focus only if the dialog is closed before it is removed.
+        return () => {
+            if (opener instanceof HTMLElement) setTimeout(() => opener.focus());
+        };
+    }, []);
+    const lack = lackOf(needs);
+    return (
+        <dialog ref={dialog} class="panel" onClose={onClose} aria-labelledby="panel-title">
+            {access.value === "user" && !lack ? (
+                children
             ) : (
                 <>
-                    <PanelHead title="Log in to change the cluster" />
+                    <PanelHead title={lack ?? "Log in to change the cluster"} onClose={onClose} />
                     <LoginForm />
                 </>
             )}
@@ -46,14 +61,16 @@ export function ActionPanel() {
     );
 }
 
-function PanelHead({ title }: { title: string }) {
+export function PanelHead({ title, onClose = closeAction }: { title: string; onClose?: () => void }) {
+    const heading = useRef<HTMLHeadingElement>(null);
+    useLayoutEffect(() => heading.current?.focus(), []);
     return (
         <div class="panel-head">
             {/* The focus begins here, so that a screen reader begins with the title. */}
-            <h2 id="panel-title" tabIndex={-1} autofocus>
-                {title}
+            <h2 ref={heading} id="panel-title" tabIndex={-1} autofocus>
+                {title.split(".").map((part, index) => (index > 0 ? [".", <wbr />, part] : part))}
             </h2>
-            <button type="button" class="link" onClick={closeAction}>
+            <button type="button" class="link" onClick={onClose}>
                 Close
             </button>
         </div>
@@ -115,18 +132,7 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
                 {preview instanceof ApiFailure && <Refusal failure={preview} />}
                 {shown && <PreviewText preview={shown} />}
                 {shown?.allowed && shown.confirm && (
-                    <label class="field">
-                        <span>
-                            Type <strong>{shown.confirm}</strong> to confirm
-                        </span>
-                        <input
-                            value={typed}
-                            onInput={(event) => setTyped(event.currentTarget.value)}
-                            autocomplete="off"
-                            autocapitalize="off"
-                            spellcheck={false}
-                        />
-                    </label>
+                    <Confirmation expected={shown.confirm} typed={typed} setTyped={setTyped} />
                 )}
                 {refusal && <Refusal failure={refusal} />}
                 <div class="panel-end">
@@ -143,7 +149,24 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
     );
 }
 
-function PreviewText({ preview }: { preview: Preview }) {
+export function Confirmation(props: { expected: string; typed: string; setTyped: (text: string) => void }) {
+    return (
+        <label class="field">
+            <span>
+                Type <strong>{props.expected}</strong> to confirm
+            </span>
+            <input
+                value={props.typed}
+                onInput={(event) => props.setTyped(event.currentTarget.value)}
+                autocomplete="off"
+                autocapitalize="off"
+                spellcheck={false}
+            />
+        </label>
+    );
+}
+
+export function PreviewText({ preview }: { preview: Preview }) {
     return (
         <>
             {preview.steps.length > 0 && (

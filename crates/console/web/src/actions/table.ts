@@ -109,5 +109,7 @@ export const AFTER_REFUSAL: Record<string, string> = {
     no_majority: "Nothing was changed. Another node may reach a majority: try it from that node's page.",
     unsafe: "Nothing was changed. Solve what the message names, then try again.",
     wrong_use: "Nothing was changed. Choose something else, or try again.",
+    unknown: "The cluster may have accepted it: look at the timeline before you try again.",
+    no_answer: "Look at the timeline before you try again.",
     failed: "Look at the overview before you try again: the cluster may have changed in the meantime.",
 };

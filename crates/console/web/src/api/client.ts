@@ -69,7 +69,7 @@ export async function api<T>(path: string, { body, timeoutMs = 25_000 }: Options
         }
     }
     const failure = toFailure(response.status, text);
-    if (failure.code === "unauthorized" && !path.startsWith("/v1/login")) onUnauthorized();
+    if (failure.status === 401 && !path.startsWith("/v1/login")) onUnauthorized();
     throw failure;
 }
 

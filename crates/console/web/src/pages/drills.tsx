@@ -7,6 +7,7 @@ import { api } from "../api/client";
 import type { DrillReport, DrillStatus, DrillStepResult, DrillStepStatus } from "../api/types";
 import { count, duration, moment } from "../format";
 import { now, status } from "../state/cluster";
+import { Control } from "../ui/control";
 import { Headline } from "../ui/parts";
 import { Shape } from "../ui/shape";
 import type { Tone, Verdict } from "../verdict";
@@ -23,14 +24,13 @@ export function DrillsPage() {
         <>
             <Headline {...judgeDrills(drills)} />
             <div class="row controls">
-                <button
-                    type="button"
+                <Control
                     class="button main"
                     disabled={isRunning}
                     onClick={() => openAction({ act: "start_drill" })}
                 >
                     Start a drill …
-                </button>
+                </Control>
                 <p class="quiet">
                     A drill kills a database on purpose while clients write, and measures what they notice.
                     The cluster must be healthy.

@@ -4,9 +4,11 @@ import type { ComponentChildren } from "preact";
 
 import { openAction } from "../actions/draft";
 import type { NodeStatus, Status } from "../api/types";
+import { openChange } from "../changes/table";
 import { bytes, count, duration, list } from "../format";
 import { status } from "../state/cluster";
 import { consoleOf, visit } from "../state/successor";
+import { Control } from "../ui/control";
 import { Bars, Headline, Section } from "../ui/parts";
 import { stateOf } from "../ui/node-state";
 import { Shape } from "../ui/shape";
@@ -19,6 +21,11 @@ export function NodesPage() {
     return (
         <>
             <Headline {...judgeNodes(known)} />
+            <div class="row controls">
+                <Control needs="admin" onClick={() => openChange("add")}>
+                    Add a node …
+                </Control>
+            </div>
             <div class="nodes">
                 {known.nodes.map((node) => (
                     <Node key={node.name} node={node} known={known} />
@@ -122,23 +129,21 @@ function Node({ node, known }: { node: NodeStatus; known: Status }) {
             </dl>
             <div class="row">
                 {!isPrimary && canLead && (
-                    <button
-                        type="button"
-                        class="button"
-                        onClick={() => openAction({ act: "switchover", to: node.name })}
-                    >
+                    <Control onClick={() => openAction({ act: "switchover", to: node.name })}>
                         Make it the primary …
-                    </button>
+                    </Control>
                 )}
                 {!isPrimary && answers && (
-                    <button
-                        type="button"
-                        class="button"
-                        onClick={() => openAction({ act: "rebuild", node: node.name })}
-                    >
+                    <Control onClick={() => openAction({ act: "rebuild", node: node.name })}>
                         Rebuild …
-                    </button>
+                    </Control>
                 )}
+                <Control needs="admin" onClick={() => openChange("replace", node.name)}>
+                    Replace …
+                </Control>
+                <Control needs="admin" onClick={() => openChange("remove", node.name)}>
+                    Remove …
+                </Control>
                 {answers && node.name !== known.answered_by && consoleOf(known, node.name) && (
                     <button type="button" class="button" onClick={() => void visit(node.name)}>
                         Open its page

@@ -1,13 +1,14 @@
-// The settings of the cluster and the ways in. Nothing can be changed here.
+// The settings of the cluster and the ways in.
 
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 
 import { ApiFailure, api } from "../api/client";
-import type { DatabaseSettingsView, Findings, Status } from "../api/types";
+import type { Findings, Status } from "../api/types";
 import { count, duration, list, moment } from "../format";
 import { now, servedBy, status } from "../state/cluster";
 import { access, session } from "../state/session";
 import { LoginForm } from "./login";
+import { Specification } from "./specification";
 import { Command, Facts, Headline, Section } from "../ui/parts";
 import { Shape } from "../ui/shape";
 import type { Verdict } from "../verdict";
@@ -23,17 +24,13 @@ export function SettingsPage() {
                 <Examine found={found} setFound={setFound} />
             </div>
             {found && !(found instanceof ApiFailure) && <FindingList found={found} />}
+            {access.value === "user" && <Specification known={known} />}
             <div class="columns">
-                <Section title="Settings">
+                <Section title="The cluster">
                     <ClusterFacts known={known} />
-                    <p class="quiet">
-                        They are in <code>trine.toml</code> in the folder of each node. They can't be changed
-                        here.
-                    </p>
                 </Section>
                 <Access known={known} />
             </div>
-            {access.value === "user" && <DatabaseSettings hasRules={known.engine === "postgres"} />}
         </>
     );
 }
@@ -66,7 +63,7 @@ function judgeFindings(found: Findings | ApiFailure | null): Verdict {
 
 function Examine({ found, setFound }: { found: unknown; setFound: (found: Findings | ApiFailure) => void }) {
     const [isBusy, setBusy] = useState(false);
-    if (access.value !== "user") return <p class="quiet">Log in to see and examine the databases.</p>;
+    if (access.value !== "user") return <p class="quiet">Log in to see the settings and the databases.</p>;
     const examine = async () => {
         setBusy(true);
         setFound(await api<Findings>("/v1/doctor").catch((failure: ApiFailure) => failure));
@@ -136,27 +133,6 @@ function ClusterFacts({ known }: { known: Status }) {
     );
 }
 
-function DatabaseSettings({ hasRules }: { hasRules: boolean }) {
-    const [found, setFound] = useState<DatabaseSettingsView | ApiFailure | null>(null);
-    useEffect(() => void api<DatabaseSettingsView>("/v1/settings").then(setFound, setFound), []);
-    if (!found) return null;
-    if (found instanceof ApiFailure) return <p>The parameters can't be read. {found.message}</p>;
-    const parameters = Object.entries(found.parameters);
-    const none = <p class="quiet">trine.toml adds none.</p>;
-    return (
-        <div class="columns">
-            <Section title={`Parameters on ${servedBy.value}`}>
-                {parameters.length > 0 ? <Facts rows={parameters} /> : none}
-            </Section>
-            {hasRules && (
-                <Section title="Rules for pg_hba.conf">
-                    {found.hba.length > 0 ? found.hba.map((rule) => <code key={rule}>{rule}</code>) : none}
-                </Section>
-            )}
-        </div>
-    );
-}
-
 function Access({ known }: { known: Status }) {
     const expires = session.value?.expires_ms;
     return (
@@ -177,6 +153,7 @@ function Access({ known }: { known: Status }) {
             {access.value === "user" ? (
                 <p class="quiet">
                     You are logged in to {servedBy.value}
+                    {session.value?.name && ` as ${session.value.name}`}
                     {expires ? ` until ${moment(expires, now.value)}` : ""}.
                 </p>
             ) : (

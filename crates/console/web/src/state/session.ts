@@ -22,6 +22,13 @@ const ACTIVITY_MS = 5 * 60_000;
 let toldActivityAt = 0;
 let finding: Promise<boolean> | null = null;
 
+/** Why the token does not permit what needs this role. A visitor without a login is asked for one. */
+export function lackOf(needs: "operator" | "admin"): string | undefined {
+    const role = session.value?.role;
+    if (!role || role === "admin" || role === needs) return undefined;
+    return `This needs the role ${needs}, and your token has the role ${role}.`;
+}
+
 /** Finds out what the visitor may do. Returns `false` if the node does not answer. */
 export function findAccess(): Promise<boolean> {
     finding ??= askForAccess().finally(() => {

@@ -1,10 +1,10 @@
 // The head of every page: the cluster, the pages, and whether the page is up to date.
 
-import { duration } from "../format";
+import { duration, sentence } from "../format";
 import { events, now, servedBy, status } from "../state/cluster";
 import { connection } from "../state/connection";
 import { PAGES, type Page, hrefOf, place } from "../state/route";
-import { access, logOut, loginReason } from "../state/session";
+import { access, lackOf, logOut, loginReason, session } from "../state/session";
 import { arrivedFrom } from "../state/successor";
 import { judge, outageSince } from "../verdict";
 import { OtherNodes } from "./other-nodes";
@@ -115,6 +115,20 @@ export function Notices() {
                     <span>
                         <strong>{verdict.headline}</strong> <a href={hrefOf("overview")}>See what to do</a>
                     </span>
+                </p>
+            )}
+            {known?.rollout?.step && (
+                <p class="note busy">
+                    <Shape tone="busy" />
+                    <span>
+                        <strong>A change is under way.</strong> {sentence(known.rollout.step)}
+                    </span>
+                </p>
+            )}
+            {lackOf("admin") && (
+                <p class="quiet">
+                    The token {session.value?.name} has the role {session.value?.role}: it can't change{" "}
+                    {lackOf("operator") ? "the cluster" : "settings or members"}.
                 </p>
             )}
             {access.value === "reader" && loginReason.value && (

@@ -7,6 +7,7 @@ import type { Status } from "../../api/types";
 import { bytes, moment, sentence } from "../../format";
 import { now, servedBy } from "../../state/cluster";
 import { consoleOf, visit } from "../../state/successor";
+import { Control } from "../../ui/control";
 import { Note, Progress, Section } from "../../ui/parts";
 
 /** The result of a backup is shown for this time after its request. */
@@ -40,9 +41,9 @@ export function BackUp({ known }: { known: Status }) {
                         spellcheck={false}
                     />
                 </label>
-                <button class="button main" disabled={isSending || isRunning}>
+                <Control type="submit" class="button main" disabled={isSending || isRunning}>
                     Back up now
-                </button>
+                </Control>
             </form>
             <p class="quiet">
                 {here} reads its own files.{" "}

@@ -5,6 +5,7 @@ import { adviceFor } from "../../advice";
 import type { TroubleView } from "../../api/types";
 import { duration, moment } from "../../format";
 import { now } from "../../state/cluster";
+import { Control } from "../../ui/control";
 import { Command, Facts, Prose } from "../../ui/parts";
 import { Shape } from "../../ui/shape";
 
@@ -30,22 +31,14 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
                 </p>
                 <div class="row">
                     {alarm.acknowledged_by === null && (
-                        <button
-                            type="button"
-                            class="button"
-                            onClick={() => openAction({ act: "acknowledge", trouble: alarm.id })}
-                        >
+                        <Control onClick={() => openAction({ act: "acknowledge", trouble: alarm.id })}>
                             I take care of it …
-                        </button>
+                        </Control>
                     )}
                     {advice.action === "rebuild" && alarm.about && (
-                        <button
-                            type="button"
-                            class="button"
-                            onClick={() => openAction({ act: "rebuild", node: alarm.about ?? "" })}
-                        >
+                        <Control onClick={() => openAction({ act: "rebuild", node: alarm.about ?? "" })}>
                             Rebuild {alarm.about} …
-                        </button>
+                        </Control>
                     )}
                 </div>
                 <details>

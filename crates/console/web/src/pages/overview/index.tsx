@@ -3,6 +3,7 @@
 import { openAction } from "../../actions/draft";
 import type { Status } from "../../api/types";
 import { events, now, status } from "../../state/cluster";
+import { Control } from "../../ui/control";
 import { OtherNodes } from "../../ui/other-nodes";
 import { Headline } from "../../ui/parts";
 import { alarmsOf, judge, outageSince } from "../../verdict";
@@ -41,19 +42,15 @@ export function OverviewPage() {
 function Controls({ known }: { known: Status }) {
     return (
         <div class="row controls">
-            <button type="button" class="button" onClick={() => openAction({ act: "switchover" })}>
+            <Control onClick={() => openAction({ act: "switchover" })}>
                 Switch over …
-            </button>
-            <button
-                type="button"
-                class="button"
-                onClick={() => openAction({ act: known.paused === null ? "pause" : "resume" })}
-            >
+            </Control>
+            <Control onClick={() => openAction({ act: known.paused === null ? "pause" : "resume" })}>
                 {known.paused === null ? "Pause repair …" : "Resume repair …"}
-            </button>
-            <button type="button" class="button" onClick={() => openAction({ act: "failover" })}>
+            </Control>
+            <Control onClick={() => openAction({ act: "failover" })}>
                 Fail over …
-            </button>
+            </Control>
         </div>
     );
 }
