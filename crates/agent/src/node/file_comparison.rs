@@ -16,7 +16,15 @@ pub(crate) struct FileComparison {
     /// The members' addresses according to each other node. A node that this one
     /// looks for at a wrong address still tells them in its own calls.
     pub(crate) addresses: watch::Sender<BTreeMap<NodeName, Values>>,
-    pub(crate) found: watch::Sender<Vec<(Mismatch, NodeProblem)>>,
+    pub(crate) found: watch::Sender<Vec<FileFinding>>,
+}
+
+/// One difference.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct FileFinding {
+    pub(crate) from: Mismatch,
+    pub(crate) problem: NodeProblem,
+    pub(crate) cure: String,
 }
 
 /// What this node's file differs from.
@@ -38,9 +46,10 @@ impl FileComparison {
     /// The first problem of each kind. All reports carry them, and `trine doctor` has the rest.
     pub(crate) fn problems(&self) -> Vec<NodeProblem> {
         let mut first: Vec<NodeProblem> = Vec::new();
-        for (_, problem) in self.found.borrow().iter().filter(|(from, _)| *from != Mismatch::Overridden) {
+        let found = self.found.borrow();
+        for FileFinding { problem, cure, .. } in found.iter().filter(|f| f.from != Mismatch::Overridden) {
             if !first.iter().any(|known| (known.kind, &known.other) == (problem.kind, &problem.other)) {
-                first.push(problem.clone());
+                first.push(NodeProblem { text: format!("{}: {cure}", problem.text), ..problem.clone() });
             }
         }
         first

@@ -60,7 +60,7 @@ pub(crate) use duties::{
     Trimming, Verifying,
 };
 pub(crate) use event_log::{EventLog, archive_events};
-pub(crate) use file_comparison::{FileComparison, Mismatch};
+pub(crate) use file_comparison::{FileComparison, FileFinding, Mismatch};
 pub(crate) use investigation::Investigation;
 pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;

@@ -124,7 +124,7 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
     let is_new = |problem: &NodeProblem| {
         // These kinds have findings of their own.
         !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Settings | Store)
-            && !found.iter().any(|finding| finding.places.contains(&problem.text))
+            && !found.iter().any(|finding| finding.places.iter().any(|place| is_told_by(problem, place)))
     };
     let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
     let places: Vec<String> = problems.map(|problem| problem.text).collect();
@@ -137,6 +137,11 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
             .to_owned(),
         remedy: "see `trine status`, `trine events` and the log of the node's agent.".to_owned(),
     })
+}
+
+/// A problem's text may go on with its cure.
+fn is_told_by(problem: &NodeProblem, place: &str) -> bool {
+    problem.text == place || (problem.kind == ProblemKind::Autoscaling && problem.text.starts_with(place))
 }
 
 /// A finding of `trine doctor` about this node's problems with the store.

@@ -7,13 +7,13 @@ use trine_platform::error_chain;
 use trine_protocol::{ClusterState, NodeName, NodeProblem, ProblemKind, Values};
 
 use super::values;
-use crate::node::Mismatch;
+use crate::node::{FileFinding, Mismatch};
 
 /// One look of a node at everything that its file should agree with.
 pub(super) struct Comparison<'a> {
     pub(super) config: &'a Config,
     pub(super) state: &'a ClusterState,
-    pub(super) found: Vec<(Mismatch, NodeProblem)>,
+    pub(super) found: Vec<FileFinding>,
 }
 
 impl Comparison<'_> {
@@ -25,7 +25,9 @@ impl Comparison<'_> {
                 let text = difference.words(&here, &format!("on node {other}"));
                 let problem =
                     NodeProblem { kind: ProblemKind::MemberLists, other: Some(other.clone()), text };
-                self.found.push((Mismatch::Members, problem));
+                let cure =
+                    "make [[members]] the same in every trine.toml, and restart these agents".to_owned();
+                self.found.push(FileFinding { from: Mismatch::Members, problem, cure });
             }
         }
     }
@@ -59,7 +61,7 @@ impl Comparison<'_> {
                     difference.theirs.or(difference.own),
                     "edit trine.toml and restart the agent",
                 );
-                self.add(Mismatch::Nodes, kind, format!("{words}: {cure}"));
+                self.add(Mismatch::Nodes, kind, words, cure);
             }
         }
     }
@@ -67,7 +69,7 @@ impl Comparison<'_> {
     pub(super) fn with_own_file(&mut self, started_with: &Values, now: Result<Values, ConfigError>) {
         let now = now.unwrap_or_else(|error| {
             let text = format!("the agent would not start again: {}", error_chain(&error));
-            self.add(Mismatch::Start, ProblemKind::Settings, text);
+            self.add(Mismatch::Start, ProblemKind::Settings, text, "correct the file".to_owned());
             started_with.clone()
         });
         let cluster = values::of_cluster(self.state);
@@ -75,7 +77,7 @@ impl Comparison<'_> {
         for difference in self.unless_owned(unheeded) {
             let words = difference.words("in the cluster", "in trine.toml");
             let cure = set_or(difference.key, difference.theirs, "correct the file");
-            self.add(Mismatch::Cluster, ProblemKind::Settings, format!("{words}: {cure}"));
+            self.add(Mismatch::Cluster, ProblemKind::Settings, words, cure);
         }
         let in_force = values::of_file(self.config);
         for difference in differences(&now, started_with) {
@@ -86,7 +88,7 @@ impl Comparison<'_> {
                 _ => continue,
             };
             let words = difference.words("in trine.toml now", "at the agent's start");
-            self.add(from, ProblemKind::Settings, format!("{words}: {}", set_or(key, own, otherwise)));
+            self.add(from, ProblemKind::Settings, words, set_or(key, own, otherwise));
         }
     }
 
@@ -103,8 +105,8 @@ impl Comparison<'_> {
         all.filter(|difference| !self.is_owned(difference.key)).collect()
     }
 
-    fn add(&mut self, from: Mismatch, kind: ProblemKind, text: String) {
-        let new = (from, NodeProblem { kind, other: None, text });
+    fn add(&mut self, from: Mismatch, kind: ProblemKind, text: String, cure: String) {
+        let new = FileFinding { from, problem: NodeProblem { kind, other: None, text }, cure };
         if !self.found.contains(&new) {
             self.found.push(new);
         }

@@ -19,7 +19,7 @@ use trine_transport::Peers;
 
 use self::comparison::Comparison;
 use super::votes::vote_problems;
-use crate::node::{FileComparison, Mismatch, Node};
+use crate::node::{FileComparison, FileFinding, Mismatch, Node};
 
 /// The time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -78,8 +78,8 @@ async fn compare(node: &Node) {
         comparison.with_nodes(&shared_values(files, &config), &shared);
     }
     let before = files.found.send_replace(comparison.found.clone());
-    for (_, new) in comparison.found.iter().filter(|found| !before.contains(found)) {
-        tracing::warn!(text = new.text, "trine.toml needs attention");
+    for new in comparison.found.iter().filter(|found| !before.contains(found)) {
+        tracing::warn!(text = new.problem.text, "trine.toml needs attention");
     }
 }
 
@@ -103,41 +103,42 @@ fn read_file(path: &std::path::Path) -> Result<Values, ConfigError> {
 
 /// The present differences, as findings for `trine doctor`.
 pub(crate) async fn config_findings(node: &Node) -> Vec<Finding> {
-    const EACH: &str = "do what is said for each key.";
     let _ = timeout(INTERVAL, compare(node)).await;
+    let places: Vec<String> = vote_problems(node).into_iter().map(|(_, text)| text).collect();
+    let votes = (!places.is_empty()).then(|| Finding {
+        severity: Severity::Warning,
+        what: "the voters are not those of trine.toml".to_owned(),
+        places,
+        more: 0,
+        why: "The loss of one more node may leave the cluster without a majority.".to_owned(),
+        remedy: "do what is said for each node. A change of trine.toml needs a restart of the agent."
+            .to_owned(),
+    });
     let found = node.files.found.borrow().clone();
-    let of = |from: Mismatch| found.iter().filter(|(f, _)| *f == from).map(|(_, p)| p.text.clone()).collect();
-    let finding = |severity, places: Vec<String>, texts: [&str; 3]| {
-        let [what, why, remedy] = texts.map(str::to_owned);
-        (!places.is_empty()).then_some(Finding { severity, what, places, more: 0, why, remedy })
+    votes.into_iter().chain(found.into_iter().map(finding)).collect()
+}
+
+fn finding(FileFinding { from, problem, cure }: FileFinding) -> Finding {
+    let (what, why) = match from {
+        Mismatch::Members => {
+            ("the nodes' member lists differ", "Nodes can't reach a member at a wrong address.")
+        }
+        Mismatch::Nodes => ("the nodes' settings differ", "A failover would change how the cluster behaves."),
+        Mismatch::Cluster => (
+            "trine.toml differs from the cluster's settings",
+            "After a cluster's creation, [sync], [timing] and priorities in trine.toml have no effect.",
+        ),
+        Mismatch::Start => {
+            ("trine.toml has changed since the agent's start", "An agent reads it only when it starts.")
+        }
+        Mismatch::Overridden => ("an edit of trine.toml has no effect", "`trine set` overrides the file."),
     };
-    let votes = [
-        "the voters are not those of trine.toml",
-        "The loss of one more node may leave the cluster without a majority.",
-        "do what is said for each node. A change of trine.toml needs a restart of the agent.",
-    ];
-    let members = [
-        "the nodes' member lists differ",
-        "Nodes can't reach a member at a wrong address.",
-        "write the same [[members]] into every trine.toml, and restart the agents of the changed nodes.",
-    ];
-    let nodes =
-        ["the nodes' settings differ", "What clients get depends on the node that serves them.", EACH];
-    let cluster = [
-        "trine.toml differs from the cluster's settings",
-        "After a cluster's creation, [sync], [timing] and priorities in trine.toml have no effect.",
-        EACH,
-    ];
-    let start =
-        ["trine.toml has changed since the agent's start", "An agent reads it only when it starts.", EACH];
-    let overridden = ["an edit of trine.toml has no effect", "The specification overrides the file.", EACH];
-    let all = [
-        finding(Severity::Warning, vote_problems(node).into_iter().map(|(_, text)| text).collect(), votes),
-        finding(Severity::Warning, of(Mismatch::Members), members),
-        finding(Severity::Warning, of(Mismatch::Nodes), nodes),
-        finding(Severity::Warning, of(Mismatch::Cluster), cluster),
-        finding(Severity::Warning, of(Mismatch::Start), start),
-        finding(Severity::Note, of(Mismatch::Overridden), overridden),
-    ];
-    all.into_iter().flatten().collect()
+    Finding {
+        severity: if from == Mismatch::Overridden { Severity::Note } else { Severity::Warning },
+        what: what.to_owned(),
+        places: vec![problem.text],
+        more: 0,
+        why: why.to_owned(),
+        remedy: format!("{cure}."),
+    }
 }

@@ -16,7 +16,7 @@ async fn texts(edit: fn(&mut ClusterState), compare: impl Fn(&mut Comparison<'_>
     let (config, state) = (t.node.config(), t.node.state());
     let mut comparison = Comparison { config: &config, state: &state, found: Vec::new() };
     compare(&mut comparison);
-    comparison.found.into_iter().map(|(from, problem)| format!("{from:?}: {}", problem.text)).collect()
+    comparison.found.into_iter().map(|f| format!("{:?}: {}: {}", f.from, f.problem.text, f.cure)).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,6 +59,6 @@ async fn member_lists_count_until_the_specification_owns_the_members() {
         c.with_member_lists(&[(name("n2"), values::of_addresses(theirs))].into());
     };
     let found = texts(|_| {}, compare).await;
-    assert!(matches!(&found[..], [one] if one.ends_with("on node n1, but not set on node n2")), "{found:?}");
+    assert!(matches!(&found[..], [one] if one.contains("on node n1, but not set on node n2")), "{found:?}");
     assert!(texts(|s| s.specification.members = Some(s.members.clone()), compare).await.is_empty());
 }

@@ -38,7 +38,8 @@ fn an_edited_file_is_named(cluster: &Cluster) -> Result<()> {
     let wait_finding = |words: &str| wait_until(words, SOON, || Ok(doctor(cluster)?.contains(words)));
     wait_finding("metrics.public is true in trine.toml now")?;
     cluster.kill_node("n3").and_then(|()| cluster.start_node("n3"))?;
-    wait_finding("metrics.public is true on n3, but false on n1, n2: run `trine set metrics.public=false`")?;
+    wait_finding("metrics.public is true on n3, but false on n1, n2")?;
+    wait_finding("`trine set metrics.public=false`")?;
     let status = || cluster.trine_ok(&["status", "--json"]);
     wait_until("the unheeded priority", SOON, || Ok(status()?.contains("members.n3.priority=7")))?;
     ensure!(serde_json::from_str::<Value>(&status()?)?["nodes"][2]["priority"] == 100);
