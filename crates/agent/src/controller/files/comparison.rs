@@ -67,7 +67,10 @@ impl Comparison<'_> {
     }
 
     pub(super) fn with_own_file(&mut self, started_with: &Values, now: Result<Values, ConfigError>) {
-        let now = now.unwrap_or_else(|error| {
+        let now = now.unwrap_or_else(|mut error| {
+            if let ConfigError::Value { value, .. } = &mut error {
+                *value = HIDDEN.to_string();
+            }
             let text = format!("the agent would not start again: {}", error_chain(&error));
             self.add(Mismatch::Start, ProblemKind::Settings, text, "correct the file".to_owned());
             started_with.clone()
