@@ -55,7 +55,8 @@ pub(super) async fn adopt(node: &Node, id: SecretSetId) -> Result<bool, String> 
         own => own,
     };
     // The set was lost with a majority of the machines. The earlier one stays until the next rotation.
-    let Some(set) = found else { return Ok(false) };
+    // The next instance of a group of one has the secrets from the store, and must end a grace time.
+    let Some(set) = found else { return Ok(node.claim.is_some()) };
     offer(node, set.clone()).await?;
     let secrets = Secrets { notify: node.secrets().notify.clone(), ..set.secrets.clone() };
     if let Some(claim) = &node.claim {
