@@ -73,7 +73,7 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
         "--secure-file-priv=NULL",
         "--persisted-globals-load=OFF",
     ],
-    check_settings_args: &["--validate-config"],
+    check_settings_args: &["--validate-config", "--log-error-verbosity=2"],
     cleanup: &["drop user root@localhost"],
 };
 
