@@ -57,12 +57,9 @@ fn is_served(cluster: &Cluster, token: &str, ca: &Path) -> Result<bool> {
 }
 
 #[test]
-fn postgres_gets_new_secrets_and_a_new_authority() -> Result<()> {
-    let store = TestStore::create("rotation")?;
-    scenario("rotation", &store.options(Options::network()), |s| {
+fn postgres_gets_new_secrets_and_a_new_authority() {
+    scenario("rotation", &Options::network(), |s| {
         let cluster = &s.cluster;
-        // The rebuild at the end finds a backup with the first passwords.
-        wait_restorable(cluster)?;
         let (away, old_uri, writer) =
             (cluster.wait_healthy()?.standbys().remove(1), cluster.writers()?, s.writer()?);
         let (n1, ca, old_ca) =
@@ -139,7 +136,6 @@ fn postgres_gets_new_secrets_and_a_new_authority() -> Result<()> {
         }
         Ok(())
     });
-    Ok(())
 }
 
 on_both!(soak: the_old_password_has_a_grace_time);
@@ -234,6 +230,8 @@ mod soak {
             }
             // The restarted agent knows the replica only from new reports, and resumes no TLS session.
             cluster.kill_node("n3")?;
+            // Its new copy can come from a backup with the first passwords.
+            fs::remove_dir_all(cluster.node("n3").data())?;
             cluster.start_node("n3")?;
             cluster.wait_healthy()?;
             let uri = cluster.writer_at(&["n3"])?.replace(":6432", ":6433").replace("read-write", "any");
