@@ -197,12 +197,12 @@ impl Loader {
         let newest =
             wanted.history.back().filter(|r| r.number == wanted.revision && r.rollback_to.is_none())?;
         let altered = self.node.engine.altered_settings().await.ok()?;
-        let (name, value) = altered.iter().find(|(name, value)| {
+        let (name, _) = altered.iter().find(|(name, value)| {
             newest.before.contains_key(&format!("engine.parameters.{name}"))
                 && config.engine.parameters.get(*name).is_some_and(|own| own != *value)
         })?;
         Some(PendingRestart::Later(format!(
-            "{name} = {value} was set in the database itself, and hides the value: see `trine doctor`"
+            "{name} was set in the database itself, which hides the new value: see `trine doctor`"
         )))
     }
 

@@ -77,6 +77,10 @@ fn tune_postgres(s: &Scenario) -> Result<()> {
     ensure!(doctor_says(cluster, "ALTER SYSTEM")?);
     change(cluster, "set work_mem=9MB wal_keep_size=300MB max_files_per_process=1000", 0)?;
     all_say(cluster, "show work_mem", "9MB")?;
+    sql(cluster, "n3", "alter system set work_mem = '5MB'")?;
+    let (_, plan) = run(cluster, &["set", "engine.parameters.work_mem=9MB", "--dry-run"])?;
+    ensure!(plan.contains("n3 overrides work_mem"), "{plan}");
+    sql(cluster, "n3", "alter system reset work_mem")?;
     change(cluster, "unset work_mem wal_keep_size max_files_per_process", 0)?;
     all_say(cluster, "select current_setting('work_mem'), current_setting('wal_keep_size')", "4MB 256MB")?;
 

@@ -70,6 +70,10 @@ pub(super) async fn change(
         let warning = "An earlier change is still under way. This one finishes or is rolled back with it.";
         plan.preview.warnings.push(warning.to_owned());
     }
+    for (name, verdict) in verdicts.iter().filter(|(_, verdict)| !verdict.hidden.is_empty()) {
+        let hidden = verdict.hidden.join(", ");
+        plan.preview.warnings.push(format!("The database of {name} overrides {hidden}: see `trine doctor`."));
+    }
     if !request.dry_run && !plan.changes.is_empty() {
         if let Some(unmet) = plan.preview.checks.iter().find(|check| !check.ok) {
             return Err(ApiError::not_safe(&unmet.text));

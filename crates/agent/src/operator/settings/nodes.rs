@@ -31,6 +31,8 @@ pub(crate) struct SettingsVerdict {
     pub(super) untried: Option<String>,
     /// The keys for which the node restarts.
     pub(super) restarts_for: BTreeSet<String>,
+    /// The parameters that the database itself overrides, also after the change.
+    pub(super) hidden: Vec<String>,
 }
 
 /// The values that a node has.
@@ -70,6 +72,13 @@ pub(crate) async fn judge_values(config: &Config, engine: &Observation, values: 
     };
     verdict.restarts_for.extend(config.keys_needing_agent_restart(&new));
     let (parameters, hba) = (new.engine.parameters, new.engine.hba);
+    let altered = tokio::time::timeout(Duration::from_secs(1), engine.altered_settings()).await;
+    for (name, value) in altered.ok().and_then(Result::ok).unwrap_or_default() {
+        let wanted = parameters.get(&name);
+        if wanted.is_some_and(|wanted| *wanted != value) && wanted == config.engine.parameters.get(&name) {
+            verdict.hidden.push(name);
+        }
+    }
     if (&parameters, &hba) != (&config.engine.parameters, &config.engine.hba) {
         match engine.judge_settings(&DatabaseSettings { parameters, hba }).await {
             Ok(names) => verdict.restarts_for.extend(names.iter().map(|name| format!("{PARAMETERS}{name}"))),
