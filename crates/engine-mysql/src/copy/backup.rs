@@ -36,6 +36,8 @@ impl Mysql {
         let mut command = Command::new(&program);
         command.arg(format!("--defaults-file={}", self.paths.credentials().display()));
         command.args(["--backup", "--stream=xbstream", "--parallel=1"]);
+        // At its end, the tool blocks commits until its next look at the redo log: by default for a second.
+        command.arg("--log-copy-interval=50");
         command.arg(format!("--datadir={}", self.paths.data.display()));
         command.arg(format!("--target-dir={}", self.paths.tools.display()));
         if let Some(folders) = excluded_folders(&self.paths.data) {
