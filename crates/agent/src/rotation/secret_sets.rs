@@ -51,6 +51,8 @@ pub(super) async fn adopt(node: &Node, id: SecretSetId) -> Result<bool, String> 
         return Ok(id.serial == history.serial());
     }
     let found = match history.find(id) {
+        // The next machine of a group of one inherits the record, and has the secrets from the store.
+        None if node.claim.is_some() => return Ok(false),
         None => fetch(&node.peers, id).await?,
         own => own,
     };
