@@ -56,7 +56,7 @@ fn problem_in_status(t: &TestNode, row: usize) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_joins_a_reformed_group_during_a_check_stays_in_it() {
     let t = TestNode::with_answers("n2", |method, consensus| {
-        if method == "cluster/members" {
+        if method == "cluster/group" {
             let member = Member { zone: "a".into(), address: "::1".into(), voter: true, priority: 100 };
             consensus.edit(|state| (state.generation, state.members) = (1, [(name("n2"), member)].into()));
         }

@@ -120,7 +120,8 @@ mod tests {
 
     #[tokio::test]
     async fn minutes_of_another_node_are_written_once() {
-        let disk = Arc::new(FakeDisk::default());
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Arc::new(trine_platform::FileDisk::open(folder.path()).unwrap());
         let availability = Availability::new(disk.clone());
         let outage = MinuteRecord { failed: true, ..MinuteRecord::default() };
         for minute in [8, 7, 7] {
