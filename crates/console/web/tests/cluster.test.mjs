@@ -271,12 +271,17 @@ test("a standby shows commit times, and its settings without credentials", async
 async function confirmChange(page, name, cluster) {
     const button = panelOf(page).getByRole("button", { name, exact: true });
     await button.waitFor();
-    for (const field of await panelOf(page).getByLabel(/^Type .* to confirm$/).all()) await field.fill(cluster);
+    for (const field of await panelOf(page)
+        .getByLabel(/^Type .* to confirm$/)
+        .all())
+        await field.fill(cluster);
     await button.click();
 }
 
 async function closeWhenDone(page) {
-    await panelOf(page).getByText(/^Done: revision/).waitFor();
+    await panelOf(page)
+        .getByText(/^Done: revision/)
+        .waitFor();
     await panelOf(page).getByRole("button", { name: "Close" }).click();
 }
 
@@ -317,8 +322,15 @@ test("controls that a role lacks are disabled, with the reason", async (t) => {
         const { token } = JSON.parse(await trine("token", "create", `a-${role}`, "--role", role, "--json"));
         const { page } = await open(t, { real: { ...consoleOf(primary), token }, place: "nodes" });
         await page.getByText(`The token a-${role} has the role ${role}`).waitFor();
-        await page.getByTitle("needs the role admin").and(page.locator(":disabled")).getByText("Add a").waitFor();
-        assert.equal(await page.getByRole("button", { name: "Rebuild …" }).first().isDisabled(), role === "viewer");
+        await page
+            .getByTitle("needs the role admin")
+            .and(page.locator(":disabled"))
+            .getByText("Add a")
+            .waitFor();
+        assert.equal(
+            await page.getByRole("button", { name: "Rebuild …" }).first().isDisabled(),
+            role === "viewer",
+        );
     }
 });
 
