@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
+use tokio::sync::OnceCell;
 use trine_engine_core::guard::own_program;
 use trine_platform::error_chain;
 use trine_protocol::FeatureLevel;
@@ -49,14 +50,25 @@ pub(crate) async fn probe(level: FeatureLevel) -> Result<InstalledPrograms, Stri
 
 /// The version of this process. Only the whole program knows its commit.
 pub(crate) async fn running_version() -> Result<String, String> {
-    let said = output(Path::new(own_program::PATH), vec!["version".into()]).await?;
+    static SAID: OnceCell<String> = OnceCell::const_new();
+    let said = SAID.get_or_try_init(|| output(Path::new(own_program::PATH), vec!["version".into()])).await?;
     Ok(said.trim().trim_start_matches("trine ").to_owned())
 }
 
 async fn output(program: &Path, arguments: Vec<OsString>) -> Result<String, String> {
     let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    let why = match tokio::time::timeout(TIMEOUT, command.output()).await {
+    command
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true);
+    let run = async {
+        // A start waits for the program's file, and this thread makes the cluster's decisions.
+        let started = tokio::task::spawn_blocking(move || command.spawn()).await;
+        started.map_err(std::io::Error::other)??.wait_with_output().await
+    };
+    let why = match tokio::time::timeout(TIMEOUT, run).await {
         Ok(Ok(said)) if said.status.success() => {
             return Ok(String::from_utf8_lossy(&said.stdout).into_owned());
         }

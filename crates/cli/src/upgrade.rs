@@ -16,6 +16,9 @@ use crate::{connect, print};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
+/// How often a busy node is asked again.
+const RETRIES: u32 = 5;
+
 /// How long a node may take to restart, in seconds.
 const RESTART_TIMEOUT: u64 = 600;
 
@@ -60,7 +63,7 @@ pub(crate) async fn upgrade(args: &UpgradeArgs) -> CliResult {
 
 /// Checks, rehearses, asks and starts, as far as the arguments and the answers allow.
 async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
-    let mut plan = client.upgrade(&request(args, UpgradeAction::Check)).await?;
+    let mut plan = request(client, args, UpgradeAction::Check).await?;
     let latest = plan.order.take();
     if !args.target.json {
         show(&plan);
@@ -94,17 +97,20 @@ async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
     act(client, args, UpgradeAction::Start).await
 }
 
-fn request(args: &UpgradeArgs, action: UpgradeAction) -> UpgradeRequest {
-    UpgradeRequest {
-        action,
-        major: args.major.is_some(),
-        to: args.major.flatten(),
-        in_window: args.in_window,
+async fn request(client: &Client, args: &UpgradeArgs, action: UpgradeAction) -> CliResult<UpgradePlan> {
+    let (major, to) = (args.major.is_some(), args.major.flatten());
+    let request = UpgradeRequest { action, major, to, in_window: args.in_window };
+    for _ in 0..RETRIES {
+        match client.upgrade(&request).await {
+            Err(ClientError::Refused(refusal)) if refusal.code == ErrorCode::NotYet => {}
+            answer => return Ok(answer?),
+        }
     }
+    Ok(client.upgrade(&request).await?)
 }
 
 async fn act(client: &Client, args: &UpgradeArgs, action: UpgradeAction) -> CliResult<UpgradePlan> {
-    let mut plan = client.upgrade(&request(args, action)).await?;
+    let mut plan = request(client, args, action).await?;
     if let Some(order) = plan.order.take() {
         plan.order = Some(follow(client, args, order).await?);
     }

@@ -124,7 +124,7 @@ async fn begin_in_window(node: &Node, order: &UpgradeOrder) {
         if !is_open || !serves(node, &state) || !state.specification.ahead.is_empty() {
             continue;
         }
-        let plan = plan::survey(node, &state, order.major.is_some(), order.major).await;
+        let Ok(plan) = plan::survey(node, &state, order.major.is_some(), order.major).await else { continue };
         let Some(why) = plan.refusal.as_ref().map(|why| shorten(why, MAX_TEXT)) else {
             revise(node, order, |_, now| edit_for(&plan::begun(now, &plan, &state, node.clock.wall_ms())))
                 .await;

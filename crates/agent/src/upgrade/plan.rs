@@ -8,6 +8,7 @@ use trine_api::{
     UpgradeStage,
 };
 use trine_protocol::{ClusterState, FeatureLevel, NextStep, NodeName};
+use trine_transport::CallError;
 
 use super::versions::{check_restart, installed};
 use crate::node::{Node, upgrade_order};
@@ -33,7 +34,7 @@ pub(crate) async fn decide(
     if !request.major && (request.to.is_some() || request.action == UpgradeAction::Rehearse) {
         return Err(ApiError::wrong_use("only a major upgrade has a version and a rehearsal"));
     }
-    let mut plan = survey(node, state, request.major, request.to).await;
+    let mut plan = survey(node, state, request.major, request.to).await?;
     if request.in_window {
         let missing = "there is no window: run `trine set 'maintenance.window=sun 03:00-04:00'`";
         let window = node.config().maintenance_window.ok_or_else(|| ApiError::wrong_use(missing))?;
@@ -107,7 +108,7 @@ pub(super) async fn survey(
     state: &ClusterState,
     is_major: bool,
     to: Option<u32>,
-) -> UpgradePlan {
+) -> Result<UpgradePlan, ApiError> {
     let (question, mut calls) = ((is_major, to), Vec::new());
     for name in state.members.keys() {
         calls.push(node.peers.call(name, "upgrade/versions", &question, CALL_TIMEOUT));
@@ -115,6 +116,10 @@ pub(super) async fn survey(
     let answers: Vec<Result<Result<NodeVersions, String>, _>> = join_all(calls).await;
     let (mut plan, kind) = (UpgradePlan::default(), node.config().engine.kind);
     for (name, answer) in state.members.keys().zip(answers) {
+        let reports = node.cluster_view.borrow().recent_report(node.clock.now(), name).is_some();
+        if reports && matches!(answer, Err(CallError::TimedOut { .. })) {
+            return Err(ApiError::not_yet(format!("{name} is too busy to look at its programs: try again")));
+        }
         let answer =
             answer.unwrap_or_else(|error| Err(format!("{error}: bring the node back, or remove it")));
         plan.nodes.extend(answer.clone().map(|versions| (name.clone(), versions)));
@@ -132,7 +137,7 @@ pub(super) async fn survey(
         plan.steps =
             if is_major { major_steps(state, primary) } else { rolling_steps(&plan, state, primary) };
     }
-    plan
+    Ok(plan)
 }
 
 /// A node with a command is compared in its turn.
