@@ -89,11 +89,17 @@ fn a_new_program_is_rolled_with_one_switchover() -> Result<()> {
             ensure!(fs::read_link(format!("/proc/{}/exe", agent.context("no agent")?))? == new);
         }
 
-        // With a zone, an agent needs the port for DNS.
+        // With a zone, an agent needs the port for DNS. It is taken only after the value was checked.
         let block =
             |node: &&str| cluster.node_namespace(node).block_on(async || Ok(UdpSocket::bind("0.0.0.0:53")?));
-        let _sockets = NODES.iter().map(block).collect::<Result<Vec<_>>>()?;
-        let ended = cluster.trine(&["set", "dns.zone=db.test", "--yes"])?;
+        cluster.trine_ok(&["pause", "--reason", "a test"])?;
+        let ended = std::thread::scope(|scope| {
+            let command = scope.spawn(|| cluster.trine(&["set", "dns.zone=db.test", "--yes"]));
+            wait_event(cluster, &["set dns.zone"], WITHIN)?;
+            let _sockets = NODES.iter().map(block).collect::<Result<Vec<_>>>()?;
+            cluster.trine_ok(&["resume"])?;
+            command.join().unwrap()
+        })?;
         ensure!(String::from_utf8_lossy(&ended.stderr).contains("the agent does not start"), "{ended:?}");
         ensure!(starts(cluster).iter().sum::<usize>() == 7);
         checks::not_rebuilt(cluster)
