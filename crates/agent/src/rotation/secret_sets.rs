@@ -52,13 +52,13 @@ pub(super) async fn adopt(node: &Node, id: SecretSetId) -> Result<bool, String> 
     }
     let found = match history.find(id) {
         // The next machine of a group of one inherits the record, and has the secrets from the store.
-        None if node.claim.is_some() => return Ok(false),
+        // It must still end the grace time of the old password.
+        None if node.claim.is_some() => return Ok(true),
         None => fetch(&node.peers, id).await?,
         own => own,
     };
     // The set was lost with a majority of the machines. The earlier one stays until the next rotation.
-    // The next instance of a group of one has the secrets from the store, and must end a grace time.
-    let Some(set) = found else { return Ok(node.claim.is_some()) };
+    let Some(set) = found else { return Ok(false) };
     offer(node, set.clone()).await?;
     let secrets = Secrets { notify: node.secrets().notify.clone(), ..set.secrets.clone() };
     if let Some(claim) = &node.claim {
