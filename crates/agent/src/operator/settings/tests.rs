@@ -57,7 +57,7 @@ fn typed_settings_are_understood_or_explained() {
         ("timing.lease_ms=", "trine unset"),
         ("sync.acks=3", "use 1 to 2"),
         ("store.retention_days=3", "needs [store]"),
-        ("engine.parameters.a=b\ninclude c", "line break"),
+        ("engine.parameters.work_mem=b\ninclude c", "line break"),
         ("notify.a.url=b", "edit trine.toml"),
         ("engine.kind=mysql", "is fixed"),
     ] {
