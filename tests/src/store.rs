@@ -194,7 +194,9 @@ pub fn store_status(cluster: &Cluster) -> Result<Value> {
 /// The command fails.
 pub fn verify_deep(cluster: &Cluster) -> Result<Value> {
     let mut command = cluster.command();
-    command.args(["backup", "verify", "--deep", "--json", "--config"]).arg(cluster.config("n1"));
+    command
+        .args(["backup", "verify", "--deep", "--json", "--config"])
+        .arg(cluster.config(&cluster.nodes()[0].name));
     Ok(serde_json::from_str(&namespace::run(&mut command)?)?)
 }
 

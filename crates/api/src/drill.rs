@@ -19,7 +19,10 @@ pub fn refusal(status: &Status, node: &NodeName) -> Option<String> {
     if status.leader.is_none() {
         return Some("the answering node can't reach a majority of the voters".to_owned());
     }
-    if let Some(alarm) = status.alarms.first() {
+    // Machines of different sizes have different settings on purpose.
+    let is_harmless =
+        |alarm: &str| status.troubles.iter().any(|t| t.id.starts_with("settings-differ") && t.text == alarm);
+    if let Some(alarm) = status.alarms.iter().find(|alarm| !is_harmless(alarm)) {
         return Some(format!("an alarm is raised: {alarm}"));
     }
     if let Some(reason) = &status.paused {

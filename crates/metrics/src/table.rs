@@ -272,7 +272,7 @@ metrics! {
         dns_queries: Counter[kind, rcode] (if "DNS is switched on") "The answered DNS queries";
         api_requests: Counter[path, code] (if "there were requests")
             "The requests to the API, by the first two parts of their path. `other`: there is no such path";
-        certificate_expiry_time_seconds: Gauge[which]
+        certificate_expiry_time_seconds: Gauge[which] (if "the node has read its certificates")
             "When the certificate of the `node`, `database` or `ca` expires, in seconds since the Unix epoch";
         collector_age_seconds: Gauge[collector]
             "The age of the figures of the `machine` and of the `database`, which are read in the background";

@@ -621,5 +621,5 @@ fn rule_change_reason(state: &ClusterState, old: BTreeSet<&NodeName>, new: BTree
     let why =
         |n| if state.next_voters().any(|voter| voter == n) { "is not streaming" } else { "has no vote" };
     parts.extend(old.difference(&new).map(|n| format!("{n} {}", why(*n))));
-    parts.join(", ")
+    if parts.is_empty() { "the settings have changed".to_owned() } else { parts.join(", ") }
 }

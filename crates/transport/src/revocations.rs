@@ -23,6 +23,12 @@ impl Revocations {
         self.0.send_replace(times);
     }
 
+    /// Whether a machine of this name has ever been shut out.
+    #[must_use]
+    pub fn has_name(&self, node: &NodeName) -> bool {
+        self.0.borrow().contains_key(node)
+    }
+
     pub(crate) fn contains(&self, node: &NodeName, issued_ms: u64) -> bool {
         self.0.borrow().get(node).is_some_and(|revoked| issued_ms < *revoked)
     }

@@ -62,9 +62,11 @@ pub(super) fn is_healthy(world: &World) -> bool {
     let follows = world.members().filter(|m| follows(&m.db)).count();
     let connected_count = match world.product.is_semisync() {
         true => newest_primary(world).map_or(0, |i| world.connected_count(i)),
-        false => primary.confirmed.len(),
+        false => {
+            primary.confirmed.keys().filter(|i| world.machines.get(**i).is_some_and(|m| m.is_member)).count()
+        }
     };
-    follows + 1 == world.members().count() && connected_count + 1 == world.members().count()
+    follows + 1 == world.members().count() && connected_count + 1 >= world.members().count()
 }
 
 /// Returns `true` if all copies are equal.

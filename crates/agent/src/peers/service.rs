@@ -64,7 +64,10 @@ impl NodeService {
 impl Service for NodeService {
     async fn call(&self, from: &NodeName, method: &str, body: Bytes) -> Result<Bytes, CallRefused> {
         let node = &self.node;
-        if !node.peers.knows(from) && !OPEN_METHODS.contains(&method) {
+        // A removed leader whose certificate is dated ahead of its revocation must not keep its followers.
+        let was_removed =
+            || method == "consensus/append" && node.peers.identity().revocations().has_name(from);
+        if !node.peers.knows(from) && (!OPEN_METHODS.contains(&method) || was_removed()) {
             return Err(CallRefused::Failed(format!("{from} is not a member of this cluster")));
         }
         match method {

@@ -113,6 +113,10 @@ impl Rollout<'_> {
     fn leave(&self, node: &NodeName) -> Part {
         if self.state.is_unwanted(node) {
             self.state.check_unneeded(node).map_err(NextStep::Wait)?;
+            // The node may lead consensus, and clients should not wait for the next leader.
+            if !self.led.opened {
+                return wait("the primary changes".to_owned());
+            }
             return take(RolloutStep::Members(MemberStep::Drop(node.clone())));
         }
         if self.state.is_leaving(node) && *node != self.led.primary {

@@ -44,6 +44,7 @@ pub fn next_step(state: &ClusterState, reports: &RolloutReports<'_>) -> NextStep
         if !state.is_open() {
             return wait("the primary changes".to_owned());
         }
+        rollout.fewer_acks()?;
         rollout.turn()?;
         rollout.nodes()?;
         rollout.rules()?;
@@ -102,8 +103,14 @@ impl Rollout<'_> {
         let mut nodes: Vec<_> =
             self.state.members.keys().filter(|n| *n == primary || self.works(n)).collect();
         nodes.sort_by_key(|node| (*node == primary, !wanted.ahead.contains_key(*node)));
+        let is_alone = nodes.len() == 1;
         for node in nodes {
             if wanted.revision_for(node) != wanted.revision {
+                // Just after an election, the standbys seem to be away until the primary has reported them.
+                let streams = self.reports.values().any(|(report, _)| is_streaming(report, self.state.epoch));
+                if is_alone && (streams || !self.works(primary)) {
+                    return wait(format!("{primary} has not reported its standbys yet"));
+                }
                 return take(RolloutStep::Reload { node: node.clone() });
             }
             let is_current =
@@ -128,11 +135,25 @@ impl Rollout<'_> {
         if wanted.settled == wanted.revision { Ok(()) } else { take(RolloutStep::Settle) }
     }
 
-    /// Brings the settings of the rules into force.
+    /// This comes before the restarts, because they may wait for it.
+    fn fewer_acks(&self) -> Part {
+        let now = &self.state.settings;
+        match self.state.specification.settings.as_ref().map(|wanted| wanted.acks.max(1)) {
+            Some(acks) if acks < now.acks => {
+                take(RolloutStep::AdoptSync { acks, durability: now.durability, grace_ms: now.grace_ms })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Brings the settings of the rules into force. With more acks, there may be no switchover any more.
     fn rules(&self) -> Part {
         let (now, Some(wanted)) = (&self.state.settings, &self.state.specification.settings) else {
             return Ok(());
         };
+        if wanted.timing() != now.timing() {
+            self.end_epoch("the new timing")?;
+        }
         // Only a change of the voters leads to or from commits without a standby.
         let acks = if now.acks == 0 { 0 } else { wanted.acks.max(1) };
         let (durability, grace_ms) = (wanted.durability, wanted.grace_ms);
@@ -143,9 +164,6 @@ impl Rollout<'_> {
                 return wait(format!("sync.acks = {acks} needs as many standbys, and {standbys} stream"));
             }
             return take(RolloutStep::AdoptSync { acks, durability, grace_ms });
-        }
-        if wanted.timing() != now.timing() {
-            self.end_epoch("the new timing")?;
         }
         let has_standbys = self.led.rule.standbys.iter().filter(|node| self.works(node)).count() >= acks;
         if has_standbys && self.led.rule.acks != acks {
@@ -186,7 +204,8 @@ impl Rollout<'_> {
         self.no_turn()?;
         self.is_calm()?;
         let stays = |other: &&NodeName| *other != node && self.works(other);
-        let has_copies = self.led.rule.nodes().filter(stays).count() > self.state.settings.acks;
+        let has_copies =
+            self.led.rule.nodes().filter(stays).count() > self.state.settings.acks.max(self.led.rule.acks);
         let has_votes = self.state.voters().filter(stays).count() >= self.state.majority();
         if (has_copies && has_votes) || self.state.voters().eq([node]) {
             return Ok(());
