@@ -16,7 +16,8 @@
 # make torture   random faults on a real cluster under load, then restores from its store
 #                (ENGINE=postgres SEED=1 FAULTS=100 RESTORES=50; RECORD=1 keeps the result)
 # make sim       real agents in simulated clusters
-#                (SEEDS=n, FROM=n; SEED=n tells the story of one cluster; DATABASE=postgres, mariadb or mysql)
+#                (SEEDS=n, FROM=n; SEED=n tells the story of one cluster; DATABASE=postgres, mariadb or mysql;
+#                CHANGES=1 also changes settings and members)
 # make model     everything that can happen to a small cluster (DEEP=1 checks more, for hours)
 
 ENGINE ?= postgres
@@ -77,4 +78,5 @@ model:
 
 sim:
 	cargo run --profile demo -p trine-sim --bin trine-sim -- $(if $(DATABASE),--database $(DATABASE)) \
+		$(if $(CHANGES),--changes) \
 		$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))
