@@ -94,6 +94,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
             .and_then(differing_copies),
     );
     found.extend(of_files);
+    found.extend(super::members::successor_finding(node.me(), &node.state()));
     found.extend(store_finding(node));
     found.extend(expiry_finding(node));
     found.extend(claim_finding(node));

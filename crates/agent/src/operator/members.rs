@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trine_api::{ApiError, MemberChange, MembersAnswer, MembersRequest, Preview};
+use trine_engine_core::{Finding, Severity};
 use trine_platform::{HostAddress, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, Member, NodeName, SpecificationEdit, votes_for};
 
@@ -15,6 +16,19 @@ use crate::node::Node;
 const MAX_MEMBERS: usize = 9;
 
 pub(super) type Members = BTreeMap<NodeName, Member>;
+
+/// A finding of `trine doctor`, on a primary whose standbys must not lead.
+pub(super) fn successor_finding(me: &NodeName, state: &ClusterState) -> Option<Finding> {
+    let is_alone = state.primary() == Some(me) && !state.has_successor() && state.next_voters().count() > 1;
+    is_alone.then(|| Finding {
+        severity: Severity::Warning,
+        what: "no standby may lead".to_owned(),
+        places: Vec::new(),
+        more: 0,
+        why: "All have priority 0. If the primary is lost, writes stop until it is back.".to_owned(),
+        remedy: "run `trine set members.NODE.priority=50`.".to_owned(),
+    })
+}
 
 /// The members on which an edit builds. Until the first such edit, only the files know the addresses, and
 /// who has lost its vote only by a reform.

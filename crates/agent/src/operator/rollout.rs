@@ -29,9 +29,13 @@ pub(crate) async fn progress(node: &Node, revision: u64) -> Result<RolloutStatus
 pub(super) fn status(node: &Node, state: &ClusterState) -> RolloutStatus {
     let (view, now) = (node.cluster_view.borrow(), node.clock.now());
     let away = state.members.keys().filter(|name| view.recent_report(now, name).is_none());
+    let describe = |next: NextStep| match state.holds(trine_protocol::NO_PRIMARY) {
+        true => "no primary can be elected".to_owned(),
+        false => next.to_string(),
+    };
     RolloutStatus {
         revision: state.specification.revision,
-        step: Some(view.next_step(state)).filter(|next| *next != NextStep::Done).map(|next| next.to_string()),
+        step: Some(view.next_step(state)).filter(|next| *next != NextStep::Done).map(describe),
         away: away.cloned().collect(),
         rolled_back: None,
     }

@@ -195,7 +195,8 @@ fn pending_findings(settings: Vec<String>) -> Option<Finding> {
         "settings wait for a restart of the database",
         settings,
         "The latest values are not in effect yet.",
-        "restart the agents one by one: those of the standbys first, the primary's after `trine switchover`.",
+        "unless `trine status` shows a revision under way, \
+         restart the agents one by one: those of the standbys first, the primary's after `trine switchover`.",
     )
 }
 

@@ -152,6 +152,20 @@ mod soak {
         scenario("parameters-18", &options, tune_postgres);
     }
 
+    #[test]
+    fn the_only_node_that_may_lead_lowers_its_limits() {
+        scenario("limits-alone", &Options::local(), |s| {
+            let (cluster, _writer) = (&s.cluster, s.writer()?);
+            for node in cluster.wait_healthy()?.standbys() {
+                cluster.trine_ok(&["set", &format!("members.{node}.priority=0"), "--yes"])?;
+            }
+            ensure!(edit(cluster, "set max_connections=60")?.0);
+            cluster.wait_healthy()?;
+            ensure!(run(cluster, &["doctor"])?.1.contains("no standby may lead"));
+            all_say(cluster, "show max_connections", "60")
+        });
+    }
+
     /// The standbys have the old limits when the log brings a higher one.
     #[test]
     fn standbys_follow_a_primary_with_other_limits() {

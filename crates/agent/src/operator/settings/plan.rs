@@ -25,6 +25,11 @@ pub(super) fn plan(draft: &Draft, state: &ClusterState, verdicts: &Verdicts) -> 
         preview.allowed = preview.checks.iter().all(|check| check.ok);
         preview.confirm = (is_risky || restarts).then(|| state.cluster.clone());
     }
+    if changes.iter().any(|change| change.key == "engine.allowed_extensions") {
+        preview
+            .warnings
+            .push("The names are not checked: `trine doctor` says which ones a node can't offer.".to_owned());
+    }
     preview.warnings.extend(draft.notes.clone());
     SettingsPlan { revision: state.specification.revision, changes, preview }
 }
@@ -87,13 +92,12 @@ fn add_steps(
     if preview.steps.is_empty() {
         let cost =
             if has(SettingEffect::Database) { "They restart if they must" } else { "Nothing restarts" };
-        preview.steps.push(format!("The nodes reload: {}. {cost}.", order.join(", ")));
+        let order = if order.is_empty() { "once there is a primary".to_owned() } else { order.join(", ") };
+        preview.steps.push(format!("The nodes reload: {order}. {cost}."));
         return has(SettingEffect::Database);
     }
-    // A new number of acknowledgements comes after the restarts, and before a new timing.
-    let during_restarts = if restarting.is_empty() { 0 } else { state.settings.acks };
-    let needs_own_epoch = has(SettingEffect::NextEpoch) && !primary.iter().any(|n| restarting.contains(n));
-    let acks = during_restarts.max(if needs_own_epoch { draft.after.rules.acks } else { 0 });
+    // Fewer acknowledgements come before the restarts, and more come after them.
+    let acks = state.settings.acks.min(draft.after.rules.acks);
     if acks > 0 && acks + 1 >= state.next_voters().count() {
         let text = format!(
             "with sync.acks = {acks}, commits need every node, so none can restart: make this change while \
@@ -109,7 +113,7 @@ fn add_steps(
 fn add_obstacles(preview: &mut Preview, state: &ClusterState, verdicts: &Verdicts, restarts: bool) {
     for name in state.members.keys() {
         preview.warnings.extend(match verdicts.get(name) {
-            None => Some(format!("{name} is away, and could not try the values.")),
+            None => Some(format!("{name} is away or does not replicate, and has not tried the values.")),
             Some(verdict) => {
                 verdict.untried.as_ref().map(|why| format!("{name} could not try the values: {why}."))
             }
@@ -134,6 +138,7 @@ fn risk(draft: &Draft, state: &ClusterState, change: &SettingChange) -> Option<S
     let [from, to] = [&change.from, &change.to].map(|v| v.as_deref().unwrap_or_default().trim_matches('"'));
     let is_lower = to.parse::<u64>().ok() < from.parse().ok();
     let (before, after) = (&draft.before.config, &draft.after.config);
+    let leaders = draft.after.members.values().filter(|m| m.voter && m.priority > 0).count();
     let text = match (change.key.as_str(), to) {
         _ if from == to => return None,
         ("sync.acks", _) if draft.after.rules.acks + 1 >= state.next_voters().count() => {
@@ -141,6 +146,12 @@ fn risk(draft: &Draft, state: &ClusterState, change: &SettingChange) -> Option<S
         }
         ("sync.durability", "available") => {
             "Without standbys the primary will commit alone. If it is lost then, so are these commits."
+        }
+        ("engine.parameters.default_transaction_read_only", "on" | "true" | "yes" | "1") => {
+            "The writes of clients will fail, unless they ask for a writing transaction."
+        }
+        (key, "0") if key.ends_with(".priority") && leaders == 1 && state.next_voters().count() > 1 => {
+            "Only one node may lead then: if it is lost, there is no failover."
         }
         ("volume.grade", "memory") => "A standby will acknowledge writes that are not on its disk yet.",
         ("endpoint.tls", "require") => "Clients that do not encrypt will be refused.",
