@@ -151,6 +151,10 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
             trine_agent::start(config.clone(), secrets.clone(), machine, CancellationToken::new()).await;
         if let Err(error) = ended {
             lock(&world).trace(format!("the agent of {} ends: {error}", config.node));
+            if !lock(&world).machine(i).is_member && error.to_string().contains("is not a member") {
+                // The administrator disables the agent of a removed machine.
+                std::future::pending::<()>().await;
+            }
         }
         tokio::time::sleep(RESTART).await;
     }
