@@ -274,17 +274,28 @@ fn full_disk_while_cloning() {
         let kept: u64 = contents(dir).values().map(|c| c.0).sum::<u64>() / (1 << 20);
         let kept = u32::try_from(kept)?;
         s.cluster.disk().resize(kept + 4)?;
-        s.cluster.start_node("n3")?;
+        // If consensus writes in the moment in which no block is free, the agent ends. Its service starts it.
+        let is_gone = || s.cluster.agent("n3").is_err();
+        let service = || if is_gone() { s.cluster.start_node("n3") } else { Ok(()) };
+        let is_reported = |s: &trine_tests::status::StatusOutput| {
+            let problem = s.node("n3").and_then(|n| n.problem.clone()).unwrap_or_default().to_lowercase();
+            problem.contains("full") || problem.contains("no space")
+        };
+        let mut reports = 0;
         for more in [4, 16, 32] {
             s.cluster.disk().resize(kept + more)?;
-            let told = s.cluster.wait_status("the full disk to be reported", SOON, |s| {
-                let problem = s.node("n3").and_then(|n| n.problem.clone()).unwrap_or_default().to_lowercase();
-                problem.contains("full") || problem.contains("no space")
-            })?;
+            service()?;
+            let told = s
+                .cluster
+                .wait_status("the full disk to be reported", SOON, |s| is_reported(s) || is_gone())?;
+            reports += u32::from(is_reported(&told));
             ensure!(told.primary.is_some(), "a full disk on a standby cost the primary");
             writer.wait_acked(20)?;
         }
-        s.cluster.disk().resize(2048)
+        ensure!(reports > 0, "the full disk was never reported");
+        s.cluster.disk().resize(2048)?;
+        s.cluster.wait_status("the end of the clone", 4 * SOON, |s| s.is_healthy() || is_gone())?;
+        service()
     });
 }
 
