@@ -82,6 +82,13 @@ on 1 'sudo rm /etc/needrestart/conf.d/trine.conf; sudo needrestart -l -r a'
 on 1 'sudo test "/proc/$(systemctl show trine -P MainPID)/exe" -ef /bin/trine'
 healthy
 
+echo '==> One command brings the other nodes into the new program, and systemd notices nothing'
+before=$(agents)
+on 1 sudo trine upgrade --yes
+on_each 'sudo test "/proc/$(systemctl show trine -P MainPID)/exe" -ef /bin/trine'
+[ "$(agents)" = "$before" ]
+healthy
+
 echo '==> A removal stops the node. No step of the package changes the data, or starts the node'
 on_each 'sudo dpkg --remove trine; test ! -e /usr/bin/trine; ! pgrep -af "/var/lib/[t]rine"'
 before=$(checksums)

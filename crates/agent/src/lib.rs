@@ -8,12 +8,14 @@
 //! | `preflight.rs` | checks a node's files without a start |
 //! | `agent/` | opens the ports, and starts the tasks |
 //! | `shutdown.rs` | ends the tasks and the database; a primary steps down first |
+//! | `rollout/` | takes the steps towards the specification, and loads this node's part of it |
 //! | `reconciler/` | brings the database to the node's goal |
 //! | `peers/` | answers the other nodes |
 //! | `notifications/` | tells people and their tools about events and alarms |
 //! | `dns/` | the cluster's names in DNS |
 //! | `ports.rs` | serves the ports, apart from the other tasks |
 //! | `operator/` | handles operator requests, runs drills, and shows the state of the cluster |
+//! | `applications/` | sets up the users, databases and extensions of applications |
 //! | `rotation/` | brings new passwords, tokens and certificates into force |
 //! | `upgrade/` | brings new versions into use |
 //! | `installed.rs` | asks the installed program whether it would start |
