@@ -61,6 +61,7 @@ searches! {
     lease_one_node: "lease, one node";
     recovery_after_a_loss: "recovery, loss";
     recovery_on_a_volume: "recovery, volume";
+    recovery_from_a_closed_port: "recovery, closed port";
 }
 
 mod soak {

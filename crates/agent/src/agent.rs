@@ -3,7 +3,7 @@
 mod disk_wait;
 mod servers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -272,7 +272,7 @@ async fn start_on(
         inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
         last_streaming: watch::channel(None).0,
         sealed_copy: Mutex::default(),
-        reachable_nodes: watch::channel(BTreeSet::new()).0,
+        paths: crate::node::PathTable::default(),
         reconciler: watch::channel(ReconcilerState::default()).0,
         cluster_view: watch::channel(ClusterView::default()).0,
         positions: Mutex::default(),

@@ -17,7 +17,14 @@ impl FileSystem {
     /// This blocks if the path leads through a disk that hangs.
     pub(crate) fn of(path: &Path) -> Option<Self> {
         let real = path.ancestors().find_map(|path| fs::canonicalize(path).ok())?;
-        Self::find(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?), &real)
+        Self::find(&mount_table()?, &real)
+    }
+
+    /// The mount points below a directory. This touches none of them.
+    pub(crate) fn mounts_below(path: &Path) -> Vec<PathBuf> {
+        let (Ok(real), Some(table)) = (fs::canonicalize(path), mount_table()) else { return Vec::new() };
+        let points = table.lines().filter_map(Self::parse).map(|found| found.mount_point);
+        points.filter(|point| *point != real && point.starts_with(&real)).collect()
     }
 
     /// The path with its file system, for people.
@@ -28,19 +35,25 @@ impl FileSystem {
 
     /// Of several mounts at one point, the last one hides the others.
     fn find(table: &str, path: &Path) -> Option<Self> {
-        let parse = |line: &str| {
-            let (mount, source) = line.split_once(" - ")?;
-            let (mut mount, mut source) = (mount.split(' '), source.split(' '));
-            Some(Self {
-                number: mount.nth(2)?.to_owned(),
-                mount_point: mount.nth(1)?.replace(r"\040", " ").into(),
-                kind: source.next()?.to_owned(),
-                device: source.next()?.to_owned(),
-            })
-        };
-        let above = table.lines().filter_map(parse).filter(|found| path.starts_with(&found.mount_point));
+        let above =
+            table.lines().filter_map(Self::parse).filter(|found| path.starts_with(&found.mount_point));
         above.max_by_key(|found| found.mount_point.as_os_str().len())
     }
+
+    fn parse(line: &str) -> Option<Self> {
+        let (mount, source) = line.split_once(" - ")?;
+        let (mut mount, mut source) = (mount.split(' '), source.split(' '));
+        Some(Self {
+            number: mount.nth(2)?.to_owned(),
+            mount_point: mount.nth(1)?.replace(r"\040", " ").into(),
+            kind: source.next()?.to_owned(),
+            device: source.next()?.to_owned(),
+        })
+    }
+}
+
+fn mount_table() -> Option<String> {
+    Some(String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?).into_owned())
 }
 
 impl fmt::Display for FileSystem {

@@ -211,7 +211,8 @@ impl WaitingClient<'_> {
     /// Waits until the route changes, but no longer than `most` and the client's deadline.
     async fn wait(&mut self, most: Option<Duration>) -> Result<WaitOutcome, HoldError> {
         let left = self.shared.clock.now().until(self.deadline);
-        if left.is_zero() {
+        // The limit drops to zero when it is known that no database will come.
+        if left.is_zero() || self.shared.hold_timeout().is_zero() {
             return Ok(WaitOutcome::Expired);
         }
         tokio::select! {

@@ -633,6 +633,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
+    /// The folders outside the data directory in which the database keeps data, such as tablespaces. Blocks,
+    /// but touches none of these folders.
+    fn outside_folders(&self) -> BTreeSet<std::path::PathBuf> {
+        BTreeSet::new()
+    }
+
     /// Checks that a connection to the database of another node can be opened. Does not log in. Takes as long
     /// as the network takes: the caller sets the deadline.
     ///

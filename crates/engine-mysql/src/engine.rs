@@ -385,6 +385,18 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.hidden_state().await }).await
     }
 
+    /// InnoDB keeps the files of the tables in use open. A query for all tables would cost far more.
+    fn outside_folders(&self) -> BTreeSet<std::path::PathBuf> {
+        let (Ok(pid), Ok(data)) = (self.inner.database_pid(), self.inner.paths.data.canonicalize()) else {
+            return BTreeSet::new();
+        };
+        let open = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        open.filter_map(|entry| std::fs::read_link(entry.path()).ok())
+            .filter(|file| !file.starts_with(&data) && file.extension().is_some_and(|end| end == "ibd"))
+            .filter_map(|file| Some(file.parent()?.to_owned()))
+            .collect()
+    }
+
     async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
         let Ok(peers) = self.inner.peers() else {
             return Err(std::io::ErrorKind::NotConnected.into());

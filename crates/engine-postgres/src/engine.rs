@@ -457,6 +457,13 @@ impl Engine for PostgresEngine {
         Ok(self.inner.gate.guard(database, stream))
     }
 
+    fn outside_folders(&self) -> BTreeSet<PathBuf> {
+        let data = &self.inner.paths.data;
+        let spaces = std::fs::read_dir(data.join(super::tablespaces::LINKS)).into_iter().flatten().flatten();
+        let links = spaces.map(|entry| entry.path()).chain([data.join("pg_wal")]);
+        links.filter_map(|link| Some(link.parent()?.join(std::fs::read_link(&link).ok()?))).collect()
+    }
+
     async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
         TcpStream::connect(other.address).await.map(drop)
     }

@@ -7,8 +7,8 @@ use crate::command::{Change, Durability, Evidence, OperatorRequest};
 use crate::election::{ElectionResult, are_leases_over, elect, elect_without, missing_after_seals, rule_for};
 use crate::failure_history::{DATABASE_FAILS, FailureHistory};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
-use crate::report::{CopyState, DatabaseState, NodeReport, Repair, is_streaming};
-use crate::stall::StallDetector;
+use crate::report::{CopyState, DatabaseState, NodeReport, Repair, ServiceReport, is_streaming};
+use crate::stall::{StallDetector, StallReports};
 use crate::state::{ClusterState, EpochState, Leadership};
 use crate::successor::{switchover_target, urgent_successor};
 use crate::survivor::end_exceptions;
@@ -95,6 +95,7 @@ pub struct Controller {
     applying: BTreeSet<NodeName>,
     /// When the election last waited only for such nodes.
     waited_for_apply: Option<Moment>,
+    services: BTreeMap<NodeName, ServiceReport>,
 }
 
 impl Controller {
@@ -107,6 +108,11 @@ impl Controller {
     /// Sets the nodes that still apply their log for a seal. This only decides the text of an alarm.
     pub fn set_applying(&mut self, applying: BTreeSet<NodeName>) {
         self.applying = applying;
+    }
+
+    /// Sets what the nodes have sent with their latest reports, for the next steps.
+    pub fn set_services(&mut self, services: BTreeMap<NodeName, ServiceReport>) {
+        self.services = services;
     }
 
     /// Returns the changes to propose next. Each change names the epoch in which it was decided, so consensus
@@ -230,7 +236,8 @@ impl Controller {
         if let Some(handing_over) = self.hand_over(state, led, fresh, now) {
             return vec![handing_over];
         }
-        if let Some(stalled) = self.stall.step(state, led, fresh, now) {
+        let reports = StallReports { nodes: fresh, services: &self.services };
+        if let Some(stalled) = self.stall.step(state, led, reports, now) {
             return vec![stalled];
         }
         let mut changes: Vec<Change> = self.failures.epoch_runs(state, led, now).into_iter().collect();
@@ -265,7 +272,10 @@ impl Controller {
         if !(led.opened && (led.caretaker || short)) {
             return None;
         }
-        let successor = urgent_successor(state, fresh, led.caretaker)?;
+        let reports = StallReports { nodes: fresh, services: &self.services };
+        let mut able = fresh.clone();
+        able.retain(|node, _| led.caretaker || reports.obstacle(node).is_none());
+        let successor = urgent_successor(state, &able, led.caretaker)?;
         if led.successor.is_none() {
             return Some(Change::StartSwitchover { epoch: state.epoch, target: successor });
         }
@@ -359,9 +369,13 @@ impl Controller {
             }
             OperatorRequest::Switchover { .. } if !led.opened => Vec::new(),
             OperatorRequest::Switchover { to } => {
-                match switchover_target(state, to.as_ref(), eligible, fresh) {
-                    Ok(target) => vec![Change::StartSwitchover { epoch: state.epoch, target }],
-                    Err(why) => refuse(why),
+                let reports = StallReports { nodes: fresh, services: &self.services };
+                let able = eligible.iter().filter(|n| reports.obstacle(n).is_none()).cloned().collect();
+                let chosen = |among| switchover_target(state, to.as_ref(), among, fresh);
+                match (chosen(&able), chosen(eligible)) {
+                    (Ok(target), _) => vec![Change::StartSwitchover { epoch: state.epoch, target }],
+                    (Err(why), Ok(unable)) => refuse(reports.obstacle(&unable).unwrap_or(why)),
+                    (Err(_), Err(why)) => refuse(why),
                 }
             }
             OperatorRequest::Rebuild { node } => {

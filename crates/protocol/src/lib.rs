@@ -56,7 +56,7 @@ pub use replacement::{
     ReplacementPolicy, ReplacementReason, ReplacementReports, ReplacementRule, ReplacementStep, Replacements,
     check_other_copies,
 };
-pub use report::{CopyState, DatabaseState, NodeReport, Repair, Seal};
+pub use report::{CopyState, DatabaseState, NodeReport, Repair, Seal, ServiceReport};
 pub use restraint_monitor::RestraintMonitor;
 pub use restraints::{ObserverHold, RestraintChange, Restraints};
 pub use rollout::{NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, next_step};

@@ -39,8 +39,8 @@ pub struct NodeReport {
     pub needs: Option<Repair>,
     /// On a primary: the position that each connected standby has on disk.
     pub standbys: BTreeMap<NodeName, Position>,
-    /// On a standby that follows and does not stream: the members whose databases accepted a connection from
-    /// this node just now.
+    /// The members whose databases accepted this node's latest connection. Earlier versions name them only on
+    /// a standby that follows and does not stream.
     #[serde(default)]
     pub reaches: BTreeSet<NodeName>,
     /// Whether the node's disk is so full that its database can't go on writing for long. Another node should
@@ -50,6 +50,25 @@ pub struct NodeReport {
     /// The newest feature level that the node's version knows.
     #[serde(default)]
     pub level: FeatureLevel,
+}
+
+/// What keeps a node, or the nodes that it connects to, from serving. A node sends this with its
+/// [`NodeReport`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceReport {
+    /// The members to whose agents this node has been unable to lead a client for a while.
+    pub no_sessions: BTreeSet<NodeName>,
+    /// The members to which this node has been unable to connect for their log for a while.
+    pub no_log: BTreeSet<NodeName>,
+    /// Why this node's own database can't serve, although it runs.
+    pub fault: Option<String>,
+    /// Whether the node has a problem that may keep it from taking a primary's log.
+    pub is_unwell: bool,
+    /// Whether the positions of the standbys move with each part of the log that arrives. Where they count
+    /// transactions, they stand still during a large one.
+    pub shows_progress: bool,
 }
 
 /// The state of a node's copy of the data.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{NodeReport, is_streaming};
+use crate::troubles::{DISK_FAILS, LINK};
 use crate::{ClusterState, NodeName, differing_copies};
 
 /// How much log the target of a switchover may still have to replay, in bytes. One WAL segment, which crosses
@@ -14,6 +15,7 @@ const SWITCHOVER_LAG: u64 = 16 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     copy_agrees: bool,
+    can_serve: bool,
     has_room: bool,
     is_fast: bool,
     is_zone_wanted: bool,
@@ -27,6 +29,7 @@ impl Rank {
     pub(crate) fn of(state: &ClusterState, node: &NodeName, report: &NodeReport) -> Self {
         Self {
             copy_agrees: !differing_copies(state).contains_key(node),
+            can_serve: lasting_fault(state, node).is_none(),
             has_room: !report.short_of_room,
             is_fast: !state.is_slow(node),
             is_zone_wanted: !state.avoids(node),
@@ -36,6 +39,13 @@ impl Rank {
             priority: state.members.get(node).map_or(0, |m| m.priority),
         }
     }
+}
+
+/// Returns the trouble that would keep `node` from serving as the primary. A standby with it may look well.
+fn lasting_fault(state: &ClusterState, node: &NodeName) -> Option<&'static str> {
+    let faults = [(LINK, "has bad links"), (DISK_FAILS, "has a disk that fails")];
+    let has = |kind: &str| state.troubles.keys().any(|id| id.split_once('/') == Some((kind, node.as_str())));
+    faults.into_iter().find_map(|(kind, text)| has(kind).then_some(text))
 }
 
 impl ClusterState {
@@ -50,6 +60,9 @@ impl ClusterState {
     pub fn handicap(&self, node: &NodeName) -> Option<String> {
         if self.is_slow(node) {
             return Some(format!("{node} is slow"));
+        }
+        if let Some(fault) = lasting_fault(self, node) {
+            return Some(format!("{node} {fault}"));
         }
         self.avoids(node).then(|| format!("{node} is in an avoided zone"))
     }

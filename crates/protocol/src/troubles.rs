@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub(crate) use self::conditions::{DISK_FAILS, LINK};
 use self::conditions::{PresentTrouble, is_unknown, present_troubles};
 pub use self::conditions::{differing_copies, ending_troubles};
 use crate::command::{Change, Evidence};

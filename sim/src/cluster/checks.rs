@@ -1,5 +1,7 @@
 //! The checks at the end of a run.
 
+use std::ops::Range;
+
 use trine_engine::CopyState;
 use trine_history::{list, register};
 
@@ -8,7 +10,7 @@ use super::database::Database;
 use super::entry::EntryKind;
 use super::plan::{Alteration, Fault, Plan, Step};
 use super::product::Product;
-use super::world::World;
+use super::world::{MS, World};
 
 /// Returns everything that is wrong at the end of a run.
 pub(super) fn check_run(world: &World, history: &ClientHistory, plan: &Plan) -> Vec<String> {
@@ -43,6 +45,33 @@ pub(super) fn check_run(world: &World, history: &ClientHistory, plan: &Plan) -> 
         failures.extend(dirty.take(3).map(|r| format!("a standby showed what was taken back: {r:?}")));
     }
     failures
+}
+
+/// Checks that each client wrote again during a fault of the node `faulty`, and through each other node.
+pub(super) fn check_service(
+    world: &mut World,
+    history: &ClientHistory,
+    faulty: usize,
+    during: Range<u64>,
+    max_pause_ms: u64,
+) {
+    let writes = || history.writes.iter().filter(|write| during.contains(&write.at));
+    let longest_pause = |client: &usize| {
+        let times = writes().filter(|write| write.client == *client).map(|write| write.at);
+        let times: Vec<u64> = [during.start].into_iter().chain(times).chain([during.end]).collect();
+        times.iter().zip(times.iter().skip(1)).map(|(before, after)| after - before).max()
+    };
+    let worst = history.served.keys().filter_map(longest_pause).max().unwrap_or(0) / MS;
+    world.trace(format!("the worst client waited for {worst} ms"));
+    if worst > max_pause_ms {
+        world.report_violation(format!("a client waited for {worst} ms"));
+    }
+    let late = during.start + 10_000 * MS;
+    for node in (0..world.machines.len()).filter(|node| *node != faulty) {
+        if !writes().any(|write| write.node == node && write.at >= late) {
+            world.report_violation(format!("nobody writes through {} any more", world.name(node)));
+        }
+    }
 }
 
 /// Returns the node whose database is the newest primary.

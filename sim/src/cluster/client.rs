@@ -12,8 +12,9 @@ use tokio::time::{sleep, timeout};
 use trine_history::list::{Append, Read};
 use trine_history::register::{Operation, RegisterOperation};
 use trine_history::{OperationOutcome, Span};
-use turmoil::net::TcpStream;
+use trine_platform::{BoxStream, Network};
 
+use super::machine::network::SimNetwork;
 use super::world::{Shared, lock};
 
 /// How long a client waits for a connection or an answer.
@@ -33,8 +34,26 @@ pub(super) struct ClientHistory {
     next: u64,
     /// For each client: when it sent the last append that was acknowledged.
     pub(super) served: BTreeMap<usize, u64>,
+    pub(super) writes: Vec<ServedWrite>,
     /// Whether the clients must end.
     pub(super) stop: bool,
+}
+
+impl ClientHistory {
+    /// Keeps only the writes, for runs in which reads may be stale.
+    pub(super) fn forget_reads(&mut self) {
+        self.reads.clear();
+        self.standby_reads.clear();
+        self.registers.clear();
+    }
+}
+
+/// An acknowledged append: for which client, through which node, and when.
+#[derive(Debug)]
+pub(super) struct ServedWrite {
+    pub(super) client: usize,
+    pub(super) node: usize,
+    pub(super) at: u64,
 }
 
 /// The history, shared by all clients.
@@ -66,30 +85,36 @@ enum ClientRequest {
 impl Client {
     /// Runs until the clients must end.
     pub(super) async fn run(mut self) {
+        let network = SimNetwork::of(self.world.clone(), usize::MAX);
+        let mut failed: Option<usize> = None;
         while !lock_history(&self.history).stop {
             let standby = self.number == 0 && self.rng.random_bool(0.3);
             let endpoints = if standby { &self.readers } else { &self.writers };
-            let endpoint = endpoints.get(self.rng.random_range(0..endpoints.len())).copied();
-            let connected = match endpoint {
-                Some(endpoint) => timeout(REQUEST_TIMEOUT, TcpStream::connect(endpoint)).await,
-                None => return,
+            // After a failure, a driver tries the next address of its list.
+            let node =
+                failed.map_or(self.rng.random_range(0..endpoints.len()), |last| (last + 1) % endpoints.len());
+            let Some(endpoint) = endpoints.get(node).copied() else { return };
+            let served = match timeout(REQUEST_TIMEOUT, network.connect(endpoint)).await {
+                Ok(Ok(stream)) => self.session(stream, node, standby).await,
+                _ => None,
             };
-            if let Ok(Ok(stream)) = connected {
-                self.session(stream, standby).await;
+            if !standby {
+                failed = served.is_none().then_some(node);
             }
             let pause = self.rng.random_range(10..150);
             sleep(Duration::from_millis(pause)).await;
         }
     }
 
-    /// Sends requests over one connection, until an answer does not come or a limit is reached.
-    async fn session(&mut self, stream: TcpStream, standby: bool) {
-        let (read, mut write) = stream.into_split();
+    /// Sends requests over one connection, until an answer does not come or a limit is reached. `None`:
+    /// the session has failed.
+    async fn session(&mut self, stream: BoxStream, node: usize, standby: bool) -> Option<()> {
+        let (read, mut write) = tokio::io::split(stream);
         let mut lines = BufReader::new(read).lines();
         let requests = if standby { 3 } else { 40 };
         for _ in 0..requests {
             if lock_history(&self.history).stop {
-                return;
+                return None;
             }
             let pause = self.rng.random_range(0..50);
             sleep(Duration::from_millis(pause)).await;
@@ -103,14 +128,18 @@ impl Client {
             let asked = lock(&self.world).now;
             let index = self.record_request(&request, asked);
             if write.write_all(line.as_bytes()).await.is_err() {
-                return;
+                return None;
             }
-            let Ok(Ok(Some(answer))) = timeout(REQUEST_TIMEOUT, lines.next_line()).await else { return };
+            let Ok(Ok(Some(answer))) = timeout(REQUEST_TIMEOUT, lines.next_line()).await else { return None };
             let now = lock(&self.world).now;
             if !self.record_answer(&request, index, asked, now, &answer, standby) {
-                return;
+                return None;
+            }
+            if matches!(request, ClientRequest::Append(_)) {
+                lock_history(&self.history).writes.push(ServedWrite { client: self.number, node, at: now });
             }
         }
+        Some(())
     }
 
     fn next_request(&mut self) -> ClientRequest {

@@ -186,6 +186,9 @@ impl Simulation<'_> {
             });
             let slow = slow.max().unwrap_or(1);
             let m = world.machine(i);
+            if m.frozen && !machine && self.conditions.clocks_stop {
+                m.clock.hide_pause();
+            }
             if (agent || machine) != (m.agent_frozen || m.frozen) {
                 m.clock.freeze(agent || machine);
             }

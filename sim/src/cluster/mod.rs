@@ -17,6 +17,7 @@ mod client;
 mod database;
 mod entry;
 mod faults;
+mod firewall;
 mod foreign_receiver;
 mod handle;
 mod machine;
@@ -40,6 +41,7 @@ mod trace;
 mod world;
 
 pub use campaign::{Campaign, CampaignTotals};
+pub use firewall::{ClosedPorts, FirewallManner, FirewallRule, RunConditions};
 pub use node::Folders;
 pub use plan::{Alteration, Fault, InjectedBug, Plan, Step, TargetNode};
 pub use product::Product;

@@ -136,7 +136,7 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
         };
         let machine = Machine {
             clock: Arc::new(clock.clone()),
-            network: Arc::new(SimNetwork),
+            network: Arc::new(SimNetwork::of(world.clone(), i)),
             disk: Arc::new(disk.clone()),
             engine,
             relays: RelayThreads::inline(),

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use serde::{Deserialize, Serialize};
 use tracing::Level;
 
+use super::firewall::RunConditions;
 use super::node::Folders;
 use super::plan::Plan;
 use super::simulation::{RunOutcome, run};
@@ -19,6 +20,7 @@ const NODES: usize = 5;
 #[derive(Debug, Serialize, Deserialize)]
 struct RunRequest {
     plan: Plan,
+    conditions: RunConditions,
     folders: PathBuf,
     verbose: bool,
 }
@@ -47,7 +49,17 @@ impl PlanRunner {
     /// # Errors
     /// The process can't be started, or its standard input can't be written.
     pub fn run(&self, plan: &Plan) -> io::Result<RunOutcome> {
-        let request = RunRequest { plan: plan.clone(), folders: self.folders.clone(), verbose: self.verbose };
+        self.run_with(plan, &RunConditions::default())
+    }
+
+    /// Runs a plan under further conditions.
+    ///
+    /// # Errors
+    /// As for [`run`](Self::run).
+    pub fn run_with(&self, plan: &Plan, conditions: &RunConditions) -> io::Result<RunOutcome> {
+        let (own, conditions) = (plan.clone(), conditions.clone());
+        let request =
+            RunRequest { plan: own, conditions, folders: self.folders.clone(), verbose: self.verbose };
         let mut command = Command::new(&self.program);
         // The process has its own process group. So Ctrl-C does not stop the running simulations, and the
         // campaign ends after them.
@@ -77,6 +89,6 @@ pub fn run_from_stdin() -> io::Result<()> {
     io::stdin().read_to_end(&mut text)?;
     let request: RunRequest = serde_json::from_slice(&text)?;
     let level = if request.verbose { Level::DEBUG } else { Level::INFO };
-    let outcome = run(&request.plan, &Folders::open(&request.folders), level)?;
+    let outcome = run(&request.plan, &request.conditions, &Folders::open(&request.folders), level)?;
     io::stdout().write_all(&serde_json::to_vec(&outcome)?)
 }

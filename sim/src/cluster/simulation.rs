@@ -20,6 +20,7 @@ use turmoil::Sim;
 use super::administrator::Administrator;
 use super::client::{Client, ClientHistory, SharedHistory, lock_history};
 use super::database::Database;
+use super::firewall::RunConditions;
 use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
 use super::machine::links::Links;
@@ -68,14 +69,19 @@ pub struct RunOutcome {
 ///
 /// # Errors
 /// The thread can't be started, or the folders can't be used.
-pub(super) fn run(plan: &Plan, folders: &Folders, level: Level) -> io::Result<RunOutcome> {
+pub(super) fn run(
+    plan: &Plan,
+    conditions: &RunConditions,
+    folders: &Folders,
+    level: Level,
+) -> io::Result<RunOutcome> {
     trace::install();
     let run = || {
         entropy::seed_thread(plan.seed);
         folders.write_seed_file()?;
         let trace = Trace::default();
         let capture = trace.capture_logs(level);
-        let ran = catch_unwind(AssertUnwindSafe(|| Simulation::new(plan, folders, &trace).run()));
+        let ran = catch_unwind(AssertUnwindSafe(|| Simulation::new(plan, conditions, folders, &trace).run()));
         drop(capture);
         let mut outcome = ran.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
@@ -106,6 +112,7 @@ impl fmt::Display for RunOutcome {
 
 pub(super) struct Simulation<'a> {
     pub(super) plan: &'a Plan,
+    pub(super) conditions: &'a RunConditions,
     pub(super) sim: Sim<'a>,
     pub(super) world: Shared,
     pub(super) history: SharedHistory,
@@ -121,7 +128,7 @@ pub(super) struct Simulation<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    fn new(plan: &'a Plan, folders: &Folders, trace: &Trace) -> Self {
+    fn new(plan: &'a Plan, conditions: &'a RunConditions, folders: &Folders, trace: &Trace) -> Self {
         let mut rng = StdRng::seed_from_u64(plan.seed ^ 0x5EED);
         let time = Arc::new(AtomicU64::new(0));
         let machines = (0..plan.nodes)
@@ -204,6 +211,7 @@ impl<'a> Simulation<'a> {
         let (active, down, links) = (Vec::new(), BTreeSet::new(), Links::default());
         Self {
             plan,
+            conditions,
             sim,
             world,
             history,
@@ -219,7 +227,13 @@ impl<'a> Simulation<'a> {
 
     fn run(mut self) -> RunOutcome {
         let failures = match self.run_plan() {
-            Ok(()) => checks::check_run(&lock(&self.world), &lock_history(&self.history), self.plan),
+            Ok(()) => {
+                let mut history = lock_history(&self.history);
+                if self.conditions.clocks_stop {
+                    history.forget_reads();
+                }
+                checks::check_run(&lock(&self.world), &history, self.plan)
+            }
             Err(why) => {
                 let mut failures = lock(&self.world).violations.clone();
                 failures.push(why);
@@ -251,7 +265,10 @@ impl<'a> Simulation<'a> {
         let opened = lock(&self.world).now;
         self.opened_ms = opened / MS;
         let mut steps: VecDeque<Step> = self.plan.steps.iter().copied().collect();
-        let end = opened + self.plan.duration_ms() * MS;
+        let mut firewall =
+            self.conditions.firewall.map(|(rule, a, b)| (rule, opened + a * MS, opened + b * MS));
+        let end =
+            (opened + self.plan.duration_ms() * MS).max(firewall.map_or(0, |(.., until)| until + 10 * MS));
         while lock(&self.world).now < end {
             let now = lock(&self.world).now;
             while let Some(step) = steps.front().copied().filter(|s| opened + s.at * MS <= now) {
@@ -259,6 +276,19 @@ impl<'a> Simulation<'a> {
                 self.begin_fault(step);
             }
             self.end_expired_faults(now);
+            lock(&self.world).firewall = firewall.filter(|(_, from, _)| *from <= now).map(|(rule, ..)| rule);
+            if let Some((rule, from, until)) = firewall.take_if(|(.., until)| *until <= now)
+                && let Some(max_pause_ms) = self.conditions.max_pause_ms
+            {
+                let history = lock_history(&self.history);
+                checks::check_service(
+                    &mut lock(&self.world),
+                    &history,
+                    rule.node(),
+                    from..until,
+                    max_pause_ms,
+                );
+            }
             self.tick()?;
         }
         lock(&self.world).trace("everything is mended");

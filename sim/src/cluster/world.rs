@@ -12,6 +12,7 @@ use trine_protocol::{Epoch, NodeName, NodeSpecification};
 
 use super::database::Database;
 use super::entry::{Entry, EntryKind};
+use super::firewall::{FirewallManner, FirewallRule};
 use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
 use super::plan::{Alteration, InjectedBug};
@@ -56,6 +57,8 @@ pub(super) struct World {
     pub(super) cut: BTreeSet<(usize, usize)>,
     /// The pairs of nodes whose agents can't open a new stream, as (from, to). Open streams continue.
     pub(super) agents_cut: BTreeSet<(usize, usize)>,
+    /// The rule that closes ports now.
+    pub(super) firewall: Option<FirewallRule>,
     /// The longest time that a packet takes between two nodes, the lower one first.
     pub(super) max_latency_ms: BTreeMap<(usize, usize), u64>,
     pub(super) trace: Trace,
@@ -95,6 +98,7 @@ impl World {
             machines,
             cut: BTreeSet::new(),
             agents_cut: BTreeSet::new(),
+            firewall: None,
             max_latency_ms: BTreeMap::new(),
             trace,
             violations: Vec::new(),
@@ -130,6 +134,21 @@ impl World {
     pub(super) fn is_linked(&self, from: usize, to: usize) -> bool {
         let alive = |i: usize| self.machines.get(i).is_some_and(|m| m.on && !m.frozen);
         alive(from) && alive(to) && !self.cut.contains(&(from, to))
+    }
+
+    /// Returns `true` if the firewall lets `standby` connect for the log of `up`.
+    pub(super) fn log_opens(&self, standby: usize, up: usize) -> bool {
+        self.log_filter(standby, up).is_none_or(|manner| manner == FirewallManner::DropLarge)
+    }
+
+    /// Returns `true` if the firewall lets the log pass on an open connection.
+    pub(super) fn log_flows(&self, standby: usize, up: usize) -> bool {
+        self.log_filter(standby, up).is_none_or(|manner| manner == FirewallManner::DropNew)
+    }
+
+    fn log_filter(&self, standby: usize, up: usize) -> Option<FirewallManner> {
+        let (rule, ports) = (self.firewall?, trine_agent::Ports::default());
+        rule.applied_to(standby, up, if self.product.is_semisync() { ports.peer } else { ports.database })
     }
 
     /// Returns how long a packet takes, in nanoseconds.

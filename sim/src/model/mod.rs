@@ -250,6 +250,9 @@ impl Model for ModelCluster {
         if self.scope.recovery {
             all.push(Property::<Self>::always(RECOVERS, Self::recovers));
         }
+        if self.scope.name == scopes::CLOSED_PORT {
+            all.push(Property::<Self>::always(RECOVERS, Self::recovers_from_closed_port));
+        }
         all
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_protocol::{
     ClusterSettings, Controller, CopyState, DatabaseState, Epoch, FeatureLevel, Moment, NodeName, NodeReport,
-    ReceivedReport, Seal,
+    ReceivedReport, Seal, ServiceReport,
 };
 
 use super::state::{Db, epoch_u8};
@@ -32,10 +32,16 @@ impl ModelCluster {
         }
         let minority = (self.names.len() - 1) / 2;
         let sets = (0..1u32 << self.names.len()).filter(|away| away.count_ones() as usize <= minority);
-        sets.into_iter().all(|away| self.recovers_without(s.clone(), away))
+        sets.into_iter().all(|away| self.recovers_without(s.clone(), away, None))
     }
 
-    fn recovers_without(&self, mut s: State, away: u32) -> bool {
+    /// Checks that the cluster recovers although one node stays half there: it reports, renews its lease and
+    /// follows, but nobody can connect to its database.
+    pub(super) fn recovers_from_closed_port(&self, s: &State) -> bool {
+        s.violation.is_some() || self.node_ids().all(|i| self.recovers_without(s.clone(), 0, Some(i)))
+    }
+
+    fn recovers_without(&self, mut s: State, away: u32, closed: Option<usize>) -> bool {
         let here: Vec<usize> = self.node_ids().filter(|i| away & (1 << i) == 0).collect();
         for i in self.node_ids() {
             if !here.contains(&i) {
@@ -51,13 +57,14 @@ impl ModelCluster {
                 self.step(&mut s, *i);
             }
         }
-        if !self.is_recoverable(&s, &here) {
+        let open: Vec<usize> = here.iter().copied().filter(|i| Some(*i) != closed).collect();
+        if !self.is_recoverable(&s, &open) {
             return true;
         }
         let mut controller = Controller::default();
         let mut now = Moment::from_nanos(1_000_000_000_000);
         for _ in 0..MAX_ROUNDS {
-            if self.run_round(&mut s, &here, &mut controller, now) {
+            if self.run_round(&mut s, &here, closed, &mut controller, now) {
                 return true;
             }
             now = now + ROUND_INTERVAL;
@@ -66,24 +73,38 @@ impl ModelCluster {
     }
 
     /// Does everything that can happen. Returns `true` if a client's write is acknowledged.
-    fn run_round(&self, s: &mut State, here: &[usize], controller: &mut Controller, now: Moment) -> bool {
+    fn run_round(
+        &self,
+        s: &mut State,
+        here: &[usize],
+        closed: Option<usize>,
+        controller: &mut Controller,
+        now: Moment,
+    ) -> bool {
         s.remaining.writes = 1;
         let before = s.committed;
         for i in here {
             s.nodes[*i].view = s.history.len() - 1;
             self.step(s, *i);
             self.step(s, *i);
-            self.catch_up(s, *i);
+            self.catch_up(s, *i, closed);
         }
         let open = here.iter().copied().find(|i| self.can_write(s, *i));
         if let Some(primary) = open {
             self.write(s, primary);
         }
-        here.iter().for_each(|i| self.catch_up(s, *i));
+        here.iter().for_each(|i| self.catch_up(s, *i, closed));
         let reports = |i: &usize| {
-            Some((self.names[*i].clone(), ReceivedReport { report: self.report(s, *i, here)?, at: now }))
+            Some((
+                self.names[*i].clone(),
+                ReceivedReport { report: self.report(s, *i, here, closed)?, at: now },
+            ))
         };
         let reports: BTreeMap<NodeName, ReceivedReport> = here.iter().filter_map(reports).collect();
+        let mut service = ServiceReport::default();
+        service.no_log.extend(closed.map(|i| self.names[i].clone()));
+        let others = here.iter().filter(|i| Some(**i) != closed);
+        controller.set_services(others.map(|i| (self.names[*i].clone(), service.clone())).collect());
         // An alarm allows a rebuild instead of a rewind. With atomic rewinds, the cluster must not need this.
         let drops_alarms = self.scope.atomic_rewind || self.has_mutant(Mutant::NoRebuildWhenStuck);
         for change in controller.step(s.latest(), &reports, now) {
@@ -97,8 +118,9 @@ impl ModelCluster {
         open.is_some() && s.committed.len() > before.len() && s.committed.starts_with(&before)
     }
 
-    fn catch_up(&self, s: &mut State, i: usize) {
-        while self.can_receive(s, i) {
+    fn catch_up(&self, s: &mut State, i: usize, closed: Option<usize>) {
+        let is_cut = matches!(s.nodes[i].db, Db::Following { primary, .. } if Some(primary) == closed);
+        while !is_cut && self.can_receive(s, i) {
             self.receive(s, i);
         }
         self.flush(s, i);
@@ -118,7 +140,7 @@ impl ModelCluster {
     }
 
     /// Returns a node's report to the controller.
-    fn report(&self, s: &State, i: usize, here: &[usize]) -> Option<NodeReport> {
+    fn report(&self, s: &State, i: usize, here: &[usize], closed: Option<usize>) -> Option<NodeReport> {
         let node = &s.nodes[i];
         let agent = node.agent.as_ref()?;
         let view = s.view(i);
@@ -136,7 +158,8 @@ impl ModelCluster {
             Db::Stopped => DatabaseState::Stopped,
             Db::Sealed => DatabaseState::Sealed,
             Db::Following { epoch, primary } => {
-                let streaming = matches!(&s.nodes[*primary].db, Db::Primary(p) if p.epoch == *epoch);
+                let streaming = matches!(&s.nodes[*primary].db, Db::Primary(p) if p.epoch == *epoch)
+                    && Some(*primary) != closed;
                 DatabaseState::Following { epoch: Epoch((*epoch).into()), streaming }
             }
             Db::Primary(db) => DatabaseState::Primary { epoch: Epoch(db.epoch.into()) },
@@ -163,8 +186,12 @@ impl ModelCluster {
                 .filter(|_| node.db == Db::Stopped)
                 .map(|epoch| Epoch(epoch.into())),
             needs: agent.needs.or(agent.repair_task.map(|w| w.repair)),
-            standbys: self.followers(s, i),
-            reaches: BTreeSet::new(),
+            standbys: if Some(i) == closed { BTreeMap::new() } else { self.followers(s, i) },
+            reaches: here
+                .iter()
+                .filter(|k| **k != i && Some(**k) != closed)
+                .map(|k| self.names[*k].clone())
+                .collect(),
             short_of_room: false,
             level: FeatureLevel::default(),
         })

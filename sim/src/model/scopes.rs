@@ -28,6 +28,9 @@ const ONE_FAST_VOTER: &[i64] = &[-9_900, -9_900, 9_900];
 /// Clock errors beyond the limit.
 const BEYOND: &[i64] = &[-30_000, 30_000, 30_000];
 
+/// The search that checks the recovery from a closed port.
+pub(super) const CLOSED_PORT: &str = "recovery, closed port";
+
 /// The searches of every test run. In each of them a failover can begin at any moment.
 pub const SCOPES: &[Scope] = &[
     Scope {
@@ -194,6 +197,12 @@ pub const SCOPES: &[Scope] = &[
         about: "from each state a majority comes back without a rebuild",
         atomic_rewind: true,
         recovery: true,
+        budget: Budget { writes: 1, epochs: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: CLOSED_PORT,
+        about: "from each state writes come back although nobody can take the log of one node",
         budget: Budget { writes: 1, epochs: 1, ..NOTHING },
         ..THREE
     },

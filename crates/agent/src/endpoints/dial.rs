@@ -181,7 +181,7 @@ pub(crate) async fn serve(node: &Arc<Node>, from: &NodeName, preface: SessionPre
     }
     let cancel = tokio_util::sync::CancellationToken::new();
     let ended = cancel.clone().drop_guard();
-    let watcher = cancel_after_epoch(node.clone(), preface, cancel.clone(), permit.is_some());
+    let watcher = cancel_when_over(node, from, preface.epoch, cancel.clone(), permit.is_some());
     trine_endpoint::keep_passwords(node.config().endpoint.move_sessions);
     let mut served = ForwardedSession::new(wire(node), permit.clone(), cancel);
     if is_primary_session(permit.as_ref()) {
@@ -199,23 +199,24 @@ fn is_primary_session(permit: Option<&Arc<dyn Permit>>) -> bool {
     permit.is_some()
 }
 
-/// Cancels the session when this node stops serving the epoch. Never returns: the relay ends the session.
-async fn cancel_after_epoch(
-    node: Arc<Node>,
-    preface: SessionPreface,
+/// Cancels the session when this node stops serving the epoch, or when the node `from` is lost. Never returns:
+/// the relay ends the session.
+async fn cancel_when_over(
+    node: &Node,
+    from: &NodeName,
+    epoch: Epoch,
     cancel: tokio_util::sync::CancellationToken,
     permitted: bool,
 ) {
-    if permitted {
-        let mut serving = node.serving.changes();
-        let mut reconciler = node.reconciler.subscribe();
-        tokio::select! {
-            _ = serving.wait_for(|e| *e != preface.epoch) => {}
-            // The client should hear the reason from its endpoint, and not from the stopping database.
-            _ = reconciler.wait_for(|r| r.stepped_down == Some(preface.epoch)) => {}
-        }
-        cancel.cancel();
+    let (mut serving, mut reconciler) = (node.serving.changes(), node.reconciler.subscribe());
+    tokio::select! {
+        _ = serving.wait_for(|e| *e != epoch), if permitted => {}
+        // The client should hear the reason from its endpoint, and not from the stopping database.
+        _ = reconciler.wait_for(|r| r.stepped_down == Some(epoch)), if permitted => {}
+        // The kernel of a frozen agent keeps the connection open, and with it the session's locks.
+        () = node.paths.falls_silent(from) => {}
     }
+    cancel.cancel();
     std::future::pending::<()>().await;
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_endpoint::{Destination, MoveCounts, Route, Target, WireProtocol};
+use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, WireProtocol};
 use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName};
 
 use crate::node::Node;
@@ -26,17 +26,17 @@ pub(crate) async fn run_router(node: Arc<Node>) {
     let mut cluster_view = node.cluster_view.subscribe();
     let mut promises = node.voter.promises();
     let mut configs = node.configs.subscribe();
-    configs.mark_changed();
     let mut notices = node.routes.notices.subscribe();
     let mut readers_on_primary = None;
-    let mut is_leaving = false;
+    let mut paths = node.paths.changes();
+    let mut limits = None;
     loop {
-        if is_leaving != is_about_to_be_shut_out(&node.state(), node.me()) {
-            is_leaving = !is_leaving;
-            configs.mark_changed();
-        }
+        update_limits(&node, &mut limits);
         follow_hand_over(&node);
-        let writer = writer_route(&node);
+        let mut writer = writer_route(&node);
+        if let (Destination::Hold { why }, true) = (&mut writer.destination, node.paths.is_cut_off()) {
+            *why = format!("{} is cut off from the cluster: use another node", node.me());
+        }
         // A switchover waits until the writer endpoint is paused. By then, the instance endpoint must be
         // paused, too.
         update_route(&node.routes.instance, instance_route(&node, &writer));
@@ -54,21 +54,31 @@ pub(crate) async fn run_router(node: Arc<Node>) {
             _ = reconciler.changed() => {}
             _ = cluster_view.changed() => {}
             _ = promises.changed() => {}
-            Ok(()) = configs.changed() => {
-                let mut limits = node.config().endpoint.limits();
-                if is_leaving {
-                    // No route will come, so clients should try their next host at once.
-                    limits.hold_timeout = Duration::ZERO;
-                }
-                let endpoints = [&node.writer, &node.reader, &node.instance];
-                for endpoint in endpoints.into_iter().filter_map(OnceLock::get) {
-                    endpoint.set_limits(limits.clone());
-                }
-            }
+            _ = paths.changed() => {}
+            _ = configs.changed() => {}
             // A node that is cut off hears of no change: its copy only grows old.
             () = node.ticks.wait(RECHECK_INTERVAL) => {}
         }
     }
+}
+
+/// Gives the endpoints their limits, unless these are still `last`.
+fn update_limits(node: &Node, last: &mut Option<EndpointLimits>) {
+    let mut limits = node.config().endpoint.limits();
+    if node.paths.is_cut_off() || is_about_to_be_shut_out(&node.state(), node.me()) {
+        // No route will come, so clients should try their next host at once.
+        limits.hold_timeout = Duration::ZERO;
+    }
+    if last.as_ref() == Some(&limits) {
+        return;
+    }
+    for endpoint in [&node.writer, &node.reader, &node.instance].into_iter().filter_map(OnceLock::get) {
+        endpoint.set_limits(limits.clone());
+    }
+    *last = Some(limits);
+    // Those who wait already read the new limit when they wake.
+    node.routes.writer.send_modify(|_| ());
+    node.routes.reader.send_modify(|_| ());
 }
 
 /// The wire protocol of the database's sessions.
@@ -192,6 +202,10 @@ fn writer_route(node: &Node) -> Route {
     let is_told =
         node.routes.notices.borrow().hand_over.as_ref().is_some_and(|n| n.epoch == epoch && n.is_paused);
     let drain = is_told || (led.successor.is_some() && !coordinates_moves(node));
+    if node.paths.has_lost(&led.primary) {
+        // This ends the sessions, whose clients would wait for TCP to give up.
+        return Route::hold(epoch, format!("{} does not answer", led.primary));
+    }
     if led.primary != *node.me() {
         return Route::remote(epoch, led.primary.clone()).draining(drain);
     }
@@ -213,10 +227,11 @@ fn reader_route(node: &Node, leaving: &[Target]) -> Route {
         else {
             continue;
         };
-        if full_report.readable {
+        if full_report.readable && !node.paths.has_lost(name) {
             let target = target(node, name);
             if exceeds_max_lag(node.config().endpoint.reader_max_lag, full_report.status.lag_seconds)
                 || state.handicap(name).is_some()
+                || !node.paths.takes_sessions(name)
                 || leaving.contains(&target)
             {
                 spare.push(target.clone());
@@ -228,7 +243,7 @@ fn reader_route(node: &Node, leaving: &[Target]) -> Route {
         && node.config().endpoint.reader_uses_primary
         && state.is_open()
         && node.serving.admits_clients()
-        && let Some(primary) = state.primary()
+        && let Some(primary) = state.primary().filter(|primary| !node.paths.has_lost(primary))
         && (targets.is_empty() || state.handicap(primary).is_none())
     {
         targets.push(target(node, primary));

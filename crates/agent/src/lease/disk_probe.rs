@@ -1,7 +1,9 @@
 //! Detects a disk that hangs or fails. A primary on such a disk can't commit, and another node should lead.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,6 +12,8 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use trine_engine_core::ProcessState;
 use trine_platform::{Blocking, Disk, DiskRole};
 use trine_protocol::{ProbedDisk, ReplacedPart, SlowPart};
 
@@ -22,6 +26,9 @@ use crate::node::{FenceReason, Node};
 /// The pause between two probes. A probe writes a small file durably.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The pause between two searches for further folders.
+const LIST_INTERVAL: Duration = Duration::from_secs(2);
+
 /// After this time without an answer, the disk counts as hung. On a busy disk, a write takes tenths of a
 /// second.
 const HANG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,10 +38,11 @@ const MAX_ERRORS: u32 = 3;
 
 /// The probe of one file system.
 struct Probe {
-    part: ReplacedPart,
+    /// `None`: a folder that is on none of the node's own disks.
+    part: Option<ReplacedPart>,
     /// What is on the file system.
     measures: Vec<SlowPart>,
-    /// Where a flush is timed. `None`: the disk is simulated.
+    /// The probed folder. `None`: the disk is simulated.
     folder: Option<PathBuf>,
     blocking: Blocking,
     write: Arc<dyn Fn() -> io::Result<()> + Send + Sync>,
@@ -43,7 +51,7 @@ struct Probe {
 /// Probes the disks of the state, the data and the log again and again. A simulated machine has only `disk`.
 pub(crate) async fn run_disk_probe(node: Arc<Node>, disk: Arc<dyn Disk>, is_real: bool) {
     let mut state = Probe {
-        part: ReplacedPart::Machine,
+        part: Some(ReplacedPart::Machine),
         measures: vec![SlowPart::StateDisk],
         folder: is_real.then(|| node.config().state_dir()),
         blocking: disk.blocking(),
@@ -56,7 +64,70 @@ pub(crate) async fn run_disk_probe(node: Arc<Node>, disk: Arc<dyn Disk>, is_real
         state.measures.push(SlowPart::DataDisk);
         vec![state]
     };
-    futures::future::join_all(probes.iter().map(|probe| probe.run(&node))).await;
+    let own = futures::future::join_all(probes.iter().map(|probe| probe.run(&node)));
+    tokio::select! {
+        _ = own => {}
+        () = probe_outside_folders(&node), if is_real => {}
+    }
+}
+
+/// Probes the other places where the database has files. They come and go with its tablespaces.
+async fn probe_outside_folders(node: &Arc<Node>) {
+    let mut running = BTreeMap::new();
+    loop {
+        let shared = node.clone();
+        let folders = Blocking::Threads.run(move || outside_folders(&shared)).await;
+        running.retain(|folder, _| folders.contains(folder));
+        for folder in &folders {
+            running.entry(folder.clone()).or_insert_with(|| {
+                let (node, path, state) = (node.clone(), folder.clone(), node.config().state_dir());
+                let probe = Probe {
+                    part: None,
+                    measures: Vec::new(),
+                    folder: Some(folder.clone()),
+                    blocking: Blocking::Threads,
+                    write: Arc::new(move || probe_outside(&path, &state)),
+                };
+                AbortOnDropHandle::new(tokio::spawn(async move { probe.run(&node).await }))
+            });
+        }
+        node.investigation.outside_failures().retain(|folder, _| folders.contains(folder));
+        node.ticks.wait(LIST_INTERVAL).await;
+    }
+}
+
+fn outside_folders(node: &Node) -> BTreeSet<PathBuf> {
+    let (config, mut folders) = (node.config(), node.engine.outside_folders());
+    folders.extend(config.disk(DiskRole::Temp));
+    // The data directory of a volume is a mount of the agent's own.
+    if config.volume.is_none() {
+        folders.extend(FileSystem::mounts_below(&config.data_dir()));
+        // The log disk has a probe of its own.
+        folders.retain(|folder| config.disk(DiskRole::Log).is_none_or(|log| !folder.starts_with(log)));
+    }
+    // The open files of a database say nothing while it is stopped, and the disk is no better for that.
+    if node.inspection.borrow().process != ProcessState::Running {
+        folders.extend(node.investigation.outside_failures().keys().cloned());
+    }
+    folders
+}
+
+/// Writes a file without a name, because the folder is the database's. Where this is impossible, a flush of
+/// the folder still waits for its disk.
+fn probe_outside(folder: &Path, state: &Path) -> io::Result<()> {
+    let device = |path| std::fs::metadata(path).map(|found| found.dev());
+    let probed = device(folder).and_then(|own| match device(state).is_ok_and(|probed| probed == own) {
+        true => Ok(()),
+        false => write_durably(folder, OFlags::TMPFILE),
+    });
+    match probed.as_ref().err().and_then(Errno::from_io_error) {
+        Some(Errno::OPNOTSUPP | Errno::ACCESS | Errno::PERM) => {
+            File::open(folder).map_or(Ok(()), |folder| folder.sync_all())
+        }
+        // Its tablespace was dropped.
+        Some(Errno::NOENT) => Ok(()),
+        _ => probed,
+    }
 }
 
 /// Adds a probe for each volume on another file system than the state, and notes the names of all.
@@ -85,7 +156,7 @@ fn with_volumes(node: &Node, mut state: Probe) -> Vec<Probe> {
         let folder = Some(path.clone());
         let write = move || probe_volume(&disk, &path);
         probes.push(Probe {
-            part,
+            part: Some(part),
             measures: vec![measured],
             folder,
             blocking: Blocking::Threads,
@@ -134,7 +205,7 @@ impl Probe {
             node.ticks.wait(PROBE_INTERVAL).await;
             let began = Instant::now();
             let done = self.write_once(node, began).await;
-            if self.part == ReplacedPart::Machine {
+            if self.part == Some(ReplacedPart::Machine) {
                 node.task_metrics.disk_probes.observe(began.elapsed());
                 let result = done.as_ref().map(|_| ()).map_err(ToString::to_string);
                 node.investigation.record_write(node.clock.now(), result);
@@ -146,18 +217,22 @@ impl Probe {
                     self.fail(node, &format!("has refused {errors} small writes in a row: {error}"));
                 }
                 Err(error) => {
-                    tracing::warn!(part = %self.part, %error, "a small write to the disk has failed")
+                    tracing::warn!(folder = ?self.folder, %error, "a small write to the disk has failed")
                 }
             }
-            if errors == 0 {
-                node.investigation.disks().entry(self.part).and_modify(|disk| disk.failure = None);
+            match (errors, self.part, &self.folder) {
+                (0, Some(part), _) => {
+                    _ = node.investigation.disks().entry(part).and_modify(|d| d.failure = None)
+                }
+                (0, None, Some(folder)) => _ = node.investigation.outside_failures().remove(folder),
+                _ => {}
             }
         }
     }
 
     /// Each write runs on its own thread, because it may never return.
     async fn write_once(&self, node: &Arc<Node>, began: Instant) -> io::Result<Option<Duration>> {
-        let (write, folder) = (self.write.clone(), self.folder.clone());
+        let (write, folder) = (self.write.clone(), self.part.and(self.folder.clone()));
         let mut write = pin!(self.blocking.run(move || write().map(|()| time_flush(&folder?))));
         let mut waited = Duration::ZERO;
         loop {
@@ -182,10 +257,20 @@ impl Probe {
 
     /// Reports the failure, and fences this node if it is the primary.
     fn fail(&self, node: &Arc<Node>, what: &str) {
+        let Some(part) = self.part else {
+            // The database may still serve its other tables. So the controller decides whether another node
+            // would do better.
+            let folder = self.folder.clone().unwrap_or_default();
+            let text = format!("{} {what}. Repair it (see `journalctl -k`)", folder.display());
+            if node.investigation.outside_failures().insert(folder, text).is_none() {
+                tracing::error!(folder = ?self.folder, what, "a disk fails");
+            }
+            return;
+        };
         let mut disks = node.investigation.disks();
-        let disk = disks.entry(self.part).or_default();
+        let disk = disks.entry(part).or_default();
         let name = disk.name.clone();
-        let cure = match self.part {
+        let cure = match part {
             ReplacedPart::Machine => format!("run `trine node replace {} --address ADDRESS`", node.me()),
             part => format!("mount a new one and run `trine disk accept {part} --at DIRECTORY`"),
         };

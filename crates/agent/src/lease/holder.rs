@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use trine_protocol::{Epoch, Goal, Grant, Lease, Moment, NodeName};
 
-use crate::node::Node;
+use crate::node::{FenceReason, Node};
 
 /// A request to a voter: renew the lease of `epoch`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,6 +97,12 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                     Some(Grant::Refused { promised }) => {
                         tracing::info!(%voter, %promised, %epoch, "the lease is refused: a newer epoch is \
                             promised");
+                        // Consensus may not reach this node, and its clock may have stood still with its
+                        // machine.
+                        if node.reconciler.borrow().leading == Some(epoch) {
+                            let why = format!("{voter} has promised epoch {promised}");
+                            super::fence(node, epoch, FenceReason::Epoch, &why);
+                        }
                     }
                     Some(Grant::Released) => {
                         tracing::debug!(%voter, %epoch, "the lease is not renewed: it is released");

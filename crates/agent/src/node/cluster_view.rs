@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
 use trine_protocol::{
     ClusterState, Moment, NextStep, NodeName, NodeProblem, NodeReport, ProbedDisks, ReplacementReports,
-    RolloutReport, next_step,
+    RolloutReport, ServiceReport, next_step,
 };
 
 /// The age from which a report no longer counts. A node without a newer report counts as silent.
@@ -42,6 +42,9 @@ pub(crate) struct FullReport {
     /// older version, which does not say. Only release 33c4ff34 reads this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) autoscaling: Option<u64>,
+    /// `None`: the node runs an older version, which answers no probes of its peer port either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<ServiceReport>,
 }
 
 /// The reports that the controller has. Each node gets them as the answer to its own report.

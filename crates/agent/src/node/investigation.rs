@@ -1,6 +1,7 @@
 //! What other tasks have found out lately, for the checks that follow a trouble.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ const MAX_WRITE_AGE: Duration = Duration::from_secs(4);
 pub(crate) struct Investigation {
     last_write: Mutex<Option<DiskWrite>>,
     disks: Mutex<BTreeMap<ReplacedPart, ProbedDisk>>,
+    outside_failures: Mutex<BTreeMap<PathBuf, String>>,
     broken_links: Mutex<BTreeMap<NodeName, String>>,
     group_problems: Mutex<BTreeMap<NodeName, String>>,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
@@ -31,7 +33,7 @@ struct DiskWrite {
 impl Investigation {
     /// Whether the disk takes small writes, or why not. `None`: none has ended since the agent's start.
     pub(crate) fn check_disk(&self, now: Moment) -> Option<Result<(), String>> {
-        if let Some(failure) = self.disks().values().find_map(|disk| disk.failure.clone()) {
+        if let Some(failure) = self.disk_failure() {
             return Some(Err(failure));
         }
         let last = self.last_write.lock().unwrap_or_else(PoisonError::into_inner);
@@ -41,6 +43,17 @@ impl Investigation {
             return Some(Err(format!("no small write has ended for more than {seconds} s")));
         }
         Some(result.clone().map_err(|why| format!("a small write has failed: {why}")))
+    }
+
+    /// The failure of any disk that the database uses.
+    pub(crate) fn disk_failure(&self) -> Option<String> {
+        let own = self.disks().values().find_map(|disk| disk.failure.clone());
+        own.or_else(|| self.outside_failures().values().next().cloned())
+    }
+
+    /// The folders of the database that are on none of the node's own disks, and fail.
+    pub(crate) fn outside_failures(&self) -> MutexGuard<'_, BTreeMap<PathBuf, String>> {
+        self.outside_failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The disks that are probed.

@@ -15,6 +15,7 @@ mod live_setting;
 mod log_witness;
 mod minute_log;
 mod notifier;
+mod paths;
 mod position_history;
 mod replica_registry;
 mod report_store;
@@ -29,7 +30,6 @@ mod ticks;
 mod upgrades;
 mod voter;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -69,6 +69,7 @@ pub(crate) use latencies::Latencies;
 pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
+pub(crate) use paths::{PathKind, PathTable};
 pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
@@ -140,9 +141,8 @@ pub(crate) struct Node {
     /// The proof that this node's copy is sealed, and the epoch of the seal. `None` once the copy is promoted
     /// or follows again.
     pub(crate) sealed_copy: Mutex<Option<(Epoch, Sealed)>>,
-    /// The nodes to whose databases this node can connect. Checked only while this node's database follows
-    /// and does not stream.
-    pub(crate) reachable_nodes: watch::Sender<BTreeSet<NodeName>>,
+    /// Which of the other nodes this node can reach.
+    pub(crate) paths: PathTable,
     /// The state of the reconciler.
     pub(crate) reconciler: watch::Sender<ReconcilerState>,
     /// The latest reports of all nodes, from the controller.

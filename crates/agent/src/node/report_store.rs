@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use trine_platform::Clock;
-use trine_protocol::{Moment, NodeName, NodeReport, ObservedCluster, ReceivedReport};
+use trine_protocol::{Moment, NodeName, NodeReport, ObservedCluster, ReceivedReport, ServiceReport};
 
 use super::cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
 
@@ -75,6 +75,11 @@ impl ReportStore {
     pub(crate) fn applying(&self) -> BTreeSet<NodeName> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.iter().filter(|(_, (a, _))| a.is_applying).map(|(n, _)| n.clone()).collect()
+    }
+
+    pub(crate) fn services(&self) -> BTreeMap<NodeName, ServiceReport> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.iter().filter_map(|(n, (a, _))| Some((n.clone(), a.service.clone()?))).collect()
     }
 
     /// The reports in the form that the trouble monitor takes. `group` contains the members of the consensus

@@ -1,5 +1,6 @@
 //! The problems that this node reports.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
@@ -242,7 +243,10 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         other: Some(other.clone()),
         text: strip_os_error_codes(text),
     };
-    all.extend(node.investigation.broken_links().iter().map(|link| with(ProblemKind::Link, link)));
+    let (paths, mut links) = (node.paths.verdicts(), BTreeMap::new());
+    links.extend(paths.no_log.into_iter().chain(paths.no_sessions));
+    links.extend(node.investigation.broken_links().clone());
+    all.extend(links.iter().map(|link| with(ProblemKind::Link, link)));
     let votes = crate::controller::vote_problems(node).into_iter();
     all.extend(votes.map(|(_, text)| NodeProblem { kind: ProblemKind::MemberLists, other: None, text }));
     // Only the primary compares the copies.

@@ -1,53 +1,191 @@
-//! Finds the nodes to whose databases this node can connect. This is checked only while the database follows
-//! and does not stream. Then another primary may help, if this node can apply its log.
+//! Tries the paths to the other nodes as sessions and standbys use them, and finds out whether a closed path
+//! is this node's fault or the other one's.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use trine_protocol::{DatabaseState, NodeName};
+use trine_platform::{BoxStream, error_chain};
+use trine_protocol::{DatabaseState, Moment, NodeName};
 
 use super::reporter::database_state;
-use crate::node::Node;
+use crate::node::{Node, PathKind};
 
-/// The time between two checks. Each check starts a process on each of the other nodes, which ends at once.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The pauses between two checks: of a path in doubt, of the primary, and of any other node. Each check costs
+/// a handshake, and PostgreSQL starts a process for it.
+const DOUBT_INTERVAL: Duration = Duration::from_millis(500);
+const PRIMARY_INTERVAL: Duration = Duration::from_secs(2);
+const OTHER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a connection may take. It needs only one round trip, so a slower node counts as not reachable.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a check may take: as long as an endpoint gives a client's connection.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Checks the connections again and again. A connection that hangs is dropped at its deadline.
+/// The key of the first line of a stream that only probes the path.
+pub(crate) const PROBE_KEY: &str = "probe";
+
+/// A probe sends this much each way, because a link may lose only full packets.
+const PROBE_BYTES: usize = 4096;
+
+/// After this time without news from the controller, a node asks itself whether it is cut off. The election
+/// of another leader of consensus is shorter.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// How long clients wait beyond the lease for the failover from a primary that the majority can't reach.
+const FAILOVER_WAIT: Duration = Duration::from_secs(10);
+
+/// How the cluster looks from a node. Nodes ask each other, because the controller may be out of reach.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outlook {
+    /// The nodes whose agents did not answer the latest attempt.
+    doubted: BTreeSet<NodeName>,
+    /// Whether the node hears from a controller.
+    is_controlled: bool,
+}
+
+pub(crate) fn own_outlook(node: &Node) -> Outlook {
+    let is_controlled = node.cluster_view.borrow().is_recent(node.clock.now());
+    Outlook { doubted: node.paths.verdicts().doubted, is_controlled }
+}
+
 pub(crate) async fn run_reachability_checks(node: Arc<Node>) {
+    tokio::join!(check_paths(&node), compare_outlooks(&node));
+}
+
+async fn check_paths(node: &Node) {
+    let mut checked: BTreeMap<NodeName, Moment> = BTreeMap::new();
     loop {
-        let reaches =
-            if is_not_streaming(&node) { find_reachable_nodes(&node).await } else { BTreeSet::new() };
-        // The database may have begun to stream in the meantime.
-        let reaches = if is_not_streaming(&node) { reaches } else { BTreeSet::new() };
-        let news = node.reachable_nodes.send_if_modified(|known| {
-            let news = *known != reaches;
-            *known = reaches;
-            news
-        });
-        if news {
-            node.report_now.notify_one();
-        }
-        node.ticks.wait(CHECK_INTERVAL).await;
+        let (config, state, now) = (node.config(), node.state(), node.clock.now());
+        node.paths.retain(|name| config.member(name).is_some());
+        let paths = node.paths.verdicts();
+        let lacks_stream = matches!(database_state(node), DatabaseState::Following { streaming: false, .. });
+        let interval = |name: &NodeName| match state.primary() == Some(name) {
+            _ if lacks_stream || paths.doubted.contains(name) || !paths.reached.contains(name) => {
+                Duration::ZERO
+            }
+            true => PRIMARY_INTERVAL,
+            false => OTHER_INTERVAL,
+        };
+        // Ticks come a little early or late.
+        let is_due = |name: &&NodeName| {
+            checked.get(*name).is_none_or(|at| now.since(*at) + DOUBT_INTERVAL / 2 >= interval(name))
+        };
+        let due: Vec<&NodeName> = config.other_members().map(|member| &member.name).filter(is_due).collect();
+        checked.extend(due.iter().map(|name| ((*name).clone(), now)));
+        let checks =
+            due.iter().flat_map(|to| [PathKind::Sessions, PathKind::Log].map(|kind| check(node, to, kind)));
+        join_all(checks).await;
+        node.ticks.wait(DOUBT_INTERVAL).await;
     }
 }
 
-fn is_not_streaming(node: &Node) -> bool {
-    matches!(database_state(node), DatabaseState::Following { streaming: false, .. })
+async fn check(node: &Node, to: &NodeName, kind: PathKind) {
+    let (is_old, database) = {
+        let view = node.cluster_view.borrow();
+        let report = view.reports.get(to);
+        (report.is_some_and(|r| r.service.is_none()), report.map(|r| r.report.database.clone()))
+    };
+    let attempt = async {
+        match kind {
+            PathKind::Log => {
+                node.engine.check_reachable(&node.upstream(to).await.map_err(io::Error::other)?).await
+            }
+            _ if is_old => Ok(()),
+            _ => probe(node, to).await,
+        }
+    };
+    let result =
+        timeout(CHECK_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let (now, suspect_ms) = (node.clock.now(), node.state().settings.suspect_ms);
+    let is_down = matches!(database, None | Some(DatabaseState::Stopped | DatabaseState::Starting));
+    if kind == PathKind::Log
+        && is_down
+        && result.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
+    {
+        // A database that does not run says nothing against the network, however long that lasts.
+        node.paths.record(to, kind, now, None, suspect_ms);
+    }
+    let ports = &node.config().ports;
+    let path = match kind {
+        PathKind::Log => format!("the database of {to}"),
+        _ => format!("the agent of {to} (port {})", ports.peer),
+    };
+    let error =
+        result.err().map(|error| format!("no new connection to {path} works: {}", error_chain(&error)));
+    node.paths.record(to, kind, now, error, suspect_ms);
 }
 
-async fn find_reachable_nodes(node: &Node) -> BTreeSet<NodeName> {
-    let config = node.config();
-    let asked = config.other_members().map(|member| async move {
-        let other = node.upstream(&member.name).await.ok()?;
-        let reached =
-            matches!(timeout(CONNECT_TIMEOUT, node.engine.check_reachable(&other)).await, Ok(Ok(())));
-        reached.then_some(other.node)
-    });
-    join_all(asked).await.into_iter().flatten().collect()
+async fn probe(node: &Node, to: &NodeName) -> io::Result<()> {
+    let preface = BTreeMap::from([(PROBE_KEY, PROBE_BYTES)]);
+    let mut stream = node.peers.open_stream(to, &preface).await.map_err(io::Error::other)?;
+    // An older version closes the stream, which is an answer too. Only silence fails.
+    let mut bytes = vec![0; PROBE_BYTES];
+    if stream.write_all(&bytes).await.is_ok() && stream.flush().await.is_ok() {
+        let _ = stream.read_exact(&mut bytes).await;
+    }
+    Ok(())
+}
+
+/// Sends the bytes of another node's probe back.
+pub(crate) async fn answer_probe(mut stream: BoxStream) {
+    let echo = async {
+        let mut bytes = vec![0; PROBE_BYTES];
+        stream.read_exact(&mut bytes).await?;
+        stream.write_all(&bytes).await?;
+        stream.shutdown().await
+    };
+    let _ = timeout(CHECK_TIMEOUT, echo).await;
+}
+
+/// While something is wrong, asks the other voters what they see.
+async fn compare_outlooks(node: &Node) {
+    let started = node.clock.now();
+    let mut primary_closed: Option<(NodeName, Moment)> = None;
+    let mut rounds_left_out = 0_u32;
+    loop {
+        node.ticks.wait(DOUBT_INTERVAL).await;
+        let (state, closed) = (node.state(), node.paths.verdicts().no_sessions);
+        let silence = || node.clock.now().since(node.cluster_view.borrow().at.unwrap_or(started));
+        let primary = state.primary().filter(|primary| closed.contains_key(*primary));
+        primary_closed.take_if(|(name, _)| primary != Some(name));
+        if primary.is_none() && own_outlook(node).is_controlled {
+            node.paths.conclude(BTreeSet::new(), false);
+            rounds_left_out = 0;
+            continue;
+        }
+        let ask = async |voter: &NodeName| match node
+            .peers
+            .call(voter, "node/outlook", &(), DOUBT_INTERVAL)
+            .await
+        {
+            Ok(outlook) => Some(outlook),
+            // An older version refuses the call.
+            Err(error) => error.refusal().map(|_| Outlook::default()),
+        };
+        let others = state.voters().filter(|voter| *voter != node.me());
+        let mut outlooks: Vec<Outlook> = join_all(others.map(ask)).await.into_iter().flatten().collect();
+        // After an election, another node may be the first to hear from the new controller.
+        let is_controlled_elsewhere = outlooks.iter().any(|outlook| outlook.is_controlled);
+        rounds_left_out = if is_controlled_elsewhere { rounds_left_out.saturating_add(1) } else { 0 };
+        outlooks.extend(state.voters().any(|voter| voter == node.me()).then(|| own_outlook(node)));
+        let is_shared = |name: &NodeName| {
+            outlooks.iter().filter(|outlook| outlook.doubted.contains(name)).count() >= state.majority()
+        };
+        // The leader of consensus may be one of these nodes. It keeps its role while its own calls get out.
+        let is_blind = !own_outlook(node).is_controlled;
+        let shunned = closed.keys().filter(|name| is_blind && is_shared(name)).cloned().collect();
+        let is_alone = !state.members.is_empty() && outlooks.len() < state.majority();
+        let is_isolated = silence() >= MAX_SILENCE && (is_alone || rounds_left_out > 1);
+        let lacks_primary = primary.is_some_and(|primary| {
+            let now = node.clock.now();
+            let (_, since) = primary_closed.get_or_insert_with(|| (primary.clone(), now));
+            let wait = FAILOVER_WAIT + Duration::from_millis(state.settings.suspect_ms);
+            !is_shared(primary) || now.since(*since) >= wait
+        });
+        node.paths.conclude(shunned, is_isolated || lacks_primary);
+    }
 }

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
-use trine_engine_core::{Inspection, ProcessState, Role};
+use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
 use trine_platform::{shorten, strip_os_error_codes};
-use trine_protocol::{CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeReport, Position, Seal};
+use trine_protocol::{
+    CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
+    ServiceReport,
+};
 
 use super::events::ready_level;
 use super::problems::{all_problems, is_applying, own_problems};
@@ -198,7 +201,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         stepped_down: reconciler.stepped_down.filter(|_| seen.process == ProcessState::Stopped),
         needs: reconciler.needs,
         standbys: standbys(&seen, state.epoch),
-        reaches: node.reachable_nodes.borrow().clone(),
+        reaches: node.paths.verdicts().reached,
         short_of_room: node.low_disk_space.borrow().is_some(),
         level: ready_level(node, &state),
     };
@@ -212,6 +215,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     let autoscaling = node.config().autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
     let is_applying = is_applying(node, &seen, &reconciler);
     let rollout = node.rollout.borrow().clone();
+    let service = Some(service_report(node, &problems));
     FullReport {
         report,
         status,
@@ -223,7 +227,24 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         is_applying,
         problems,
         autoscaling,
+        service,
     }
+}
+
+fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
+    use trine_protocol::ProblemKind::{Disk, DiskSpace, NotReady, ReplayStuck, Unwell};
+    let (paths, mut service) = (node.paths.verdicts(), ServiceReport::default());
+    service.no_sessions = paths.no_sessions.into_keys().collect();
+    service.no_log = paths.no_log.into_keys().collect();
+    service.fault = node
+        .investigation
+        .disk_failure()
+        .map(|why| format!("its disk fails: {}", strip_os_error_codes(&why)));
+    service.is_unwell =
+        problems.iter().any(|p| matches!(p.kind, Disk | DiskSpace | NotReady | ReplayStuck | Unwell));
+    // A volume's log has writes that wait for no standby. It takes the way of the sessions, which is probed.
+    service.shows_progress = node.engine.offset_unit() == OffsetUnit::Bytes && node.config().volume.is_none();
+    service
 }
 
 fn standbys(seen: &Inspection, epoch: Epoch) -> BTreeMap<trine_protocol::NodeName, Position> {

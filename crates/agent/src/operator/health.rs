@@ -76,7 +76,7 @@ fn leads(node: &Node, route: &Route, serves: impl Fn() -> bool) -> bool {
     let Destination::To(targets) = &route.destination else { return false };
     targets.iter().any(|target| match target {
         Target::Local => serves(),
-        Target::Remote(name) => is_heard(node, name),
+        Target::Remote(name) => is_heard(node, name) && node.paths.takes_sessions(name),
         Target::Replica(_) => false,
     })
 }

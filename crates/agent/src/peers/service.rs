@@ -71,6 +71,9 @@ impl Service for NodeService {
             return Err(CallRefused::Failed(format!("{from} is not a member of this cluster")));
         }
         match method {
+            _ if method.starts_with("consensus/") && node.paths.shuns(from) => {
+                Err(CallRefused::Unavailable(format!("a majority of the voters can't reach {from}")))
+            }
             _ if method.starts_with("consensus/") => node.consensus.handle_call(from, method, body).await,
             "lease/renew" => {
                 let RenewRequest { epoch, lease } = parse(&body)?;
@@ -89,7 +92,11 @@ impl Service for NodeService {
                 node.report_now.notify_one();
                 response_body(&())
             }
-            "node/ping" => response_body(&()),
+            "node/ping" => {
+                node.paths.record_heard(from, node.clock.now());
+                response_body(&())
+            }
+            "node/outlook" => response_body(&crate::observe::own_outlook(node)),
             "controller/report" => response_body(&node.record_report(from.clone(), parse(&body)?)),
             _ => {
                 let (node, from, method) = (node.clone(), from.clone(), method.to_owned());
@@ -105,6 +112,9 @@ impl Service for NodeService {
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream) {
         if !self.node.peers.knows(&from) {
             return;
+        }
+        if preface.get(crate::observe::PROBE_KEY).is_some() {
+            return crate::observe::answer_probe(stream).await;
         }
         if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
             return self.node.connections.serve(&from, ask, stream).await;

@@ -8,7 +8,7 @@ use trine_platform::Blocking;
 use trine_protocol::NodeName;
 
 use super::work_meter::Usage;
-use crate::node::Node;
+use crate::node::{Node, PathKind};
 
 /// The time between two calls over a good link, and how long a call may take.
 const CALL_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +38,8 @@ async fn measure_link(node: &Node, to: &NodeName) {
         // An older version refuses the call, which takes as long.
         let is_answered = answer.err().is_none_or(|error| error.refusal().is_some());
         let now = node.clock.now();
+        let error = (!is_answered).then(String::new);
+        node.paths.record(to, PathKind::Calls, now, error, node.state().settings.suspect_ms);
         let is_doubtful = node.latencies.record_call(to, is_answered.then(|| now.since(began)));
         if !is_doubtful || now.since(first) > CALL_INTERVAL / 2 {
             return;

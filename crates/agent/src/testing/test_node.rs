@@ -1,6 +1,5 @@
 //! One node of a cluster of three.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -96,7 +95,7 @@ impl TestNode {
             inspection: watch::Sender::new(Inspection::of(CopyState::Missing, ProcessState::Stopped)),
             last_streaming: watch::Sender::default(),
             sealed_copy: Mutex::default(),
-            reachable_nodes: watch::Sender::new(BTreeSet::new()),
+            paths: crate::node::PathTable::default(),
             reconciler: watch::Sender::new(ReconcilerState::default()),
             cluster_view: watch::Sender::new(ClusterView::default()),
             positions: Mutex::default(),

@@ -26,6 +26,8 @@ struct ClockState {
     ppm: i64,
     /// The time that a frozen agent sees, in nanoseconds. [`NOT_FROZEN`]: the clock is not frozen.
     frozen: AtomicU64,
+    /// The time that the clock has missed while its machine stood still, in nanoseconds.
+    missed: AtomicU64,
     /// The error of the wall clock, in milliseconds.
     wall: AtomicI64,
 }
@@ -33,8 +35,14 @@ struct ClockState {
 impl SimClock {
     pub(in crate::cluster) fn new(time: Arc<AtomicU64>, offset: Duration, ppm: i64) -> Self {
         let offset = u64::try_from(offset.as_nanos()).unwrap_or(0);
-        let inner =
-            ClockState { time, offset, ppm, frozen: AtomicU64::new(NOT_FROZEN), wall: AtomicI64::new(0) };
+        let inner = ClockState {
+            time,
+            offset,
+            ppm,
+            frozen: AtomicU64::new(NOT_FROZEN),
+            missed: AtomicU64::new(0),
+            wall: AtomicI64::new(0),
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -42,7 +50,8 @@ impl SimClock {
     pub(in crate::cluster) fn read(&self) -> u64 {
         let time = self.inner.time.load(Relaxed);
         let drift = i128::from(time) * i128::from(self.inner.ppm) / 1_000_000;
-        (self.inner.offset + time).saturating_add_signed(i64::try_from(drift).unwrap_or(0))
+        (self.inner.offset + time - self.inner.missed.load(Relaxed))
+            .saturating_add_signed(i64::try_from(drift).unwrap_or(0))
     }
 
     /// Freezes the clock for the agent or lets it run again. A process that does not run does not see the
@@ -50,6 +59,11 @@ impl SimClock {
     pub(in crate::cluster) fn freeze(&self, frozen: bool) {
         let at = if frozen { self.read() } else { NOT_FROZEN };
         self.inner.frozen.store(at, Relaxed);
+    }
+
+    /// Sets a frozen clock back to where it stopped, so that nothing on the machine notices the pause.
+    pub(in crate::cluster) fn hide_pause(&self) {
+        self.inner.missed.fetch_add(self.read().saturating_sub(self.inner.frozen.load(Relaxed)), Relaxed);
     }
 
     /// Changes the wall clock by this many milliseconds.

@@ -50,7 +50,7 @@ impl SimEngine {
         self.handle.with(|w, i| {
             let up =
                 w.index(&upstream.node).ok_or_else(|| failed(format!("{} is unknown", upstream.node)))?;
-            if !w.is_linked(up, i) || !w.is_linked(i, up) {
+            if !w.is_linked(up, i) || !w.is_linked(i, up) || !w.log_opens(i, up) || !w.log_flows(i, up) {
                 return Err(failed(format!("{} can't be reached", upstream.node)));
             }
             let db = &w.machine(up).db;
@@ -410,7 +410,7 @@ impl Engine for SimEngine {
         loop {
             let reached = self.handle.with(|w, i| {
                 let other = w.index(&other.node)?;
-                let linked = w.is_linked(i, other) && w.is_linked(other, i);
+                let linked = w.is_linked(i, other) && w.is_linked(other, i) && w.log_opens(i, other);
                 linked.then(|| w.machine(other).db.is_running())
             });
             match reached {

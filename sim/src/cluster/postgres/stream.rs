@@ -49,7 +49,7 @@ impl World {
 
     fn open_stream(&mut self, standby: usize, receiver: &Receiver) -> Result<ReceiverStream, Option<String>> {
         let up = receiver.upstream;
-        if !self.is_linked(up, standby) || !self.is_linked(standby, up) {
+        if !self.is_linked(up, standby) || !self.is_linked(standby, up) || !self.log_opens(standby, up) {
             return Err(None);
         }
         let primary = &self.machine(up).db;
@@ -90,7 +90,8 @@ impl World {
         mut link: ReceiverStream,
     ) -> Option<ReceiverStream> {
         let now = self.now;
-        let (down_ok, up_ok) = (self.is_linked(up, standby), self.is_linked(standby, up));
+        let flows = self.log_flows(standby, up);
+        let (down_ok, up_ok) = (flows && self.is_linked(up, standby), flows && self.is_linked(standby, up));
         let primary = &self.machine(up).db;
         let serves = primary.is_primary() && primary.run_id == link.run_id;
         if !serves && down_ok {

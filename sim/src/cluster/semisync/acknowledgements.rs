@@ -20,10 +20,10 @@ impl World {
         self.is_linked(from, to) && moves(from) && moves(to)
     }
 
-    /// Returns `true` if one of the two agents can open a stream to the other.
+    /// Returns `true` if the agent of `b` can open a stream to that of `a`.
     pub(super) fn can_open_stream(&self, a: usize, b: usize) -> bool {
         let free = |from, to| self.agents_linked(from, to) && !self.agents_cut.contains(&(from, to));
-        free(a, b) && free(b, a)
+        free(a, b) && free(b, a) && self.log_opens(b, a)
     }
 
     /// Returns the standbys that are connected to the database of `i`, and whether each acknowledges.

@@ -348,7 +348,7 @@ impl Engine for SemiSyncEngine {
     async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
         self.handle.delay(1, 5).await;
         // The other agent answers, whatever the state of its database.
-        while !self.handle.with(|w, i| w.index(&other.node).is_some_and(|k| w.can_open_stream(i, k))) {
+        while !self.handle.with(|w, i| w.index(&other.node).is_some_and(|k| w.can_open_stream(k, i))) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())

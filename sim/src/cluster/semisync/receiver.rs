@@ -27,7 +27,8 @@ impl World {
         receiver.next_check = now + REPORT_INTERVAL;
         let (up, epoch, acknowledges, caught_up) =
             (receiver.upstream, receiver.epoch, receiver.acknowledges, receiver.caught_up);
-        let reached = self.agents_linked(up, standby) && self.agents_linked(standby, up);
+        let reached =
+            self.agents_linked(up, standby) && self.agents_linked(standby, up) && self.log_flows(standby, up);
         let primary = &self.machine(up).db;
         if !reached || !primary.is_primary() || primary.epoch != epoch {
             return;

@@ -96,7 +96,9 @@ impl World {
         if !self.machine(standby).agent_up || !self.machine(up).agent_up {
             return None;
         }
-        let (down_ok, up_ok) = (self.agents_linked(up, standby), self.agents_linked(standby, up));
+        let flows = self.log_flows(standby, up);
+        let (down_ok, up_ok) =
+            (flows && self.agents_linked(up, standby), flows && self.agents_linked(standby, up));
         let primary = &self.machine(up).db;
         let serves = primary.is_primary() && primary.run_id == link.run_id;
         let counts = !link.acknowledges || anybody || primary.semi.counted.contains(&standby);

@@ -19,6 +19,7 @@ mod doctor;
 mod drill;
 mod drivers;
 mod flow_control;
+mod half_open;
 mod handicaps;
 mod harness_faults;
 mod instance;

@@ -10,6 +10,7 @@ mod log_resets;
 mod members;
 mod replacements;
 mod rollout;
+mod service;
 mod slowness;
 mod standbys;
 mod successors;

@@ -1,0 +1,191 @@
+//! Tests of the rule that replaces a primary through which the majority can't commit.
+
+use std::collections::BTreeMap;
+
+use trine_protocol::{
+    Change, ClusterState, Controller, DatabaseState, ElectionResult, Evidence, FeatureLevel, NodeName,
+    NodeReport, OperatorRequest, ServiceReport, TroubleSeverity,
+};
+
+use super::common::*;
+
+/// A controller, and what the nodes of a healthy cluster under n1 report to it.
+struct Scene {
+    state: ClusterState,
+    controller: Controller,
+    reports: BTreeMap<NodeName, NodeReport>,
+    services: BTreeMap<NodeName, ServiceReport>,
+    ms: u64,
+}
+
+impl Scene {
+    fn of(state: ClusterState) -> Self {
+        let mut reports = reports(&state);
+        reports
+            .iter_mut()
+            .for_each(|(own, r)| r.reaches = state.members.keys().filter(|n| *n != own).cloned().collect());
+        let mut service = ServiceReport::default();
+        service.shows_progress = true;
+        let services = state.members.keys().map(|n| (n.clone(), service.clone())).collect();
+        Self { state, controller: Controller::default(), reports, services, ms: 0 }
+    }
+
+    fn report(&mut self, i: usize) -> &mut NodeReport {
+        self.reports.get_mut(&name(i)).unwrap()
+    }
+
+    fn service(&mut self, i: usize) -> &mut ServiceReport {
+        self.services.get_mut(&name(i)).unwrap()
+    }
+
+    fn step(&mut self) -> Vec<Change> {
+        self.controller.set_services(self.services.clone());
+        self.ms += 100;
+        step(&mut self.controller, &self.state, &self.reports, at(self.ms))
+    }
+
+    /// Returns after how many milliseconds n1 is left out, and why. `each` is called before each step.
+    fn failover(&mut self, mut each: impl FnMut(&mut Self)) -> Option<(u64, String)> {
+        let began = self.ms + 100;
+        (0..600).find_map(|_| {
+            each(self);
+            self.step().into_iter().find_map(|change| match change {
+                Change::BeginEpoch { because, without, .. } => {
+                    assert_eq!(without, Some(name(1)));
+                    Some((self.ms - began, because))
+                }
+                _ => None,
+            })
+        })
+    }
+
+    /// The primary writes what no standby acknowledges.
+    fn write(&mut self) {
+        self.report(1).position.as_mut().unwrap().offset += 100;
+    }
+}
+
+fn scene() -> Scene {
+    Scene::of(open_cluster())
+}
+
+#[test]
+fn a_primary_that_the_majority_cannot_lead_clients_to_is_left_even_if_it_does_not_report() {
+    let mut scene = scene();
+    scene.service(2).no_sessions = names(&[1]);
+    assert_eq!(scene.failover(|_| ()), None, "the opinion of one node");
+    scene.service(3).no_sessions = names(&[1, 2]);
+    scene.service(2).no_sessions = names(&[1, 3]);
+    assert_eq!(scene.failover(|_| ()), None, "nobody would do better");
+    let mut scene = Scene::of(scene.state);
+    scene.reports.remove(&name(1));
+    [2, 3].into_iter().for_each(|i| scene.service(i).no_sessions = names(&[1]));
+    let because = "n2, n3 could open no session on n1 for 2.0 s; n3 can reach n2".to_owned();
+    assert_eq!(scene.failover(|_| ()), Some((2000, because)));
+}
+
+#[test]
+fn a_primary_stays_while_commits_pass_however_slowly() {
+    let mut scene = scene();
+    [2, 3].into_iter().for_each(|i| scene.service(i).no_log = names(&[1]));
+    assert_eq!(scene.failover(|_| ()), None, "the open streams go on");
+    let busy = |scene: &mut Scene| {
+        scene.write();
+        if scene.ms.is_multiple_of(1500) {
+            scene.report(1).standbys.get_mut(&name(2)).unwrap().offset += 1;
+        }
+    };
+    assert_eq!(scene.failover(busy), None);
+    let (after, because) = scene.failover(|_| ()).unwrap();
+    assert!(after <= 2000 && because.ends_with("n3 can reach n2 but not n1"), "{after} ms: {because}");
+}
+
+#[test]
+fn commits_that_wait_without_a_known_cause_move_the_primary_unless_the_standbys_are_to_blame() {
+    let stalled = || {
+        let mut scene = scene();
+        scene.write();
+        scene
+    };
+    let (after, because) = stalled().failover(|_| ()).unwrap();
+    assert_eq!(
+        (after, &*because),
+        (7000, "no standby has taken more of the log of n1 for 7.0 s; n3 can reach n2")
+    );
+    let excuses: [(&str, fn(&mut Scene)); 4] = [
+        ("a large transaction", |s| s.service(1).shows_progress = false),
+        ("a standby is unwell", |s| s.service(3).is_unwell = true),
+        ("the receivers hang", |s| s.report(1).standbys.clear()),
+        ("the standbys replay their own log", |s| {
+            [2, 3].into_iter().for_each(|i| s.report(i).position.as_mut().unwrap().offset += 1);
+        }),
+    ];
+    for (excuse, each) in excuses {
+        assert_eq!(stalled().failover(each), None, "{excuse}");
+    }
+}
+
+#[test]
+fn a_primary_with_a_fault_is_left_only_for_nodes_without_one() {
+    let mut scene = scene();
+    (1..=3).for_each(|i| scene.service(i).fault = Some("its disk fails".to_owned()));
+    assert_eq!(scene.failover(|_| ()), None);
+    (2..=3).for_each(|i| scene.service(i).fault = None);
+    assert_eq!(scene.failover(|_| ()), Some((0, "n1 reports: its disk fails; n3 can reach n2".to_owned())));
+}
+
+#[test]
+fn an_epoch_that_cannot_open_is_left_too() {
+    let mut state = open_cluster();
+    let begun = begin_epoch(&state);
+    apply_ok(&mut state, begun);
+    let elected = elect_primary(&state, rule(1, &[2, 3]));
+    apply_ok(&mut state, elected);
+    let mut scene = Scene::of(state);
+    for (i, other) in [(2, 3), (3, 2)] {
+        (scene.report(i).database, scene.report(i).reaches) = (DatabaseState::Sealed, names(&[other]));
+    }
+    assert_eq!(scene.failover(|_| ()), None, "a slow promotion");
+    [2, 3].into_iter().for_each(|i| scene.service(i).no_log = names(&[1]));
+    assert!(scene.failover(|_| ()).is_some());
+}
+
+#[test]
+fn no_switchover_goes_to_a_node_that_cannot_be_reached() {
+    for (to, expected) in [(None, Ok(name(3))), (Some(name(2)), Err("n3 can't reach n2: see `trine status`"))]
+    {
+        let mut scene = scene();
+        scene.service(3).no_log = names(&[2]);
+        let request = scene.state.new_request(OperatorRequest::Switchover { to });
+        apply_ok(&mut scene.state, request);
+        let outcome = scene.step().into_iter().find_map(|change| match change {
+            Change::StartSwitchover { target, .. } => Some(Ok(target)),
+            Change::EndRequest { outcome: Err(why), .. } => Some(Err(why)),
+            _ => None,
+        });
+        assert_eq!(outcome, Some(expected.map_err(str::to_owned)));
+    }
+}
+
+#[test]
+fn an_election_passes_over_a_node_whose_fault_lasts() {
+    for kind in ["link", "disk-fails"] {
+        let mut state = open_cluster();
+        let trouble = Change::BeginTrouble {
+            id: format!("{kind}/n1"),
+            about: Some(name(1)),
+            severity: TroubleSeverity::Warning,
+            text: String::new(),
+            since_ms: 0,
+            evidence: Evidence::new(),
+        };
+        for change in [Change::RaiseLevel { level: FeatureLevel::NEWEST }, trouble, begin_epoch(&state)] {
+            apply_ok(&mut state, change);
+        }
+        let ElectionResult::Elect { primary, .. } = run_election(&state, &reports(&state)) else {
+            panic!("all have sealed")
+        };
+        assert_eq!(primary, name(2), "{kind}");
+        assert!(state.handicap(&name(1)).is_some());
+    }
+}

@@ -1,0 +1,151 @@
+//! Simulated clusters on a network that half works. While the fault lasts, each client must write again.
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+mod common;
+
+use common::{plan, runner, step};
+use trine_sim::cluster::ClosedPorts::{Database, Peer, PeerAndDatabase, Writer};
+use trine_sim::cluster::FirewallManner::{Drop, DropLarge, DropNew, Reject};
+use trine_sim::cluster::Product::{MariaDb, MySql, Postgres};
+use trine_sim::cluster::{
+    ClosedPorts, Fault, FirewallManner, FirewallRule, Plan, Product, RunConditions, RunOutcome, TargetNode,
+};
+
+/// The node with the fault. The first node leads consensus, and is the primary unless a switchover says so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    PrimaryAndLeader,
+    Primary,
+    Leader,
+    Standby,
+}
+
+const IN: bool = true;
+const OUT: bool = false;
+
+type Case = (Product, Role, bool, ClosedPorts, FirewallManner);
+
+/// The failover, and the timeouts of a client that then still tries the node with the fault first.
+const MAX_PAUSE_MS: u64 = 14_000;
+
+fn run(plan: &Plan, conditions: &RunConditions) -> RunOutcome {
+    let dir = tempfile::tempdir().unwrap();
+    runner(dir.path(), false).run_with(plan, conditions).unwrap()
+}
+
+/// Whether the majority can't commit through the primary. Only PostgreSQL uses the database's port.
+fn needs_failover((product, role, is_incoming, ports, manner): Case) -> bool {
+    let is_primary = matches!(role, Role::PrimaryAndLeader | Role::Primary);
+    is_primary
+        && match (is_incoming, ports) {
+            (IN, Peer | PeerAndDatabase) => true,
+            (IN, Database) => product == Postgres && manner != DropNew,
+            // Renewals of the lease are small, and use open connections.
+            (OUT, Peer | PeerAndDatabase) => matches!(manner, Drop | Reject),
+            _ => false,
+        }
+}
+
+fn check(cases: impl IntoIterator<Item = Case>) {
+    let mut failures = Vec::new();
+    for (seed, case) in (1..).zip(cases) {
+        let (product, role, is_incoming, ports, manner) = case;
+        let moves = matches!(role, Role::Primary | Role::Leader);
+        let steps = Vec::from_iter(moves.then_some(step(0, 0, Fault::Switchover(Some(1)))));
+        let node = usize::from(matches!(role, Role::Primary | Role::Standby));
+        let from = if moves { 3000 } else { 1000 };
+        let mut conditions = RunConditions::default();
+        conditions.firewall =
+            Some((FirewallRule::new(node, is_incoming, ports, manner), from, from + 17_000));
+        conditions.max_pause_ms = Some(MAX_PAUSE_MS);
+        let outcome = run(&plan(seed, product, &steps), &conditions);
+        let pause = outcome.story.lines().find_map(|line| line.split_once("the worst client "));
+        let failovers = outcome.epoch.saturating_sub(2 + u64::from(moves));
+        println!("{case:?}: {failovers} failovers; {}", pause.map_or("", |(_, pause)| pause));
+        // With large packets lost on their way out, the open connection for renewals may choke too.
+        let may_differ = (is_incoming, manner) == (OUT, DropLarge) && failovers == 1;
+        if !outcome.failures.is_empty() || (failovers != u64::from(needs_failover(case)) && !may_differ) {
+            failures.push(format!("{case:?}: {failovers} failovers, {:?}", outcome.failures));
+            if std::env::var_os("TRINE_SIM_STORY").is_some() {
+                println!("{}", outcome.story);
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn a_primary_that_only_calls_out_is_replaced() {
+    check([
+        (Postgres, Role::PrimaryAndLeader, IN, PeerAndDatabase, Drop),
+        (MariaDb, Role::Primary, IN, Peer, DropNew),
+    ]);
+}
+
+/// The lease of such a machine seems to run on after the pause. No write depends on that.
+#[test]
+fn a_machine_whose_clock_stops_with_it_loses_nothing() {
+    let mut conditions = RunConditions::default();
+    conditions.clocks_stop = true;
+    let frozen = step(500, 4000, Fault::MachineFrozen(TargetNode::Primary));
+    let outcome = run(&plan(1, Postgres, &[frozen]), &conditions);
+    assert_eq!(outcome.failures, Vec::<String>::new());
+    let fenced = outcome.story.lines().find(|line| line.contains("fenced: ")).unwrap();
+    assert!(fenced.contains("epoch 3"), "its own clock has told it: {fenced}");
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn each_client_writes_again() {
+        check([
+            (Postgres, Role::Primary, IN, Peer, Reject),
+            (Postgres, Role::Primary, IN, Database, DropLarge),
+            (Postgres, Role::PrimaryAndLeader, IN, Database, DropNew),
+            (Postgres, Role::Leader, IN, Peer, Drop),
+            (MySql, Role::PrimaryAndLeader, IN, Peer, DropLarge),
+            (MariaDb, Role::Standby, OUT, Peer, Drop),
+        ]);
+    }
+}
+
+mod soak {
+    use super::*;
+
+    fn check_table(product: Product, all_ports: &[ClosedPorts]) {
+        let mut cases = Vec::new();
+        for role in [Role::PrimaryAndLeader, Role::Primary, Role::Leader, Role::Standby] {
+            for manner in [Drop, Reject, DropNew, DropLarge] {
+                let both_ways = all_ports.iter().flat_map(|ports| [(IN, *ports), (OUT, *ports)]);
+                let ways = both_ways.filter(|way| *way != (OUT, Writer));
+                cases.extend(ways.map(|(is_incoming, ports)| (product, role, is_incoming, ports, manner)));
+            }
+        }
+        check(cases);
+    }
+
+    #[test]
+    fn the_whole_table_on_postgres() {
+        check_table(Postgres, &[Peer, Database, PeerAndDatabase, Writer]);
+    }
+
+    #[test]
+    fn the_whole_table_on_mariadb_and_mysql() {
+        check_table(MariaDb, &[Peer]);
+        check_table(MySql, &[Peer]);
+    }
+
+    #[test]
+    fn nothing_is_lost_among_random_faults() {
+        for seed in 1..=48_usize {
+            let plan = Plan::from_seed(seed as u64).with_product([Postgres, MariaDb, MySql][seed % 3]);
+            let (ports, manner) =
+                ([Peer, Database][seed / 4 % 2], [Drop, Reject, DropNew, DropLarge][seed % 4]);
+            let mut conditions = RunConditions::default();
+            conditions.firewall =
+                Some((FirewallRule::new(seed / 8 % 3, seed % 5 > 0, ports, manner), 0, 15_000));
+            assert_eq!(run(&plan, &conditions).failures, Vec::<String>::new(), "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Nodes that half work: some of their ports are closed, a further disk hangs, or the agent is frozen.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use trine_tests::cluster::TestDatabase;
+use trine_tests::figures::measure;
+use trine_tests::namespace::run;
+use trine_tests::scenario::wait_event;
+use trine_tests::{Cluster, DiskKind, Options, StatusOutput, now_ns, postgres, scenario, wait_until};
+
+const SOON: Duration = Duration::from_secs(30);
+
+fn seconds_since(began_ns: u64) -> f64 {
+    Duration::from_nanos(now_ns() - began_ns).as_secs_f64()
+}
+
+/// Causes a fault of the primary, and waits until another node has taken over for the reason `because`.
+/// Returns the former primary.
+fn fails_over(cluster: &Cluster, because: &str, fault: impl FnOnce(&str) -> Result<()>) -> Result<String> {
+    let before = cluster.wait_healthy()?;
+    let (primary, standbys) = (cluster.primary()?, before.standbys());
+    cluster.query_only(&standbys.iter().map(String::as_str).collect::<Vec<_>>());
+    let began = now_ns();
+    fault(&primary)?;
+    let next = cluster.wait_new_primary(before.epoch)?;
+    measure(&format!("time to the next primary ({because}), s"), seconds_since(began), 10.0);
+    ensure!(next.primary.as_ref() != Some(&primary) && next.epoch == before.epoch + 1, "{next:#?}");
+    wait_event(cluster, &[because, &primary], SOON)?;
+    Ok(primary)
+}
+
+/// Drops the packets that arrive at `node` and match.
+fn close(cluster: &Cluster, node: &str, matching: &str) -> Result<()> {
+    let rule = format!("-w -A INPUT -i eth0 -p tcp {matching} -j DROP");
+    run(cluster.node_namespace(node).command("iptables".as_ref()).args(rule.split(' '))).map(drop)
+}
+
+fn heal(cluster: &Cluster) -> Result<StatusOutput> {
+    cluster.switch().heal()?;
+    cluster.query_only(&[]);
+    cluster.wait_healthy()
+}
+
+fn wait_problem(cluster: &Cluster, node: &str, words: &str) -> Result<()> {
+    let says = |status: &StatusOutput| status.node(node).and_then(|n| n.problem.clone()).unwrap_or_default();
+    let found = cluster.wait_status(words, SOON, |status| says(status).contains(words))?;
+    ensure!(found.health == "degraded", "{found:#?}");
+    Ok(())
+}
+
+/// Returns the error of a login through the endpoint of `node` alone.
+fn login_error(cluster: &Cluster, node: &str) -> Result<String> {
+    let mut psql = cluster.client_namespace().command("psql".as_ref());
+    let output = psql.args([&cluster.writer_at(&[node])?, "-c", "select 1"]).output()?;
+    Ok(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn a_primary_that_only_calls_out_is_replaced_and_sends_its_clients_on() {
+    scenario("calls-out", &Options::network(), |s| {
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        let old =
+            fails_over(cluster, "can reach", |node| close(cluster, node, "-m multiport --dports 6401,6500"))?;
+        writer.wait_acked(20)?;
+        // A login that was held to its limit would say for how long.
+        let error = login_error(cluster, &old)?;
+        ensure!(error.contains("no available database now") && error.contains("is cut off"), "{error}");
+        heal(cluster)?;
+        wait_until("the node to serve again", SOON, || Ok(login_error(cluster, &old)?.is_empty()))
+    });
+}
+
+#[test]
+fn the_cluster_does_not_return_to_a_node_whose_log_nobody_can_take() {
+    scenario("log-closed", &Options::network(), |s| {
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        let old = fails_over(cluster, "no replication stream", |node| close(cluster, node, "--dport 6500"))?;
+        cluster.wait_status("the node to stream", SOON, |status| status.sync.standbys.contains(&old))?;
+        wait_problem(cluster, &old, "can't connect to its database")?;
+        let refused = cluster.trine(&["switchover", "--to", &old])?;
+        let said = String::from_utf8_lossy(&refused.stderr);
+        ensure!(!refused.status.success() && said.contains(&format!("can't reach {old}")), "{said}");
+        cluster.trine_ok(&["switchover"])?;
+        ensure!(cluster.primary()? != old, "a switchover went to {old}");
+        writer.wait_acked(20)?;
+        heal(cluster).map(drop)
+    });
+}
+
+#[test]
+fn a_primary_whose_tablespace_hangs_is_replaced() {
+    let options = Options { disks: vec![("space", DiskKind::Freezable)], ..Options::network() };
+    scenario("tablespace-hangs", &options, |s| {
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        cluster.wait_healthy()?;
+        // On one machine, only the primary has the tablespace at this path.
+        let folder = cluster.disk().at().join("fast");
+        fs::create_dir(&folder)?;
+        postgres::chown_to_postgres(&folder)?;
+        let sql = cluster.sql(&cluster.primary()?, "app")?;
+        sql.rows(&format!("create tablespace fast location '{}'", folder.display()))?;
+        sql.rows("create table far tablespace fast as select 1 i")?;
+        let has_own =
+            |node: &String| Ok::<_, anyhow::Error>(cluster.sql(node, "app")?.value("table far")? == "1");
+        for standby in cluster.status()?.standbys() {
+            wait_until("a standby to have the table", SOON * 2, || has_own(&standby))?;
+        }
+        let old = fails_over(cluster, "its disk fails", |_| cluster.disk().freeze())?;
+        cluster.sql(&cluster.primary()?, "app")?.rows("insert into far values (2)")?;
+        wait_problem(cluster, &old, &folder.display().to_string())?;
+        writer.wait_acked(20)?;
+        cluster.disk().thaw()?;
+        heal(cluster).map(drop)
+    });
+}
+
+#[test]
+fn the_locks_of_a_session_through_a_frozen_standby_go() {
+    scenario("frozen-relay", &Options::local(), |s| {
+        let cluster = &s.cluster;
+        let before = cluster.wait_healthy()?;
+        let (sql, standby) = (cluster.sql(&cluster.primary()?, "app")?, before.standbys().remove(0));
+        sql.rows("create table stock as select 1 n; grant all on stock to app")?;
+        let mut psql = cluster.client_namespace().command("psql".as_ref());
+        let mut psql = psql.arg(cluster.writer_at(&[&standby])?).stdin(Stdio::piped()).spawn()?;
+        writeln!(psql.stdin.as_ref().context("no input")?, "begin; update stock set n = 100;")?;
+        let holders = "select count(*) from pg_stat_activity where state = 'idle in transaction' and \
+                       backend_xid is not null";
+        wait_until("the row to be locked", SOON, || Ok(sql.value(holders)? == "1"))?;
+        let (agent, began) = (cluster.agent(&standby)?, now_ns());
+        cluster.signal(agent, Signal::STOP)?;
+        let updated = sql.value("update stock set n = n + 1 returning n");
+        measure("wait for the locks of a frozen standby's session, s", seconds_since(began), 10.0);
+        cluster.signal(agent, Signal::CONT)?;
+        psql.kill().and_then(|()| psql.wait())?;
+        ensure!(updated? == "2" && cluster.wait_healthy()?.epoch == before.epoch);
+        Ok(())
+    });
+}
+
+/// The log goes on through the open connections, and so do the sessions on the primary's own node.
+fn replaces_a_primary_that_takes_no_new_connection(cluster: &Cluster) -> Result<()> {
+    fails_over(cluster, "could open no session", |node| close(cluster, node, "--dport 6401 --syn"))?;
+    heal(cluster).map(drop)
+}
+
+mod soak {
+    use trine_tests::mariadb::NodeSession;
+    use trine_tests::scenario_on;
+    use trine_tests::volume::redis_scenario;
+
+    use super::*;
+
+    #[test]
+    fn mariadb_and_mysql_leave_a_primary_that_takes_no_new_connection() {
+        for database in [TestDatabase::Mariadb, TestDatabase::Mysql] {
+            scenario_on(database, "no-new", Options::network(), |s| {
+                s.light_writer()?.wait_acked(20)?;
+                replaces_a_primary_that_takes_no_new_connection(&s.cluster)
+            });
+        }
+    }
+
+    #[test]
+    fn a_volume_leaves_a_primary_that_takes_no_new_connection() {
+        redis_scenario("v-no-new", Options::network(), |s| {
+            s.clients()?;
+            replaces_a_primary_that_takes_no_new_connection(&s.cluster)
+        });
+    }
+
+    #[test]
+    fn a_primary_whose_port_loses_full_packets_is_replaced() {
+        for (port, because) in [(6401, "could open no session"), (6500, "no standby has taken more")] {
+            scenario("full-packets", &Options::network(), |s| {
+                let (cluster, writer) = (&s.cluster, s.writer()?);
+                let standbys = cluster.wait_healthy()?.standbys();
+                fails_over(cluster, because, |primary| {
+                    let from = format!(
+                        "-s {} --sport {port} -m length --length 1400:",
+                        cluster.node(primary).address
+                    );
+                    standbys.iter().try_for_each(|standby| close(cluster, standby, &from))?;
+                    let large = "select pg_logical_emit_message(false, 'test', repeat('x', 100000))";
+                    cluster.sql(primary, "app")?.rows(large).map(drop)
+                })?;
+                writer.wait_acked(20)?;
+                heal(cluster).map(drop)
+            });
+        }
+    }
+
+    #[test]
+    fn mariadb_leaves_a_primary_whose_outside_table_hangs() {
+        let options = Options { disks: vec![("space", DiskKind::Freezable)], ..Options::network() };
+        scenario_on(TestDatabase::Mariadb, "outside", options, |s| {
+            let (cluster, primary) = (&s.cluster, s.cluster.primary()?);
+            let (sql, folder) = (NodeSession::of(cluster, &primary)?, cluster.disk().at());
+            run(std::process::Command::new("chmod").arg("777").arg(folder))?;
+            // The nodes share one machine, and would share the file.
+            let create =
+                format!("create table app.far (i int primary key) data directory '{}'", folder.display());
+            sql.rows(&format!("set statement sql_log_bin = 0 for {create}"))?;
+            fails_over(cluster, "its disk fails", |_| cluster.disk().freeze())?;
+            cluster.disk().thaw()?;
+            heal(cluster)?;
+            cluster.trine_ok(&["node", "rebuild", &primary]).map(drop)
+        });
+    }
+}
