@@ -15,6 +15,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use trine_platform::{BoxStream, Listener, MonitoredStream, MoveToRuntime};
 
+use crate::backlog::BackloggedStream;
+
 /// A two-way stream.
 #[non_exhaustive]
 pub enum Conn {
@@ -28,6 +30,8 @@ pub enum Conn {
     Tls(Box<TlsStream<PrefixedStream>>),
     /// Any other stream.
     Boxed(BoxStream),
+    /// A client's TCP connection during its session.
+    Backlogged(BackloggedStream),
 }
 
 impl Conn {
@@ -58,8 +62,8 @@ impl MoveToRuntime for Conn {
             Self::Tcp(s) => Self::Tcp(s.move_to_runtime()?),
             Self::Unix(s) => Self::Unix(s.move_to_runtime()?),
             Self::Boxed(s) => Self::Boxed(s.move_to_runtime()?),
-            // A TLS connection is created on the runtime that uses it, so it never has to move.
-            Self::Tls(s) => Self::Tls(s),
+            // These are created on the runtime that uses them, so they never have to move.
+            Self::Tls(_) | Self::Backlogged(_) => self,
         })
     }
 }
@@ -67,7 +71,7 @@ impl MoveToRuntime for Conn {
 impl fmt::Debug for Conn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Client(_) => "Client",
+            Self::Client(_) | Self::Backlogged(_) => "Client",
             Self::Tcp(_) => "Tcp",
             Self::Unix(_) => "Unix",
             Self::Tls(_) => "Tls",
@@ -105,6 +109,10 @@ macro_rules! delegate {
     ($self:ident, $s:ident => $call:expr) => {
         match $self.get_mut() {
             Conn::Client(s) => {
+                let $s = Pin::new(s);
+                $call
+            }
+            Conn::Backlogged(s) => {
                 let $s = Pin::new(s);
                 $call
             }

@@ -193,7 +193,7 @@ impl Endpoint {
                 _counted: CountGuard::increment(&shared.counters.starting),
                 pending: shared.add_starting(from.ip()),
             };
-            session::serve(shared, conn, from, starting).await;
+            crate::backlog::serve(conn, |conn| session::serve(shared, conn, from, starting)).await;
         };
         sessions.spawn_on(session, &handle);
     }

@@ -15,6 +15,7 @@
 //!   protocol, if the stream allows one at that point. Drivers then reconnect.
 //! * A commit whose wait for the standbys was cancelled is never reported as successful.
 
+mod backlog;
 mod conn;
 mod counters;
 mod dial;

@@ -45,6 +45,22 @@ impl MonitoredStream {
         Self { socket, liveness: PeerLiveness::new(response_timeout), next_check: None }
     }
 
+    /// The number of bytes that wait to be read, if they fill the receive buffer, so that the peer can send
+    /// no more. Always `None` before Linux 4.12.
+    #[must_use]
+    pub fn unread_if_full(&self) -> Option<usize> {
+        let [used, size] = receive_memory(&self.socket)?;
+        // The kernel closes the window a little before the buffer is full.
+        let unread = (used >= size / 4 * 3).then(|| rustix::io::ioctl_fionread(&self.socket).ok())??;
+        usize::try_from(unread).ok()
+    }
+
+    /// Sets the size of the receive buffer, within the kernel's limits. The kernel then no longer tunes it.
+    pub fn set_receive_buffer(&self, bytes: usize) {
+        // The kernel refuses no size.
+        let _ = SockRef::from(&self.socket).set_recv_buffer_size(bytes);
+    }
+
     pub(crate) fn expect_keepalive(&mut self) {
         self.liveness.expect_keepalive();
     }
@@ -149,6 +165,18 @@ impl MoveToRuntime for MonitoredStream {
         }
         Ok(moved)
     }
+}
+
+/// The memory that received packets use, and its limit.
+#[allow(unsafe_code)]
+fn receive_memory(socket: &TcpStream) -> Option<[u32; 2]> {
+    let mut values = [0_u32; 2];
+    let mut len = size_of_val(&values) as libc::socklen_t;
+    let (fd, buffer) = (socket.as_raw_fd(), values.as_mut_ptr().cast::<libc::c_void>());
+    // SAFETY: the call writes at most `len` bytes to `values`, and keeps no reference. The socket is open
+    // while `socket` exists.
+    let result = unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, buffer, &mut len) };
+    (result == 0).then_some(values)
 }
 
 /// Limits the time between two probes of a full window, and between two attempts to send bytes again. Does

@@ -153,3 +153,25 @@ async fn the_session_of_a_client_whose_machine_is_lost_ends() {
     };
     tokio::join!(lose(Target::Local), lose(node("n2")));
 }
+
+#[tokio::test]
+async fn a_blocked_send_outlasts_the_timeout_of_the_printed_uris() {
+    const USER_TIMEOUT: Duration = Duration::from_millis(2200);
+    let block = async |is_paused: bool| {
+        let (env, mut client, mut server) = monitored_session(Target::Local).await;
+        SockRef::from(&client.0).set_tcp_user_timeout(Some(USER_TIMEOUT)).unwrap();
+        env.routes.send_replace(Route::local(Epoch(1)).draining(is_paused));
+        env.busy(usize::from(!is_paused)).await;
+        // More than all socket buffers on the way hold. The period is prime, so that disorder shows.
+        let request = msg(b'Q', &(1..=251).collect::<Vec<u8>>().repeat(1 << 16));
+        let receive = async {
+            tokio::time::sleep(2 * USER_TIMEOUT).await;
+            env.routes.send_replace(Route::local(Epoch(1)));
+            let mut got = vec![0; request.len()];
+            within(server.0.read_exact(&mut got)).await.unwrap();
+            assert!(got == request);
+        };
+        tokio::join!(client.send(&request), receive);
+    };
+    tokio::join!(block(false), block(true));
+}
