@@ -148,6 +148,14 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn uris(&self) -> Result<Uris, ClientError> {
+        Ok(self.client_access().await?.uris)
+    }
+
+    /// Like [`uris`](Self::uris), with what a load balancer needs.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn client_access(&self) -> Result<crate::ClientAccess, ClientError> {
         self.get_any("/v1/endpoints", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 

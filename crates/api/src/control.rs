@@ -118,6 +118,11 @@ pub trait Control: NodeHealth {
     /// [`ApiError`] while the agent has no answer yet.
     async fn uris(&self) -> Result<Uris, ApiError>;
 
+    /// The port of the health checks, if there is one besides the API's.
+    fn health_port(&self) -> Option<u16> {
+        None
+    }
+
     /// Asks the primary for the users and databases of applications.
     ///
     /// # Errors

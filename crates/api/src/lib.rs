@@ -34,7 +34,7 @@ pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
 pub use health_server::HealthServer;
-pub use json::applications::{ApplicationOutcome, ApplicationRequest};
+pub use json::applications::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest};
 pub use json::backups::{
     BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
     RestoreQuery, RestoreSummary, TestRestoreView,
@@ -77,7 +77,7 @@ pub use json::upgrade::{
     NodeVersions, ProgramVersions, UPGRADE_BY_HAND, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
     UpgradeStage, UpgradeStatus,
 };
-pub use json::uris::Uris;
+pub use json::uris::{ClientAccess, Uris};
 pub use request_monitor::{RequestMonitor, RequestProgress};
 pub use server::{ApiServer, tls_unless_loopback};
 pub use server_config::ServerConfig;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use serde_json::json;
-use trine_api::ApplicationRequest;
+use trine_api::{ApplicationAnswer, ApplicationRequest};
 use trine_protocol::ApplicationChange;
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
 
@@ -91,7 +91,7 @@ async fn send(change: ApplicationChange, password: Option<String>, args: &NamedA
     }
     let outcome = client.change_applications(&request).await?;
     if args.target.json {
-        print::json(&outcome);
+        print::json(&ApplicationAnswer::from(outcome));
         return Ok(());
     }
     if args.dry_run {

@@ -146,6 +146,10 @@ impl Control for NodeControl {
         Ok(Uris { instances, refusal, tls, ..uris })
     }
 
+    fn health_port(&self) -> Option<u16> {
+        Some(self.0.config().ports.health).filter(|port| *port != 0)
+    }
+
     async fn applications(&self) -> Result<trine_protocol::Applications, ApiError> {
         crate::applications::list(&self.0).await
     }

@@ -32,3 +32,21 @@ pub struct ApplicationOutcome {
     /// What is left to do before the URIs work.
     pub hint: Option<String>,
 }
+
+/// The answer to a change of users or databases.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ApplicationAnswer {
+    /// What the change does.
+    #[serde(flatten)]
+    pub outcome: ApplicationOutcome,
+    /// For PostgreSQL: `uris` with the timeouts that get libpq away from a silent node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub libpq: Option<Uris>,
+}
+
+impl From<ApplicationOutcome> for ApplicationAnswer {
+    fn from(outcome: ApplicationOutcome) -> Self {
+        Self { libpq: outcome.uris.as_ref().and_then(Uris::for_libpq), outcome }
+    }
+}

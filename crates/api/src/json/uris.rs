@@ -30,7 +30,67 @@ pub struct Uris {
     pub tls: bool,
 }
 
+/// The answer to a request for the connection strings.
+#[derive(Clone, Debug, Serialize, Deserialize, schemars::JsonSchema)]
+#[non_exhaustive]
+pub struct ClientAccess {
+    /// The strings without timeouts, which every driver accepts.
+    #[serde(flatten)]
+    pub uris: Uris,
+    /// For PostgreSQL: the same strings with the timeouts that get libpq away from a silent node. Other
+    /// drivers refuse or misread them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub libpq: Option<Uris>,
+    /// The port of the nodes' health checks. Without one, the API's port answers them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_port: Option<u16>,
+}
+
+impl ClientAccess {
+    /// Adds the strings for libpq.
+    #[must_use]
+    pub fn new(uris: Uris, health_port: Option<u16>) -> Self {
+        Self { libpq: uris.for_libpq(), uris, health_port }
+    }
+}
+
 impl Uris {
+    /// The parameters with which libpq leaves a silent machine after about 2 s: when it connects, sends or
+    /// waits. They limit no query. With 2000 ms, one lost keepalive probe would end a session.
+    pub const LIBPQ_SILENCE: &str =
+        "tcp_user_timeout=2200&keepalives_idle=1&keepalives_interval=1&keepalives_count=3";
+
+    /// How many seconds a login may take at one address. It must outlast an election, but a frozen agent
+    /// uses it up, so it is short if another address could serve.
+    #[must_use]
+    pub const fn login_seconds(has_other_address: bool) -> u32 {
+        if has_other_address { 5 } else { 30 }
+    }
+
+    /// The same URIs with the timeouts for libpq. `None`: they are not for PostgreSQL.
+    #[must_use]
+    pub fn for_libpq(&self) -> Option<Self> {
+        let one = |uri: &String| {
+            let (location, query) = uri.split_once('?').unwrap_or((uri, ""));
+            let seconds = Self::login_seconds(location.contains(','));
+            let timeouts = format!("connect_timeout={seconds}&{}", Self::LIBPQ_SILENCE);
+            // The description of a volume may have its own values.
+            let own = query.split('&').filter(|pair| !pair.is_empty());
+            let is_new = |pair: &&str| own.clone().all(|own| own.split('=').next() != pair.split('=').next());
+            let pairs: Vec<&str> = own.clone().chain(timeouts.split('&').filter(is_new)).collect();
+            format!("{location}?{}", pairs.join("&"))
+        };
+        let all = |uris: &[String]| uris.iter().map(one).collect();
+        matches!(self.writer.split_once("://"), Some(("postgresql" | "postgres", _))).then(|| Self {
+            writer: one(&self.writer),
+            reader: one(&self.reader),
+            writers: all(&self.writers),
+            readers: all(&self.readers),
+            instances: all(&self.instances),
+            ..self.clone()
+        })
+    }
+
     /// Creates the value from lists that contain either one URI for all nodes, or one URI for each node. The
     /// value names no [`instances`](Self::instances).
     #[must_use]
@@ -102,6 +162,19 @@ pub(crate) fn percent_encode(s: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_uris_of_postgres_get_timeouts_and_keep_their_own() {
+        let of = |uri: &str| Uris::new(vec![uri.to_owned()], Vec::new()).for_libpq().map(|uris| uris.writer);
+        for (uri, added) in [
+            ("postgresql://a,b/app?target_session_attrs=any", "&connect_timeout=5"),
+            ("postgres://a/app", "?connect_timeout=30"),
+            ("postgresql://a/app?connect_timeout=9", ""),
+        ] {
+            assert_eq!(of(uri), Some(format!("{uri}{added}&{}", Uris::LIBPQ_SILENCE)));
+        }
+        assert_eq!(of("mysql://a/app"), None);
+    }
 
     #[test]
     fn uris_are_what_libpq_takes() {

@@ -9,7 +9,7 @@ use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
 use crate::permission::{Admin, Viewer};
 use crate::server_state::ServerState;
-use crate::{ApplicationOutcome, ApplicationRequest};
+use crate::{ApplicationAnswer, ApplicationRequest};
 
 pub(super) async fn list(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<Applications> {
     respond(s.control.applications()).await
@@ -20,6 +20,6 @@ pub(super) async fn change(
     State(s): State<Arc<ServerState>>,
     Acting(actor): Acting,
     JsonBody(request): JsonBody<ApplicationRequest>,
-) -> Reply<ApplicationOutcome> {
-    respond(s.control.change_applications(request, actor)).await
+) -> Reply<ApplicationAnswer> {
+    respond(async { Ok(s.control.change_applications(request, actor).await?.into()) }).await
 }

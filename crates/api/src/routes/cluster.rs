@@ -13,7 +13,8 @@ use crate::inputs::Params;
 use crate::permission::{Admin, Reader, Viewer};
 use crate::server_state::ServerState;
 use crate::{
-    ApiError, AvailabilityReport, DatabaseSettingsView, Events, Findings, Month, RolloutStatus, Status, Uris,
+    ApiError, AvailabilityReport, ClientAccess, DatabaseSettingsView, Events, Findings, Month, RolloutStatus,
+    Status,
 };
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
@@ -88,8 +89,8 @@ pub(super) async fn availability(
     }
 }
 
-pub(super) async fn endpoints(_: Admin, State(s): State<Arc<ServerState>>) -> Reply<Uris> {
-    respond(s.control.uris()).await
+pub(super) async fn endpoints(_: Admin, State(s): State<Arc<ServerState>>) -> Reply<ClientAccess> {
+    respond(async { Ok(ClientAccess::new(s.control.uris().await?, s.control.health_port())) }).await
 }
 
 pub(super) async fn doctor(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<Findings> {

@@ -6,7 +6,7 @@ use super::ClusterArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct EndpointsArgs {
-    /// Print only the writer's URL, in the form that this driver accepts
+    /// Print only the writer's URL, in the form that this driver accepts, or a configuration for HAProxy
     #[arg(long = "for", value_name = "DRIVER", ignore_case = true)]
     pub(crate) driver: Option<Driver>,
     /// With --for: the reader's URL
@@ -15,7 +15,8 @@ pub(crate) struct EndpointsArgs {
     /// With --for libpq: a URL whose sessions all reach the same standby, as `pg_dump --jobs` needs
     #[arg(long, requires = "driver", conflicts_with_all = ["reader", "host"])]
     pub(crate) standby: bool,
-    /// With --for: the cluster's name in DNS, or a load balancer, instead of the nodes' addresses
+    /// With --for: the cluster's name in DNS, or a load balancer, instead of the nodes' addresses.
+    /// With --for haproxy: where it listens [default: 127.0.0.1:7432; readers get the next port]
     #[arg(long, requires = "driver", value_name = "HOST[:PORT]")]
     pub(crate) host: Option<String>,
     /// With --for: make the driver check certificates against this copy of a node's tls/ca.pem
@@ -40,4 +41,6 @@ pub(crate) enum Driver {
     /// node-postgres or mysql2
     #[value(alias = "nodejs")]
     Node,
+    /// HAProxy on the application's machine, for any driver and any database
+    Haproxy,
 }

@@ -7,17 +7,19 @@ use std::path::Path;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
+use trine_api::Uris;
 
-use super::login::{Address, Login, Protocol};
+use super::login::{Address, Login, Protocol, Way};
 use crate::args::Driver;
 use crate::create::io_failure;
 use crate::failure::{CliResult, Failure};
 
-/// How long a driver tries one address. A connection that waits for a failover usually needs less.
-const CONNECT_SECONDS: u32 = 5;
-const CONNECT_MS: u32 = CONNECT_SECONDS * 1000;
-/// With these, libpq notices a lost machine after 25 s. The kernel's default is over two hours.
-const KEEPALIVES: &str = "keepalives_idle=10&keepalives_interval=5&keepalives_count=3";
+/// How long a driver waits for TCP alone, if the login has its own limit. One lost packet costs a second.
+const TCP_SECONDS: u32 = 2;
+
+fn login_seconds(login: &Login) -> u32 {
+    Uris::login_seconds(login.way == Way::Nodes)
+}
 
 /// What the URL demands.
 #[derive(Clone, Copy)]
@@ -33,12 +35,18 @@ pub(super) fn takes_one_address(driver: Driver, protocol: Protocol) -> bool {
 }
 
 /// What the application must set itself, because the driver does not read it from a URL.
-pub(super) fn missing_timeout(driver: Driver, protocol: Protocol) -> Option<String> {
-    match (driver, protocol) {
-        (Driver::Asyncpg, _) => Some(format!("timeout={CONNECT_SECONDS}")),
-        (Driver::Node, Protocol::Postgres) => Some(format!("connectionTimeoutMillis: {CONNECT_MS}")),
+pub(super) fn missing_timeout(driver: Driver, login: &Login) -> Option<String> {
+    let seconds = login_seconds(login);
+    match (driver, login.protocol) {
+        (Driver::Asyncpg, _) => Some(format!("timeout={seconds}")),
+        (Driver::Node, Protocol::Postgres) => Some(format!("connectionTimeoutMillis: {seconds}000")),
         _ => None,
     }
+}
+
+/// Only libpq reads `TCP_USER_TIMEOUT` from a URL. The timeouts of the others would limit queries, too.
+pub(super) fn notices_silence(driver: Driver, protocol: Protocol) -> bool {
+    protocol == Protocol::Postgres && matches!(driver, Driver::Libpq | Driver::Sqlalchemy)
 }
 
 pub(super) fn url(driver: Driver, login: &Login, tls: Tls<'_>) -> CliResult<String> {
@@ -47,7 +55,7 @@ pub(super) fn url(driver: Driver, login: &Login, tls: Tls<'_>) -> CliResult<Stri
         (Protocol::Mysql, Driver::Sqlalchemy) => Ok(pymysql(login, tls)),
         (Protocol::Mysql, Driver::Jdbc) => connector_j(login, tls),
         (Protocol::Mysql, Driver::Node) => mysql2(login, tls),
-        (Protocol::Mysql, Driver::Libpq | Driver::Asyncpg) => {
+        (Protocol::Mysql, Driver::Libpq | Driver::Asyncpg | Driver::Haproxy) => {
             Err(Failure::wrong_use("this driver is for PostgreSQL, but the cluster runs MariaDB or MySQL")
                 .hint("use --for jdbc, sqlalchemy or node"))
         }
@@ -62,12 +70,23 @@ fn postgres(driver: Driver, login: &Login, tls: Tls<'_>) -> String {
         // Not `disable`: pgJDBC notices a frozen node only by its silence to the request for TLS.
         Tls::Off => "sslmode=prefer".to_owned(),
         Tls::Encrypted => "sslmode=require".to_owned(),
+        // No certificate has the proxy's address. node-postgres needs the flag to know `verify-ca`.
+        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+            let flag = if driver == Driver::Node { "uselibpqcompat=true&" } else { "" };
+            format!("{flag}sslmode=verify-ca&sslrootcert={}", encode(ca))
+        }
         Tls::Verified(ca) => format!("sslmode=verify-full&sslrootcert={}", encode(ca)),
     };
     let (user, password, database) = (encode(&login.user), encode(&login.password), encode(&login.database));
-    let libpq = format!("connect_timeout={CONNECT_SECONDS}&{KEEPALIVES}&{tls}");
+    let libpq = match (login_seconds(login), login.way) {
+        // The proxy's window stays closed during a blocked send, which `tcp_user_timeout` would end.
+        (seconds, Way::LocalProxy) => format!("connect_timeout={seconds}&{tls}"),
+        (seconds, _) => format!("connect_timeout={seconds}&{}&{tls}", Uris::LIBPQ_SILENCE),
+    };
     match driver {
-        Driver::Libpq => format!("postgresql://{}?{libpq}", location(login, &login.password)),
+        Driver::Libpq | Driver::Haproxy => {
+            format!("postgresql://{}?{libpq}", location(login, &login.password))
+        }
         // asyncpg would send a timeout to the server as a setting, and node-postgres would ignore it.
         Driver::Asyncpg | Driver::Node => format!("postgresql://{}?{tls}", location(login, &login.password)),
         // SQLAlchemy's other form, with a `host=HOST:PORT` for each node, can't hold IPv6 addresses.
@@ -78,7 +97,7 @@ fn postgres(driver: Driver, login: &Login, tls: Tls<'_>) -> String {
         ),
         Driver::Jdbc => format!(
             "jdbc:postgresql://{}/{database}?user={user}&password={password}\
-             &connectTimeout={CONNECT_SECONDS}&loginTimeout=30&tcpKeepAlive=true&{tls}",
+             &connectTimeout={TCP_SECONDS}&loginTimeout=30&tcpKeepAlive=true&{tls}",
             list(login, unabbreviated),
         ),
     }
@@ -95,11 +114,14 @@ fn pymysql(login: &Login, tls: Tls<'_>) -> String {
         Tls::Off => String::new(),
         // Any option of TLS makes PyMySQL require it.
         Tls::Encrypted => "&ssl_check_hostname=false".to_owned(),
+        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+            format!("&ssl_ca={}&ssl_check_hostname=false", encode(ca))
+        }
         Tls::Verified(ca) => format!("&ssl_ca={}", encode(ca)),
     };
     // PyMySQL encodes the password as Latin-1, but the server knows it in UTF-8.
     let password: String = login.password.bytes().map(char::from).collect();
-    format!("mysql+pymysql://{}?connect_timeout={CONNECT_SECONDS}{tls}", location(login, &password))
+    format!("mysql+pymysql://{}?connect_timeout={}{tls}", location(login, &password), login_seconds(login))
 }
 
 /// MariaDB Connector/J decodes nothing in its URL, so no value can contain a `&`.
@@ -112,11 +134,14 @@ fn connector_j(login: &Login, tls: Tls<'_>) -> CliResult<String> {
             return Err(Failure::wrong_use("MariaDB Connector/J can't read a path with & from a URL")
                 .hint("give --ssl-ca another path"));
         }
+        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+            format!("useSsl=true&serverSslCert={ca}&disableSslHostnameVerification=true")
+        }
         Tls::Verified(ca) => format!("useSsl=true&serverSslCert={ca}"),
     };
     let Login { user, password, database, .. } = login;
-    let addresses = list(login, Address::to_string);
-    let url = format!("jdbc:mariadb://{addresses}/{database}?connectTimeout={CONNECT_MS}&{tls}&user={user}");
+    let (addresses, seconds) = (list(login, Address::to_string), login_seconds(login));
+    let url = format!("jdbc:mariadb://{addresses}/{database}?connectTimeout={seconds}000&{tls}&user={user}");
     if password.contains('&') {
         return Err(Failure::failed("MariaDB Connector/J can't read a password with & from a URL")
             .hint(format!("give the driver the password separately, and this URL: {url}")));
@@ -131,11 +156,11 @@ fn mysql2(login: &Login, tls: Tls<'_>) -> CliResult<String> {
         Tls::Verified(ca) => {
             // For an IP address, mysql2 would look for `localhost` in the certificate.
             let is_name = login.addresses.iter().all(|address| address.host.parse::<IpAddr>().is_err());
-            json!({ "ca": certificate(ca)?, "verifyIdentity": is_name })
+            json!({ "ca": certificate(ca)?, "verifyIdentity": is_name && login.way != Way::LocalProxy })
         }
     };
     let (location, ssl) = (location(login, &login.password), encode(&ssl.to_string()));
-    Ok(format!("mysql://{location}?connectTimeout={CONNECT_MS}&ssl={ssl}"))
+    Ok(format!("mysql://{location}?connectTimeout={}000&ssl={ssl}", login_seconds(login)))
 }
 
 /// mysql2 takes the certificate itself, and no path.

@@ -1,7 +1,7 @@
 //! The parts of the URIs that an agent reports. URL libraries refuse their lists of hosts.
 
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use percent_encoding::percent_decode_str;
 
@@ -12,6 +12,17 @@ pub(super) struct Login {
     pub(super) password: String,
     pub(super) addresses: Vec<Address>,
     pub(super) database: String,
+    pub(super) way: Way,
+}
+
+/// What is behind the addresses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// Several nodes, also behind one name.
+    Nodes,
+    OnlyNode,
+    /// A proxy on the client's machine. It finds a node that serves.
+    LocalProxy,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +38,9 @@ impl Login {
         let mut login = Self::parse(first)?;
         for uri in others {
             login.addresses.extend(Self::parse(uri)?.addresses);
+        }
+        if login.addresses.len() == 1 {
+            login.way = Way::OnlyNode;
         }
         Some(login)
     }
@@ -47,6 +61,7 @@ impl Login {
             password: decode(password),
             addresses: addresses.split(',').map(|text| Address::parse(text, None)).collect::<Option<_>>()?,
             database: decode(path.split('?').next()?),
+            way: Way::Nodes,
         })
     }
 }
@@ -58,6 +73,10 @@ pub(super) struct Address {
 }
 
 impl Address {
+    pub(super) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
     pub(super) fn parse(text: &str, default_port: Option<u16>) -> Option<Self> {
         let host = |text: &str| {
             let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);

@@ -1,22 +1,27 @@
 //! `trine endpoints` shows where clients connect.
 
 mod drivers;
+mod haproxy;
 mod login;
 
-use trine_api::{NodeState, Uris};
+use trine_api::{Client, ClientAccess, NodeState, Uris};
 
 use crate::args::{Driver, EndpointsArgs};
 use crate::failure::{CliResult, Failure};
 use crate::{connect, print};
 use drivers::Tls;
-use login::{Address, Login};
+use haproxy::ProxyHeader;
+use login::{Address, Login, Way};
+
+const USE_HAPROXY: &str =
+    "`trine endpoints --for haproxy` prints a configuration with which any driver gets away within 2 s";
 
 pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
     if args.standby && args.driver != Some(Driver::Libpq) {
         return Err(Failure::wrong_use("--standby needs --for libpq").hint("use --reader with other drivers"));
     }
     let client = connect::to_cluster(&args.target)?.client;
-    let uris = client.uris().await?;
+    let ClientAccess { uris, health_port, .. } = client.client_access().await?;
     if let Some(why) = &uris.refusal {
         print::note(format!(
             "the database refuses this password: {why}\nhint: the password was changed in the database, but \
@@ -24,18 +29,22 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
         ));
     }
     match args.driver {
+        Some(Driver::Haproxy) => print_haproxy(&client, args, &uris, health_port).await?,
         Some(driver) => {
             let nodes = client.status().await?.nodes.into_iter();
             let down = nodes.filter(|node| node.state == NodeState::Unreachable).map(|node| node.address);
             print_for(driver, args, &uris, &down.collect::<Vec<_>>())?;
         }
-        None if args.target.json => print::json(&uris),
+        // Earlier agents don't send the URIs for libpq.
+        None if args.target.json => print::json(&ClientAccess::new(uris, health_port)),
         None => print_all(&uris),
     }
     Ok(())
 }
 
-pub(crate) fn print_all(uris: &Uris) {
+pub(crate) fn print_all(plain: &Uris) {
+    let libpq = plain.for_libpq();
+    let uris = libpq.as_ref().unwrap_or(plain);
     for (name, all) in [
         ("writer", one_or_all(&uris.writer, &uris.writers)),
         ("reader", one_or_all(&uris.reader, &uris.readers)),
@@ -45,12 +54,62 @@ pub(crate) fn print_all(uris: &Uris) {
             print::line(format!("{:<8}  {uri}", if line == 0 { name } else { "" }));
         }
     }
+    note_limits(uris);
     if uris.tls {
         print::note(
             "to check the endpoints' certificates, clients need the CA certificate: tls/ca.pem in each \
              node's folder",
         );
     }
+}
+
+/// Says which clients these URIs get away from a silent node.
+pub(crate) fn note_limits(uris: &Uris) {
+    if uris.for_libpq().is_some() {
+        print::note(
+            "these URIs are for psql and others that use libpq; quote them in a shell. For other drivers, \
+             see `trine endpoints --for`",
+        );
+    } else if !uris.writers.is_empty() {
+        print::note(format!("with these URIs, clients hang if their node falls silent\nhint: {USE_HAPROXY}"));
+    }
+}
+
+/// Prints nothing but the configuration to stdout.
+async fn print_haproxy(client: &Client, args: &EndpointsArgs, uris: &Uris, health: Option<u16>) -> CliResult {
+    if args.reader || args.ssl_ca.is_some() {
+        return Err(Failure::wrong_use("--for haproxy takes neither --reader nor --ssl-ca")
+            .hint("use them for the driver's URL: the configuration has the reader, and passes TLS on"));
+    }
+    let listeners = haproxy::listeners(args.host.as_deref())?;
+    let header = match client.specification().await {
+        Ok(specification) => ProxyHeader::of(&specification),
+        Err(error) => {
+            print::note(format!("can't read endpoint.proxy_protocol: {error}"));
+            ProxyHeader::FromSome
+        }
+    };
+    let configuration = haproxy::configuration(&client.status().await?, health, header, &listeners)?;
+    if header == ProxyHeader::FromSome {
+        print::note(
+            "if endpoint.proxy_from covers HAProxy's machine, add `send-proxy-v2` to the lines with `track`",
+        );
+    }
+    let [writer, reader] = listeners.map(|address| address.to_string());
+    print::note(match Login::from_uris(std::slice::from_ref(&uris.writer)) {
+        Some(_) => format!(
+            "for the application's URL: trine endpoints --for DRIVER --host {writer} (readers: {reader})"
+        ),
+        None => format!("in the URI of `trine endpoints`, put {writer} as the address (readers: {reader})"),
+    });
+    if args.target.json {
+        print::json(
+            &serde_json::json!({ "configuration": configuration, "writer": writer, "reader": reader }),
+        );
+    } else {
+        print::out(&configuration);
+    }
+    Ok(())
 }
 
 /// If a URI can name only one node, there is one URI for each node.
@@ -83,8 +142,13 @@ fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris, down: &[String])
         // libpq tries the nodes in their order, so each session finds the same standby.
         url.push_str("&target_session_attrs=prefer-standby");
     }
-    if let Some(option) = drivers::missing_timeout(driver, login.protocol) {
+    if let Some(option) = drivers::missing_timeout(driver, &login) {
         print::note(format!("this driver reads no timeout from a URL: pass it `{option}`"));
+    }
+    if login.way == Way::Nodes && !drivers::notices_silence(driver, login.protocol) {
+        print::note(format!(
+            "no URL keeps this driver's sessions from hanging if their node falls silent\nhint: {USE_HAPROXY}"
+        ));
     }
     if args.target.json {
         print::json(&serde_json::json!({ "url": url }));
@@ -114,6 +178,7 @@ fn chosen_login(args: &EndpointsArgs, uris: &Uris) -> CliResult<Login> {
                 Failure::wrong_use(format!("--host {host:?} is no address"))
                     .hint("use a name or an IP address, such as prod.db.example.org or 10.0.9.1:5432")
             })?;
+        login.way = if address.is_loopback() { Way::LocalProxy } else { Way::Nodes };
         login.addresses = vec![address];
     }
     Ok(login)

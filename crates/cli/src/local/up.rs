@@ -425,6 +425,7 @@ fn timeout_failure(seconds: u64, cluster: &LocalCluster, last: Option<&Status>) 
 }
 
 fn print_result(args: &UpArgs, cluster: &LocalCluster, uris: &Uris, console: Option<&str>) -> CliResult {
+    let libpq = uris.for_libpq();
     if args.json {
         print::json(&serde_json::json!({
             "cluster": cluster.record.cluster,
@@ -432,10 +433,12 @@ fn print_result(args: &UpArgs, cluster: &LocalCluster, uris: &Uris, console: Opt
             "writer": uris.writer,
             "reader": uris.reader,
             "instances": uris.instances,
+            "libpq": libpq,
             "console": console,
         }));
     } else {
-        print::line(lines(cluster, uris, console).join("\n"));
+        crate::endpoints::note_limits(uris);
+        print::line(lines(cluster, libpq.as_ref().unwrap_or(uris), console).join("\n"));
     }
     Ok(())
 }

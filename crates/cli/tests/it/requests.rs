@@ -263,14 +263,18 @@ fn what_is_shown() {
     let (_, text, _) = api.says(&["events"]);
     assert!(text.contains("n1 is primary") && text.contains("sealed voters: 3"), "{text}");
     let (_, json, _) = api.says(&["endpoints", "--json"]);
-    let instances = r#""instances":["postgresql://n1","postgresql://n2"]"#;
-    assert_eq!(
-        json.trim(),
-        format!(r#"{{"writer":"postgresql://w","reader":"postgresql://r",{instances}}}"#)
-    );
+    let timeouts = format!("?connect_timeout=30&{}", Uris::LIBPQ_SILENCE);
+    let uris = |query: &str| {
+        let [w, r, n1, n2] = ["w", "r", "n1", "n2"].map(|host| format!(r#""postgresql://{host}{query}""#));
+        format!(r#""writer":{w},"reader":{r},"instances":[{n1},{n2}]"#)
+    };
+    assert_eq!(json.trim(), format!(r#"{{{},"libpq":{{{}}}}}"#, uris(""), uris(&timeouts)));
     let (_, text, _) = api.says(&["endpoints"]);
     let lines = ["writer    postgresql://w", "reader    postgresql://r", "instance  postgresql://n1"];
-    assert_eq!(text, format!("{}\n          postgresql://n2\n", lines.join("\n")));
+    assert_eq!(
+        text,
+        format!("{}{timeouts}\n          postgresql://n2{timeouts}\n", lines.join(&format!("{timeouts}\n")))
+    );
 }
 
 #[test]
