@@ -70,7 +70,7 @@ pub(crate) fn note_limits(uris: &Uris) {
             "these URIs are for psql and others that use libpq; quote them in a shell. For other drivers, \
              see `trine endpoints --for`",
         );
-    } else if !uris.writers.is_empty() {
+    } else if uris.writers.len().max(uris.instances.len()) > 1 {
         print::note(format!("with these URIs, clients hang if their node falls silent\nhint: {USE_HAPROXY}"));
     }
 }
