@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::{AddressKind, Cluster, TestDatabase};
+use trine_tests::haproxy::Haproxy;
 use trine_tests::namespace::run;
 use trine_tests::{Options, wait_until};
 
@@ -85,6 +86,7 @@ fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
     run(cluster.command().args(["init", "--cluster", "other", "--out", &other]).args(nodes))?;
     let wrong_ca = format!("{other}/ca/ca.pem");
 
+    let _haproxy = Haproxy::as_printed(cluster)?;
     let only_postgres: &[&str] = if is_postgres(cluster) { &["libpq", "asyncpg"] } else { &[] };
     for &driver in ["sqlalchemy", "jdbc", "node"].iter().chain(only_postgres) {
         let with = |flags: &[&str]| url(cluster, driver, flags);
@@ -93,9 +95,12 @@ fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
         ensure!(!by_host.contains(&cluster.node("n3").address), "{by_host}");
         let mut cases = vec![(with(&[])?, "at-primary"), (by_host, "at-standby")];
         if has_tls {
+            cases.push((with(&["--host", "127.0.0.1:7433", "--ssl-ca", &ca])?, "at-standby"));
+            cases.push((with(&["--host", Haproxy::WRITER, "--ssl-ca", &wrong_ca])?, "certific"));
             cases.push((with(&["--reader", "--ssl-ca", &ca])?, "at-standby"));
             cases.push((with(&["--ssl-ca", &wrong_ca])?, "certific"));
         } else {
+            cases.push((with(&["--host", Haproxy::WRITER])?, "at-primary"));
             ensure!(with(&["--ssl-ca", &ca]).is_err_and(|e| e.to_string().contains("offer no TLS")));
         }
         match driver {

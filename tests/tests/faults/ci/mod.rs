@@ -36,6 +36,7 @@ mod one_server;
 mod other_engines;
 mod package;
 mod parameters;
+mod printed_uris;
 mod rebuild_room;
 mod relay_flush;
 mod replacements;
