@@ -17,12 +17,12 @@ defaults
     # HAProxy's longest times: queries and idle sessions have no limit.
     timeout client 24d
     timeout server 24d
-    # For a node that answers the checks, but not at its endpoint.
+    # With tcp-ut below, for a node that answers the checks, but not at its endpoint.
     option srvtcpka
     srvtcpka-idle 1s
     srvtcpka-intvl 1s
     # Host names are looked up at each start and reload.
-    default-server init-addr libc,none tcp-ut 5s
+    default-server init-addr libc,none
 ";
 
 /// Where the endpoints expect a PROXY header.
@@ -87,7 +87,9 @@ pub(super) fn configuration(
             let names = status.nodes.iter().map(|node| &node.name);
             names.map(move |node| format!("    use-server {node} if {{ srv_is_up({check}/{node}) }}\n"))
         });
-        let options = |node: &str| format!("track answers/{node} on-marked-down shutdown-sessions{send}");
+        // HAProxy 2.6 ignores a `tcp-ut` among the defaults.
+        let options =
+            |node: &str| format!("track answers/{node} on-marked-down shutdown-sessions tcp-ut 5s{send}");
         let (rules, servers) = (rules.collect::<String>(), servers(port(endpoints), &options)?);
         Ok(format!("listen {name}\n    bind {at}\n{rules}{servers}"))
     };
