@@ -1,8 +1,7 @@
 //! Real drivers use what `trine endpoints` prints, unchanged: the URI, and the configuration for HAProxy.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -122,21 +121,24 @@ fn mariadb_clients_leave_a_silent_node_without_a_health_port() -> Result<()> {
 
 #[test]
 fn clients_outlast_a_lock_and_a_slow_switchover() -> Result<()> {
-    with_haproxy("printed-patience", &Options::local(), |cluster| {
+    with_haproxy("printed-patience", &Options::network(), |cluster| {
         let mut clients =
             Client::start_all(cluster, "patience", &[printed(cluster)?, through_haproxy(cluster)?])?;
         let primary = cluster.primary()?;
         let next = cluster.nodes().iter().find(|node| node.name != primary).context("no standby")?;
-        // `pg_promote` writes this file, and so waits until somebody opens the pipe.
-        let pipe = next.data().join("promote");
-        run(Command::new("mkfifo").arg("--mode=666").arg(&pipe))?;
+        // The new primary opens only when a standby has connected to it.
+        let mut iptables = cluster.node_namespace(&next.name).command("iptables".as_ref());
+        run(iptables.args("-w -A INPUT -p tcp --dport 6500 -j DROP".split(' ')))?;
         std::thread::scope(|scope| {
-            let switchover = scope.spawn(|| cluster.trine_ok(&["switchover", "--to", &next.name]));
-            wait_until("the promotion", LONG, || Ok(cluster.status()?.primary.as_ref() == Some(&next.name)))?;
+            let switchover = scope.spawn(|| cluster.trine(&["switchover", "--to", &next.name]));
+            wait_until("a primary that is not open", LONG, || {
+                let status = cluster.status()?;
+                Ok(status.primary.as_ref() == Some(&next.name) && status.health == "unavailable")
+            })?;
             clients.iter_mut().try_for_each(Client::go_on)?;
             // The length of the fault: more than the checks and `tcp_user_timeout` need.
             std::thread::sleep(Duration::from_secs(4));
-            fs::read(&pipe)?;
+            cluster.switch().heal()?;
             switchover.join().unwrap()
         })?;
         clients.into_iter().try_for_each(|client| client.finish("a slow switchover"))
