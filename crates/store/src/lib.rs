@@ -54,7 +54,9 @@ pub use access::{AccessRules, PrimarySettings};
 pub use audit::{StoreAuditor, StoreLoss};
 pub use base::{BackupEntry, BackupLayout, FrameRun, StoredFrame};
 pub use base::{BackupId, BaseWriter, CHUNK_BYTES, FileChunk, Manifest, NewBackup};
-pub use bucket::{Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl};
+pub use bucket::{
+    Bucket, BucketError, BucketFeatures, InvalidStoreUrl, ObjectInfo, StoreUrl, limit_hung_calls,
+};
 pub use catalog::{Catalog, RecoveryWindow, RestorePlan, RestorePoint, RestoreTarget};
 pub use copy::StoreCopy;
 pub use descriptor::{Descriptor, NewSeries};

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use trine_config::{Config, ConfigError, VolumeSection, load_store_keys};
 use trine_platform::{Blocking, error_chain};
 use trine_protocol::Moment;
-use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError};
+use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError, limit_hung_calls};
 
 use super::audit::report_put_back;
 use super::{Context, series_name};
@@ -15,6 +15,8 @@ use crate::node::{OpenStore, StoreTask};
 
 /// The file in the node's folder with the URL and the series that this node has opened last.
 const USED_STORE_FILE: &str = "store.used";
+/// The place of the node's own files, for [`limit_hung_calls`].
+const OWN_FILES: &str = "";
 
 /// The pause between two checks of a store that works. Each check is one small request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -105,9 +107,14 @@ fn clock_problem(cx: &Context, opened: &Opened) -> Option<String> {
     Some(error.to_string())
 }
 
+/// Runs a call of a check, which is given up after [`TIMEOUT`] and then repeated.
+async fn blocking<T: Send + 'static>(place: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
+    limit_hung_calls(place, async { Blocking::Threads.run(call).await }).await
+}
+
 async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), ConnectionError> {
     let path = cx.started_with.key_file.clone();
-    let keys = Blocking::Threads.run(move || load_store_keys(&path)).await?;
+    let keys = blocking(OWN_FILES, move || load_store_keys(&path)).await?;
     let now = cx.node.clock.now();
     let interval =
         if cx.node.store.has_problem(StoreTask::Clock) { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
@@ -141,12 +148,11 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
 
 async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, BucketFeatures), StoreError> {
     let url = cx.started_with.url.clone();
-    let bucket = Blocking::Threads.run(move || url.bucket()).await?;
+    let bucket = blocking(&url.to_string(), move || url.bucket()).await?;
     let (record, used) =
         (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.started_with.url));
     let node = cx.node.clone();
-    let was_used =
-        Blocking::Threads.run(move || used_series(&node.config())).await.as_deref() == Some(series);
+    let was_used = blocking(OWN_FILES, move || used_series(&node.config())).await.as_deref() == Some(series);
     if was_used {
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
         Store::open(bucket.clone(), series, keys.clone()).await?;
@@ -168,7 +174,7 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
             let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());
             written.map_err(|source| StoreError::Write { path: record, source })
         };
-        Blocking::Threads.run(write).await?;
+        blocking(OWN_FILES, write).await?;
     }
     Ok(opened)
 }

@@ -5,6 +5,7 @@ mod credentials;
 mod directory;
 mod explain;
 mod http;
+mod hung_calls;
 mod object_bucket;
 mod probe;
 mod providers;
@@ -16,6 +17,7 @@ use std::ops::Range;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+pub use hung_calls::limit_hung_calls;
 pub use probe::BucketFeatures;
 pub use url::{InvalidStoreUrl, StoreUrl};
 

@@ -128,9 +128,6 @@ impl Bucket for ObjectBucket {
     }
 
     async fn list_page(&self, folder: &str, after: &str) -> Result<Option<Vec<ObjectInfo>>, BucketError> {
-        if self.directory.is_some() {
-            return Ok(None);
-        }
         let objects = self.objects.list_with_offset(Some(&Path::from(folder)), &Path::from(after)).take(PAGE);
         objects.map_ok(object_info).try_collect().await.map(Some).map_err(bucket_error)
     }
@@ -145,10 +142,6 @@ impl Bucket for ObjectBucket {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(bucket_error(error)),
         }
-    }
-
-    fn may_vanish(&self) -> bool {
-        self.directory.is_some()
     }
 }
 

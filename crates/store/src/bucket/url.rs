@@ -9,6 +9,7 @@ use std::time::Duration;
 use url::Url;
 
 use super::Bucket;
+use super::hung_calls::MountedBucket;
 use super::object_bucket::ObjectBucket;
 use super::providers::BucketLocation;
 use crate::StoreError;
@@ -152,7 +153,11 @@ impl StoreUrl {
             Location::Azure(location) => location.azure(patience),
             Location::Gcs(location) => location.gcs(patience),
         };
-        Ok(Arc::new(bucket.map_err(|error| unusable(error.to_string()))?))
+        let bucket = Arc::new(bucket.map_err(|error| unusable(error.to_string()))?);
+        Ok(match self.location {
+            Location::Directory(_) => Arc::new(MountedBucket { place: self.text.clone(), files: bucket }),
+            _ => bucket,
+        })
     }
 }
 

@@ -10,6 +10,7 @@ mod damage;
 mod fixture;
 mod formats;
 mod holds;
+mod hung_mount;
 mod joining;
 mod log;
 mod memory_bucket;
