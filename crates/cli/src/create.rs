@@ -289,9 +289,33 @@ pub(crate) fn create_file(path: &Path, text: &str, mode: u32) -> CliResult {
         let mut f = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
         f.set_permissions(Permissions::from_mode(mode))?;
         f.write_all(text.as_bytes())?;
-        f.sync_all()
+        f.sync_all().and_then(|()| sync_name(path))
     };
     made().map_err(|e| io_failure("write", path, &e))
+}
+
+/// Flushes the folder that has this entry. Without this, a power cut can undo the entry.
+fn sync_name(path: &Path) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Renames a file or a folder, so that no power cut brings the old one back.
+pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_name(to).and_then(|()| sync_name(from))
+}
+
+/// Gives a file a new content, in one step and durably.
+pub(crate) fn replace_text(path: &Path, text: &str) -> CliResult {
+    let mut fresh = path.to_owned();
+    fresh.as_mut_os_string().push(".new");
+    let replace = || {
+        fs::write(&fresh, text)?;
+        fs::File::open(&fresh)?.sync_all()?;
+        rename_durably(&fresh, path)
+    };
+    replace().map_err(|e| io_failure("write", path, &e))
 }
 
 /// The entries of a folder, except `lost+found`. A missing folder has none.

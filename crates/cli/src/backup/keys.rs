@@ -8,7 +8,7 @@ use trine_config::load_store_keys;
 use trine_store::Keyring;
 
 use crate::args::KeyFileArgs;
-use crate::create::{create_file, io_failure};
+use crate::create::{create_file, io_failure, rename_durably};
 use crate::failure::CliResult;
 use crate::print;
 
@@ -46,7 +46,7 @@ pub(super) fn replace_key_file(file: &Path, keys: &Keyring) -> CliResult {
         if fs::metadata(&fresh)?.uid() != old.uid() {
             lchown(&fresh, Some(old.uid()), Some(old.gid()))?;
         }
-        fs::rename(&fresh, file)
+        rename_durably(&fresh, file)
     };
     replace().inspect_err(|_| drop(fs::remove_file(&fresh))).map_err(|e| io_failure("write", file, &e))
 }

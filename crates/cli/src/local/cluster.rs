@@ -11,7 +11,7 @@ use trine_config::{CONFIG_FILE, Config};
 use trine_protocol::NodeName;
 
 use super::processes::{self, Component, Process};
-use crate::create::io_failure;
+use crate::create::{io_failure, replace_text};
 use crate::failure::{CliResult, Exit, Failure, error_chain};
 
 /// The file that makes a folder the folder of a local cluster.
@@ -97,11 +97,8 @@ impl ClusterRecord {
 
     /// Writes the record. The old record is replaced in one step.
     pub(crate) fn write(&self, dir: &Path) -> CliResult {
-        let path = dir.join(RECORD_FILE);
-        let fresh = dir.join(format!("{RECORD_FILE}.new"));
         let text = serde_json::to_string_pretty(self).unwrap_or_default() + "\n";
-        let written = fs::write(&fresh, text).and_then(|()| fs::rename(&fresh, &path));
-        written.map_err(|e| io_failure("write", &path, &e))
+        replace_text(&dir.join(RECORD_FILE), &text)
     }
 }
 

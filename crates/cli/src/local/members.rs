@@ -1,13 +1,11 @@
 //! The folders and processes of nodes that join or leave a local cluster.
 
-use std::fs;
-
 use trine_api::Status;
 use trine_protocol::NodeName;
 
 use super::cluster::{ClusterRecord, LocalCluster, REMOVED};
 use super::{mounts, node};
-use crate::create::{create_folder, io_failure};
+use crate::create::{create_folder, io_failure, rename_durably};
 use crate::failure::{CliResult, Failure};
 use crate::print;
 
@@ -51,7 +49,7 @@ impl LocalCluster {
         let mut places = (1..u32::MAX).map(|number| removed.join(format!("{name}-{number}")));
         if let Some(place) = places.find(|place| !place.exists()).filter(|_| old.dir.exists()) {
             create_folder(&removed, 0o755)?;
-            fs::rename(&old.dir, &place).map_err(|e| io_failure("move", &old.dir, &e))?;
+            rename_durably(&old.dir, &place).map_err(|e| io_failure("move", &old.dir, &e))?;
             print::note(format!("the old folder of {name} is kept in {}", place.display()));
         }
         Ok(())

@@ -12,7 +12,7 @@ use trine_protocol::NodeSpecification;
 
 use crate::args::{LocalNodeArgs, StartNodeArgs};
 use crate::client::node_api_url;
-use crate::create::{create_file, create_folder, io_failure};
+use crate::create::{create_file, create_folder, io_failure, rename_durably};
 use crate::failure::{CliResult, Failure};
 use crate::print;
 use crate::wait;
@@ -108,7 +108,7 @@ pub(crate) async fn replace_state(cluster: &LocalCluster, node: &LocalNode) -> C
         if disk.known().is_some() {
             disk.set_aside(&name)?;
         } else {
-            fs::rename(&state, &old_state).map_err(|e| io_failure("move", &state, &e))?;
+            rename_durably(&state, &old_state).map_err(|e| io_failure("move", &state, &e))?;
         }
         // The members in the node's file may all have left.
         if let Ok(text) = fs::read_to_string(old_state.join(SPECIFICATION_FILE))

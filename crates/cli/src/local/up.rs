@@ -1,6 +1,5 @@
 //! `trine local up`: creates a cluster, starts it, and waits until it is healthy.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -250,10 +249,7 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
             return Err(Failure::wrong_use(message).hint("run `trine local down` first"));
         }
         for (node, text) in merge_settings(args, &cluster, &overrides)? {
-            let fresh = node.with_extension("toml.new");
-            fs::write(&fresh, text)
-                .and_then(|()| fs::rename(&fresh, &node))
-                .map_err(|e| io_failure("write", &node, &e))?;
+            create::replace_text(&node, &text)?;
         }
     }
     for node in &cluster.nodes {

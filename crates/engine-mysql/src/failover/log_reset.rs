@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_engine_core::EngineError;
-use trine_engine_core::common::files::{remove_file, sync_dir, write_readable};
+use trine_engine_core::common::files::{remove_file, sync_dir};
 use trine_engine_core::common::safe_fs;
 
 use crate::log_end;
@@ -104,6 +104,7 @@ impl Mysql {
 
     /// Notes that this copy's log was reset.
     pub(crate) fn mark_log_reset(&self) -> Result<(), EngineError> {
-        write_readable(&self.paths.reset_log(), "")
+        let mark = self.paths.reset_log();
+        safe_fs::write(&mark, b"", 0o644, None, true).map_err(EngineError::io("write", mark))
     }
 }

@@ -107,10 +107,8 @@ impl Mysql {
     pub(crate) fn save_leading(&self, epoch: Epoch, process: u32, from: u64) -> Result<(), EngineError> {
         let path = self.paths.leading();
         let text = serde_json::to_vec(&PrimaryRecord { epoch, from, process }).unwrap_or_default();
-        let fresh = path.with_extension("new");
-        fs::write(&fresh, text)
-            .and_then(|()| fs::rename(&fresh, &path))
-            .map_err(EngineError::io("write", path))
+        // After a power cut, only this file says that the end of the log must be saved.
+        safe_fs::write(&path, &text, 0o644, None, true).map_err(EngineError::io("write", path))
     }
 
     /// Returns the identity of the copy's data.

@@ -174,6 +174,7 @@ pub(crate) fn binlogs_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 fn uncommitted_files(data: &Path) -> io::Result<Vec<PathBuf>> {
     let files = binlogs_in(data)?;
     let Some(last) = files.last() else { return Ok(files) };
+    binlog::cut_at_hole(last)?;
     let first = binlog::checkpoint(last)?;
     let at =
         first.and_then(|name| files.iter().position(|f| f.file_name().is_some_and(|n| n == name.as_str())));

@@ -127,6 +127,7 @@ fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
         |n: &String| n.rsplit_once('.').is_some_and(|(_, n)| n.bytes().all(|b| b.is_ascii_digit()));
     let files: Vec<PathBuf> =
         relay_log_files(folder)?.into_iter().filter(numbered).map(|n| folder.join(n)).collect();
+    files.last().map_or(Ok(()), |last| binlog::cut_at_hole(last))?;
     // From the last file to the first, so that the rest of a long transaction gets to its beginning.
     for (at, file) in files.iter().enumerate().rev() {
         let before = at.checked_sub(1).and_then(|before| files.get(before)).map(PathBuf::as_path);

@@ -23,6 +23,7 @@ mod half_open;
 mod handicaps;
 mod harness_faults;
 mod instance;
+mod key_file;
 mod load_balancer;
 mod log_disks;
 mod log_room;

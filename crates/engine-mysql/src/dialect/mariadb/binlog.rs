@@ -3,6 +3,7 @@
 //! starts.
 
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use crc32fast::Hasher;
@@ -17,6 +18,8 @@ const SINGLE_EVENT: u8 = 1 | 128;
 /// How many bytes of an event's body are looked at, at most: enough for a GTID, and for the statement that
 /// ends a transaction.
 const MAX_BODY: usize = 64 << 10;
+/// The least that a disk writes or loses at once, in bytes.
+const SECTOR: u64 = 512;
 
 /// Returns the last transaction of the cluster's domain that is complete in this file, and not after `limit`.
 /// An event that is cut off ends the search, as it ends the database's own recovery.
@@ -140,6 +143,40 @@ fn add_rest(file: &Path, rest: &[u8]) -> io::Result<()> {
     }
     bytes.extend_from_slice(rest);
     safe_fs::write(file, &bytes, 0o600, None, true)
+}
+
+/// Cuts a file off at a hole, durably. A power loss can leave later blocks on the disk without earlier ones.
+/// No flush has ended after the hole was written, so nothing from there on was acknowledged.
+///
+/// Only for the last file of a log: the database flushes a file when it closes it, so a hole in an earlier
+/// file is damage.
+///
+/// # Errors
+/// The file can't be read or written.
+pub(crate) fn cut_at_hole(file: &Path) -> io::Result<()> {
+    let mut end = MAGIC.len() as u64;
+    if each_event(file, |event, _| end += (HEADER + event.length) as u64).is_ok() {
+        return Ok(());
+    }
+    let input = safe_fs::open(file)?;
+    let mut header = [0; HEADER];
+    let event = input.read_exact_at(&mut header, end).ok().and_then(|()| Event::parse(&header));
+    let event_end = end + (HEADER + event.map_or(0, |event| event.length)) as u64;
+    // A flush ends between two events. The hole begins there, or with a later sector of the broken event,
+    // or it has taken the event's checksum.
+    let sectors = ((end + 1).next_multiple_of(SECTOR)..event_end).step_by(SECTOR as usize);
+    let is_hole = |at: u64| {
+        let mut rest = vec![0; (SECTOR - at % SECTOR) as usize];
+        input.read_exact_at(&mut rest, at).is_ok() && rest.iter().all(|byte| *byte == 0)
+    };
+    if ![end, event_end - 4].into_iter().chain(sectors).any(is_hole) {
+        // The next reader reports the damage.
+        return Ok(());
+    }
+    tracing::warn!(file = %file.display(), at = end, "the log ends at a hole, as a power loss leaves it");
+    let (about, mut bytes) = (input.metadata()?, Vec::new());
+    input.take(end).read_to_end(&mut bytes)?;
+    safe_fs::write(file, &bytes, 0o600, Some((about.uid(), about.gid())), true)
 }
 
 /// Calls `visit` for each event of a file, up to the first event that is cut off.
@@ -519,7 +556,23 @@ mod tests {
         for written in 0..next.len() {
             assert_eq!(last(&[&log, &next[..written], &[0; 99]].concat()), Some(5));
         }
+        // It can also leave a hole before blocks that have reached the disk.
+        let after_cut = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), bytes).unwrap();
+            cut_at_hole(file.path()).unwrap();
+            std::fs::read(file.path()).unwrap()
+        };
+        let (whole, block) =
+            ([&log[..], &summed(30, &long), &next].concat(), log.len().next_multiple_of(4096));
+        for hole in [log.len()..block, block..block + 4096, block + 4096..block + 4608] {
+            let mut holed = whole.clone();
+            holed[hole].fill(0);
+            assert!(after_cut(&holed) == log);
+        }
+        assert!(after_cut(&whole) == whole);
         log[begun.len() + 2 * MAX_BODY] ^= 1;
+        assert!(after_cut(&log) == log, "a wrong bit is no hole");
         assert!(why_unreadable(&log).contains(&format!("the event at byte {} is damaged", begun.len())));
     }
 }
