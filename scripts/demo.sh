@@ -36,12 +36,13 @@ say "Three nodes on 127.0.0.1, 127.0.0.2 and 127.0.0.3, in $DIR"
 "$trine" local up --dir "$DIR" "${up[@]}"
 "$trine" status --dir "$DIR"
 
-writer=$("$trine" endpoints --dir "$DIR" --json | field writer)
+writer=$("$trine" endpoints --dir "$DIR" 2>/dev/null | awk '$1 == "writer" { print $2 }')
 failed=0
 
 outcome="Their sessions move to the new primary, so they get no error"
 if [ "$ENGINE" = redis ]; then outcome="trine can't move sessions of Redis: the clients connect again"; fi
-say "Four clients write through the writer endpoint, and count their errors. After 2 s comes a switchover.
+say "Four clients write with the URI of trine endpoints. The report shows the longest pause of the worst one.
+    After 2 s comes a switchover.
     $outcome"
 report=$("$trine" drill --dir "$DIR" --yes --run "trine switchover --dir '$DIR'") || failed=$?
 echo "$report"

@@ -59,7 +59,7 @@ impl Drill {
         let steps = async {
             let stage = RunningStage::begin(observer, DrillStage::WarmUp(WARM_UP));
             sleep(WARM_UP).await;
-            let writing = workload.check_writing(WARM_UP);
+            let writing = workload.wait_writing().await;
             stage.end(writing.is_ok());
             writing?;
             StepRunner { plan: &plan, cluster, observer, workload: &workload, report: &mut report }

@@ -65,8 +65,8 @@ pub enum DrillError {
     /// The clients could not write before the first step.
     #[error("no row was acknowledged within {} s, so nothing was done", .0.as_secs())]
     NotWriting(Duration),
-    /// The clients could not write after a step, although the cluster was healthy.
-    #[error("no row was acknowledged for {} s", .0.as_secs())]
+    /// A client could not write after a step, although the cluster was healthy.
+    #[error("a client could not write for {} s, although the cluster was healthy", .0.as_secs())]
     StillNotWriting(Duration),
     /// The caller has interrupted the drill.
     #[error("interrupted")]

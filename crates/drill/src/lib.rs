@@ -8,6 +8,7 @@
 mod cluster;
 mod drill;
 mod error;
+mod libpq;
 mod moves;
 mod mysql;
 mod observer;
@@ -25,6 +26,7 @@ mod workload;
 pub use cluster::{ActingControl, DrillCluster};
 pub use drill::Drill;
 pub use error::DrillError;
+pub use libpq::LibpqHost;
 pub use observer::{DrillObserver, DrillStage};
 pub use plan::{CustomFault, DrillOptions, DrillPlan};
 pub use protocol::{DrillProtocol, known_database};

@@ -4,58 +4,26 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio_postgres::config::Host as Address;
-use tokio_postgres::{Client, Config, NoTls, Statement};
+use tokio_postgres::{Client, NoTls, Statement};
 use trine_platform::error_chain;
 
+use crate::libpq::LibpqHost;
 use crate::session::{DrillSession, Host};
-use crate::session_error::{CONNECT_TIMEOUT, DrillSessionError, DrillStatementError};
+use crate::session_error::{DrillSessionError, DrillStatementError};
 
 /// The error code for an existing schema.
 const DUPLICATE_SCHEMA: &str = "42P06";
 
-/// The options for connecting to one address.
-#[derive(Debug)]
-pub(crate) struct PostgresHost(Config);
-
-/// Reads the addresses of a URI.
-pub(crate) fn hosts(uri: &str) -> Result<Vec<PostgresHost>, DrillSessionError> {
-    let all: Config = uri.parse().map_err(|e| DrillSessionError::Uri(error_chain(&e)))?;
-    let ports = all.get_ports();
-    let of_each = all.get_hosts().iter().enumerate().map(|(n, host)| {
-        let mut one = Config::new();
-        match host {
-            Address::Tcp(name) => one.host(name),
-            Address::Unix(path) => one.host_path(path),
-        };
-        one.port(ports.get(n).or(ports.first()).copied().unwrap_or(5432));
-        if let Some(user) = all.get_user() {
-            one.user(user);
-        }
-        if let Some(name) = all.get_dbname() {
-            one.dbname(name);
-        }
-        if let Some(password) = all.get_password() {
-            one.password(password);
-        }
-        // A node without a network connection does not answer at all.
-        one.application_name("trine drill")
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_user_timeout(Duration::from_secs(2));
-        one.keepalives_idle(Duration::from_secs(1))
-            .keepalives_interval(Duration::from_secs(1))
-            .keepalives_retries(2);
-        PostgresHost(one)
-    });
-    Ok(of_each.collect())
-}
-
 #[async_trait]
-impl Host for PostgresHost {
+impl Host for LibpqHost {
     const LOCATION: (&'static str, &'static str) = ("schema trine_drill", "drop schema trine_drill cascade");
 
+    fn login_timeout(&self) -> Option<Duration> {
+        self.login_timeout
+    }
+
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
-        match self.0.connect(NoTls).await {
+        match self.config.clone().application_name("trine drill").connect(NoTls).await {
             Ok((client, connection)) => {
                 // The client notices when the connection ends.
                 tokio::spawn(connection);
@@ -113,26 +81,10 @@ impl DrillSession for PostgresSession {
     }
 
     async fn remove_table(&mut self) -> Result<(), DrillStatementError> {
-        self.client.batch_execute(PostgresHost::LOCATION.1).await.map_err(failed)
+        self.client.batch_execute(LibpqHost::LOCATION.1).await.map_err(failed)
     }
 }
 
 fn failed(e: tokio_postgres::Error) -> DrillStatementError {
     DrillStatementError::Failed(error_chain(&e))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_address_is_one_configuration() {
-        let all =
-            hosts("postgresql://app:a%2Fb@10.0.0.1:6432,10.0.0.2:6433/app?target_session_attrs=any").unwrap();
-        assert_eq!(all.len(), 2);
-        assert_eq!(all[1].0.get_ports(), [6433]);
-        assert_eq!(all[1].0.get_password(), Some(&b"a/b"[..]));
-        assert!(hosts("postgresql://").unwrap().is_empty());
-        assert!(matches!(hosts("nonsense"), Err(DrillSessionError::Uri(_))));
-    }
 }

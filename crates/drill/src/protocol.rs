@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::libpq::LibpqHost;
 use crate::session::{DrillDatabase, addresses};
 use crate::session_error::DrillSessionError;
-use crate::{mysql, postgres, redis};
+use crate::{mysql, redis};
 
 /// The wire protocol of the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ impl DrillProtocol {
     /// The string is not valid for this protocol, or contains no address.
     pub fn database(self, uri: &str) -> Result<Arc<dyn DrillDatabase>, DrillSessionError> {
         match self {
-            Self::Postgres => addresses(postgres::hosts(uri)?),
+            Self::Postgres => addresses(LibpqHost::all_of(uri)?),
             Self::MySql => addresses(mysql::hosts(uri)?),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::timeout;
@@ -18,6 +19,15 @@ pub trait DrillDatabase: Send + Sync {
     /// [`DrillSessionError::Rejected`] from the first address that rejects the user, the password or the
     /// database name. Otherwise the error of the last address.
     async fn open(&self, first: usize) -> Result<Box<dyn DrillSession>, DrillSessionError>;
+
+    /// Opens a session as an application with this connection string would: the addresses are tried in their
+    /// order, with the timeouts of the string and no others.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    async fn open_as_application(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
+        self.open(0).await
+    }
 
     /// What contains all rows of a drill, and the statement that removes it.
     fn location(&self) -> (&'static str, &'static str);
@@ -63,6 +73,11 @@ pub(crate) trait Host: Send + Sync + 'static {
     /// What contains all rows of a drill, and the statement that removes it.
     const LOCATION: (&'static str, &'static str);
 
+    /// How long an application waits for a login here. `None`: as long as the system lets it.
+    fn login_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError>;
 }
 
@@ -77,18 +92,32 @@ pub(crate) fn addresses<H: Host>(hosts: Vec<H>) -> Result<Arc<dyn DrillDatabase>
     if hosts.is_empty() { Err(DrillSessionError::NoHost) } else { Ok(Arc::new(Hosts(hosts))) }
 }
 
-#[async_trait]
-impl<H: Host> DrillDatabase for Hosts<H> {
-    async fn open(&self, first: usize) -> Result<Box<dyn DrillSession>, DrillSessionError> {
+impl<H: Host> Hosts<H> {
+    async fn open_within(
+        &self,
+        first: usize,
+        each: fn(&H) -> Option<Duration>,
+    ) -> Result<Box<dyn DrillSession>, DrillSessionError> {
         let mut last = DrillSessionError::NoHost;
         for host in self.0.iter().cycle().skip(first).take(self.0.len()) {
-            last = match timeout(CONNECT_TIMEOUT, host.open()).await {
+            last = match timeout(each(host).unwrap_or(Duration::MAX), host.open()).await {
                 Ok(Err(e @ DrillSessionError::Refused(_))) => e,
                 Ok(done) => return done,
                 Err(_) => DrillSessionError::Refused("it does not answer".to_owned()),
             };
         }
         Err(last)
+    }
+}
+
+#[async_trait]
+impl<H: Host> DrillDatabase for Hosts<H> {
+    async fn open(&self, first: usize) -> Result<Box<dyn DrillSession>, DrillSessionError> {
+        self.open_within(first, |_| Some(CONNECT_TIMEOUT)).await
+    }
+
+    async fn open_as_application(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
+        self.open_within(0, H::login_timeout).await
     }
 
     fn location(&self) -> (&'static str, &'static str) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How long one address may take to open a session. After that, the next address is tried.
+/// How long one address may take to open a session for the drill's own work, or for rows in a volume.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The reason why no session could be opened.

@@ -1,4 +1,4 @@
-//! Does the steps of a drill, and measures how long clients could not write.
+//! Does the steps of a drill, and measures how long the worst client could not write.
 
 use std::time::Duration;
 
@@ -35,6 +35,10 @@ const NOT_YET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two looks at the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The advice after a client has not come back.
+const CURE: &str = "Most drivers wait for a silent or frozen machine. Put the HAProxy of `trine endpoints \
+                    --for haproxy` beside the application, and name its address with --connect.";
 
 /// Does the steps of one drill.
 pub(crate) struct StepRunner<'a> {
@@ -159,6 +163,9 @@ impl StepRunner<'_> {
             sessions: Some(sessions),
         });
         back?;
+        if let Err(stuck) = &writing {
+            self.report.problems.push(format!("{stuck}. {CURE}"));
+        }
         writing
     }
 }
@@ -300,7 +307,9 @@ pub(crate) mod tests {
         fn ended(&self, _: &DrillStage, _: bool, _: Duration) {}
     }
 
-    /// A database that accepts everything and keeps nothing.
+    const UNANSWERED_ROW: i64 = 41;
+
+    /// A database that keeps nothing, and never answers the client that sends [`UNANSWERED_ROW`].
     struct EmptyDatabase;
 
     #[async_trait]
@@ -320,7 +329,10 @@ pub(crate) mod tests {
             Ok(())
         }
 
-        async fn insert(&mut self, _: i64) -> Result<(), DrillStatementError> {
+        async fn insert(&mut self, id: i64) -> Result<(), DrillStatementError> {
+            if id == UNANSWERED_ROW {
+                std::future::pending::<()>().await;
+            }
             Ok(())
         }
 
@@ -377,6 +389,33 @@ pub(crate) mod tests {
             assert!(steps.run().await.is_err());
             assert_eq!(report.under_way.is_some(), may_be_done, "{code:?}");
         }
+    }
+
+    struct NoFault;
+
+    #[async_trait]
+    impl CustomFault for NoFault {
+        fn name(&self) -> String {
+            "nothing".to_owned()
+        }
+
+        async fn cause(&self) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_client_that_hangs_is_the_result() {
+        let (fault, timeout) = (Some(Box::new(NoFault) as _), Duration::from_secs(9));
+        let options = DrillOptions { standby: None, include_primary: false, fault, aim_s: None, timeout };
+        let (plan, cluster) =
+            (DrillPlan::new(options, &status()), RefusingCluster(ErrorCode::Unknown, 0.into()));
+        let (database, status) = (Arc::new(EmptyDatabase), status());
+        let drill = crate::Drill::open(plan.unwrap(), database, "test", &status, Timestamp::UNIX_EPOCH);
+        let (report, verdict) = drill.await.unwrap().run(&cluster, &cluster).await;
+        assert!(matches!(verdict, Err(DrillError::StillNotWriting(_))), "{verdict:?}");
+        assert!(report.steps[0].pause_s > 60.0 && report.problems[0].contains("--for haproxy"), "{report:?}");
+        assert_eq!(report.verified.unwrap().unknown, 1);
     }
 
     #[tokio::test]

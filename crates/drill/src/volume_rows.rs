@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::time::timeout;
 use trine_api::{Client, ClientError, Control, ErrorCode};
 use trine_platform::error_chain;
 use trine_protocol::{DrillRows, DrillRowsRequest};
 
 use crate::session::{DrillDatabase, DrillSession, Host, addresses};
-use crate::session_error::{DrillSessionError, DrillStatementError};
+use crate::session_error::{CONNECT_TIMEOUT, DrillSessionError, DrillStatementError};
 
 const READ_LABEL: DrillRowsRequest = DrillRowsRequest::Read { first: 0, count: 0 };
+/// These rows measure the volume and no application, so they get away from a silent agent by themselves.
+const INSERT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An agent that passes the rows on to the primary.
 #[derive(Clone)]
@@ -44,6 +48,10 @@ impl Host for DrillAgent {
     const LOCATION: (&'static str, &'static str) =
         ("drill's table in the volume", r#"POST {"do": "remove"} to /v1/drill-rows"#);
 
+    fn login_timeout(&self) -> Option<Duration> {
+        Some(CONNECT_TIMEOUT)
+    }
+
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
         match self.ask(READ_LABEL).await {
             Ok(_) => Ok(Box::new(self.clone())),
@@ -66,7 +74,8 @@ impl DrillSession for DrillAgent {
 
     async fn insert(&mut self, id: i64) -> Result<(), DrillStatementError> {
         let id = u32::try_from(id).map_err(failed)?;
-        self.ask(DrillRowsRequest::Insert { id }).await.map(drop).map_err(failed)
+        let answer = timeout(INSERT_TIMEOUT, self.ask(DrillRowsRequest::Insert { id })).await;
+        answer.map_err(failed)?.map(drop).map_err(failed)
     }
 
     async fn ids(&mut self, last: i64) -> Result<BTreeSet<i64>, DrillStatementError> {

@@ -1,7 +1,7 @@
 //! The clients of a drill. They write rows into a table of their own, and remember which rows were
-//! acknowledged.
+//! acknowledged. They have only the timeouts of their connection string, so they wait as an application does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,21 +14,27 @@ use crate::error::DrillError;
 use crate::session::{DrillDatabase, DrillSession};
 use crate::session_error::{DrillSessionError, DrillStatementError};
 
-const CLIENTS: i64 = 4;
+const CLIENTS: u8 = 4;
 /// The minimum time between two rows of one client.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a client waits for an answer. After that, it is unknown whether the row was written.
+/// How long the creation of the table may take, and the last rows after the clients were told to stop.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the endpoint may take to open a session, before and after the steps of the drill.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the first row of each client may take. The first address may be out of this machine's reach.
+const FIRST_ROW_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the clients have written.
 #[derive(Debug, Default)]
 struct WriteLog {
-    /// The acknowledged rows and the times of the acknowledgements, in any order.
-    acknowledged: Vec<(i64, Instant)>,
+    /// The acknowledged rows, in any order.
+    acknowledged: Vec<i64>,
+    /// The times of the acknowledgements, by the client's number.
+    times: BTreeMap<u8, Vec<Instant>>,
     /// The number of rows that were sent and not acknowledged.
     unknown: usize,
+    /// The number of rows whose answer is awaited.
+    pending: usize,
 }
 
 /// The running clients of a drill.
@@ -81,48 +87,52 @@ impl Workload {
         self.with_log(|t| t.unknown)
     }
 
-    /// Checks that the clients can write, before anything is done to the cluster.
-    pub(crate) fn check_writing(&self, within: Duration) -> Result<(), DrillError> {
-        let is_writing = self.with_log(|t| !t.acknowledged.is_empty());
-        if is_writing { Ok(()) } else { Err(DrillError::NotWriting(within)) }
+    /// Waits until each client writes, before anything is done to the cluster.
+    pub(crate) async fn wait_writing(&self) -> Result<(), DrillError> {
+        let is_writing = self.have_all_written(None, FIRST_ROW_TIMEOUT).await;
+        if is_writing { Ok(()) } else { Err(DrillError::NotWriting(FIRST_ROW_TIMEOUT)) }
     }
 
-    /// The longest time without an acknowledged row that ended after `since` or has not ended yet.
+    /// The longest time between two acknowledged rows of one client that ended after `since` or has not ended
+    /// yet.
     pub(crate) fn longest_pause(&self, since: Instant) -> Duration {
-        let mut at: Vec<Instant> = self.with_log(|t| t.acknowledged.iter().map(|(_, at)| *at).collect());
-        at.sort_unstable();
-        at.push(Instant::now());
-        longest_pause(&at, since)
+        let of_client = |at: &Vec<Instant>| longest_pause(&[at, &[Instant::now()][..]].concat(), since);
+        self.with_log(|t| t.times.values().map(of_client).max().unwrap_or_default())
     }
 
-    /// Waits for a row that was acknowledged after `since`. The cluster may be healthy before its clients
-    /// have reconnected.
+    /// Waits until each client has a row that was acknowledged after `since`. The cluster may be healthy
+    /// before its clients have reconnected.
     pub(crate) async fn wait_written(&self, since: Instant) -> Result<(), DrillError> {
-        let deadline = Instant::now() + SESSION_TIMEOUT;
-        while !self.with_log(|t| t.acknowledged.iter().any(|(_, at)| *at > since)) {
-            if Instant::now() >= deadline {
-                return Err(DrillError::StillNotWriting(SESSION_TIMEOUT));
+        let is_writing = self.have_all_written(Some(since), SESSION_TIMEOUT).await;
+        if is_writing { Ok(()) } else { Err(DrillError::StillNotWriting(SESSION_TIMEOUT)) }
+    }
+
+    async fn have_all_written(&self, since: Option<Instant>, within: Duration) -> bool {
+        let writing = |t: &WriteLog| t.times.values().filter(|at| at.last().copied() > since).count();
+        let wait = async {
+            while self.with_log(writing) < self.clients() {
+                sleep(WRITE_INTERVAL).await;
             }
-            sleep(WRITE_INTERVAL).await;
-        }
-        Ok(())
+        };
+        timeout(within, wait).await.is_ok()
     }
 
     /// Stops the clients, and checks that every acknowledged row exists.
     pub(crate) async fn verify(&self) -> Result<VerifiedRows, DrillError> {
         self.stop.store(true, Ordering::Relaxed);
-        let deadline = Instant::now() + STATEMENT_TIMEOUT * 2;
+        let deadline = Instant::now() + STATEMENT_TIMEOUT;
         while self.tasks.iter().any(|t| !t.is_finished()) && Instant::now() < deadline {
             sleep(WRITE_INTERVAL).await;
         }
+        self.tasks.iter().for_each(JoinHandle::abort);
         let mut client = session(&*self.database).await?;
-        let last = self.with_log(|t| t.acknowledged.iter().map(|(id, _)| *id).max().unwrap_or(0));
+        let last = self.with_log(|t| t.acknowledged.iter().copied().max().unwrap_or(0));
         let there = timeout(SESSION_TIMEOUT, client.ids(last)).await;
         let there: BTreeSet<i64> = there.map_err(|_| DrillError::NoAnswer)?.map_err(DrillError::ReadTable)?;
         Ok(self.with_log(|t| VerifiedRows {
             acknowledged: t.acknowledged.len(),
-            lost: t.acknowledged.iter().filter(|(id, _)| !there.contains(id)).count(),
-            unknown: t.unknown,
+            lost: t.acknowledged.iter().filter(|id| !there.contains(id)).count(),
+            unknown: t.unknown + t.pending,
         }))
     }
 
@@ -185,34 +195,38 @@ async fn session(database: &dyn DrillDatabase) -> Result<Box<dyn DrillSession>, 
 /// Runs one client: it writes one row after the other, and opens a new session when the old one is lost.
 async fn write(
     database: Arc<dyn DrillDatabase>,
-    number: i64,
+    number: u8,
     log: Arc<Mutex<WriteLog>>,
     stop: Arc<AtomicBool>,
 ) {
-    // Each client begins with another address.
-    let first = usize::try_from(number).unwrap_or(0);
-    let mut id = number;
+    let mut id = i64::from(number);
     let mut open: Option<Box<dyn DrillSession>> = None;
     let note = |what: &dyn Fn(&mut WriteLog)| what(&mut log.lock().unwrap_or_else(PoisonError::into_inner));
     while !stop.load(Ordering::Relaxed) {
         let Some(mut client) = open.take() else {
-            open = database.open(first).await.ok();
+            open = database.open_as_application().await.ok();
             if open.is_none() {
                 sleep(Duration::from_millis(10)).await;
             }
             continue;
         };
         let sent = Instant::now();
-        match timeout(STATEMENT_TIMEOUT, client.insert(id)).await {
-            Ok(Ok(())) => {
-                note(&|t| t.acknowledged.push((id, Instant::now())));
+        note(&|t| t.pending += 1);
+        let answer = client.insert(id).await;
+        note(&|t| t.pending -= 1);
+        match answer {
+            Ok(()) => {
+                note(&|t| {
+                    t.acknowledged.push(id);
+                    t.times.entry(number).or_default().push(Instant::now());
+                });
                 open = Some(client);
                 sleep(WRITE_INTERVAL.saturating_sub(sent.elapsed())).await;
             }
-            // The row was refused, or there was no answer. It may exist or not, and is not sent again.
-            _ => note(&|t| t.unknown += 1),
+            // The row was refused, or the session was lost. It may exist or not, and is not sent again.
+            Err(_) => note(&|t| t.unknown += 1),
         }
-        id += CLIENTS;
+        id += i64::from(CLIENTS);
     }
 }
 

@@ -31,10 +31,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The endpoints refuse clients without TLS.
 pub(crate) fn drill_database(node: &Arc<Node>) -> Result<Arc<dyn DrillDatabase>, ApiError> {
     let (config, password) = (&node.config(), &node.secrets().app_password);
+    // The order is that of `trine endpoints`.
+    let (state, mut members) = (node.state(), config.members.iter().collect::<Vec<_>>());
+    members.sort_by_key(|m| Some(&m.name) != state.primary());
+    let writer: Vec<_> = members.iter().map(|m| m.socket_address(config.ports.writer)).collect();
     let Some(protocol) = DrillProtocol::of(config.engine.kind.as_str()) else {
-        let writer: Vec<_> = config.members.iter().map(|m| m.socket_address(config.ports.writer)).collect();
         let plain = config.volume.as_ref().filter(|_| config.endpoint.tls != ClientTls::Require);
-        let known = plain.and_then(|v| known_database(&v.database.uris(&writer, "app", password).join(",")));
+        let known = plain.map(|v| Uris::new(v.database.uris(&writer, "app", password), Vec::new()));
+        let known = known.and_then(|uris| known_database(&printed_writer(uris)));
         let agent = || volume_rows(vec![DrillAgent::Own(Arc::new(NodeControl(node.clone())))]);
         return known.unwrap_or_else(agent).map_err(|e| ApiError::failed(error_chain(&e)));
     };
@@ -43,14 +47,18 @@ pub(crate) fn drill_database(node: &Arc<Node>) -> Result<Arc<dyn DrillDatabase>,
             "the clients of a drill do not encrypt their connections, but endpoint.tls requires this",
         ));
     }
-    let writer: Vec<String> =
-        config.members.iter().map(|m| m.socket_address(config.ports.writer).to_string()).collect();
+    let writer: Vec<String> = writer.iter().map(ToString::to_string).collect();
     let uris = match protocol {
         DrillProtocol::Postgres => Uris::postgres(&writer, &[], "app", password, "app"),
         DrillProtocol::MySql => Uris::mysql(&writer, &[], "app", password, "app"),
     };
-    let uri = if uris.writers.is_empty() { uris.writer } else { uris.writers.join(",") };
-    protocol.database(&uri).map_err(|e| ApiError::failed(error_chain(&e)))
+    protocol.database(&printed_writer(uris)).map_err(|e| ApiError::failed(error_chain(&e)))
+}
+
+/// The writer's URIs as `trine endpoints` prints them, in one string.
+fn printed_writer(uris: Uris) -> String {
+    let uris = uris.for_libpq().unwrap_or(uris);
+    if uris.writers.is_empty() { uris.writer } else { uris.writers.join(",") }
 }
 
 /// Starts a drill on this node. Returns when the drill's clients write.

@@ -59,9 +59,10 @@ Kill a database on purpose, and measure what clients notice.
 Four clients write rows through the writer endpoint into the drill's own schema, trine_drill, which is \
 dropped at the end. Meanwhile, the database of a standby is killed. With --primary, a switchover follows, \
 and then the primary's database is killed, which ends its clients' sessions. After each step, the cluster \
-must become healthy without any command. The report shows for each step how long no row was acknowledged \
-(RTO), and how many sessions moved and ended. At its end is the number of acknowledged rows that were lost \
-(RPO), which must be 0.
+must become healthy without any command. The clients connect as `trine endpoints` says, with no other \
+timeouts. The report shows for each step how long the worst of them could not write (RTO), and how many \
+sessions moved and ended. At its end is the number of acknowledged rows that were lost (RPO), which must be \
+0.
 
 With --run, your own command takes the place of these steps, to measure any fault or maintenance: cut a \
 cable, power off a machine, patch a host. The step lasts until the command has ended and the cluster has \

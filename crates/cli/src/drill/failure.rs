@@ -28,13 +28,17 @@ impl From<DrillError> for Failure {
             DrillError::TableExists { remove, .. } => {
                 Some(format!("if no other drill runs, an earlier one was killed: {remove}"))
             }
-            DrillError::NotWriting(_) => Some("can this machine reach the writer endpoint?".to_owned()),
+            DrillError::NotWriting(_) => {
+                Some("can this machine reach the first address of the writer endpoint?".to_owned())
+            }
             DrillError::RowsLost(_) => {
                 Some("this must never happen: please report it with all nodes' logs".to_owned())
             }
-            DrillError::AimMissed { .. } => {
-                Some("see `trine events` for the details; --aim sets another aim".to_owned())
-            }
+            DrillError::AimMissed { .. } => Some(
+                "see `trine events` for the details; --aim sets another aim. If a machine was silent or \
+                 frozen, clients get away sooner through `trine endpoints --for haproxy`"
+                    .to_owned(),
+            ),
             _ => None,
         };
         match e {

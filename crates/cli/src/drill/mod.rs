@@ -55,6 +55,7 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
                 }
                 uris => uris?,
             };
+            let uris = uris.for_libpq().unwrap_or(uris);
             // If a URI can name only one node, there is one URI for each node.
             if uris.writers.is_empty() { uris.writer } else { uris.writers.join(",") }
         }

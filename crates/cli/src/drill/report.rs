@@ -48,8 +48,8 @@ pub(super) fn lines(report: &DrillReport) -> Vec<String> {
         lines.extend(print::wrap(&format!("! {problem}"), WIDTH, 2));
     }
     lines.extend(print::wrap(
-        "RTO: the longest time without an acknowledged row of any client. REPAIRED: from the beginning \
-         of the step until all nodes were healthy again.",
+        "RTO: the longest time between two acknowledged rows of the worst client. REPAIRED: from the \
+         beginning of the step until all nodes were healthy again.",
         WIDTH,
         0,
     ));

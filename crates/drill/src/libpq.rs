@@ -1,0 +1,94 @@
+//! Gives a URI of PostgreSQL the meaning that it has for libpq. The drill's driver reads some of its
+//! parameters differently.
+
+use std::time::Duration;
+
+use tokio_postgres::Config;
+use tokio_postgres::config::Host;
+use trine_platform::error_chain;
+
+use crate::session_error::DrillSessionError;
+
+/// One address of a URI, with the URI's timeouts and no others.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LibpqHost {
+    /// The driver's options.
+    pub config: Config,
+    /// How long the whole login may take before the next address is tried. The driver can't limit this.
+    pub login_timeout: Option<Duration>,
+}
+
+impl LibpqHost {
+    /// Reads the addresses of a URI, in their order.
+    ///
+    /// # Errors
+    /// The URI is not valid.
+    pub fn all_of(uri: &str) -> Result<Vec<Self>, DrillSessionError> {
+        let all = uri.replace("keepalives_count=", "keepalives_retries=").parse::<Config>();
+        let all = all.map_err(|e| DrillSessionError::Uri(error_chain(&e)))?;
+        Ok(all.get_hosts().iter().enumerate().map(|(n, host)| Self::of(&all, n, host)).collect())
+    }
+
+    fn of(all: &Config, number: usize, host: &Host) -> Self {
+        let (mut config, ports) = (Config::new(), all.get_ports());
+        match host {
+            Host::Tcp(name) => config.host(name),
+            Host::Unix(path) => config.host_path(path),
+        };
+        config.port(ports.get(number).or(ports.first()).copied().unwrap_or(5432));
+        if let Some(user) = all.get_user() {
+            config.user(user);
+        }
+        if let Some(name) = all.get_dbname() {
+            config.dbname(name);
+        }
+        if let Some(password) = all.get_password() {
+            config.password(password);
+        }
+        config.keepalives(all.get_keepalives()).keepalives_idle(all.get_keepalives_idle());
+        if let Some(interval) = all.get_keepalives_interval() {
+            config.keepalives_interval(interval);
+        }
+        if let Some(count) = all.get_keepalives_retries() {
+            config.keepalives_retries(count);
+        }
+        // The driver has read milliseconds as seconds. libpq sets this option only with keepalives.
+        let unanswered = all.get_tcp_user_timeout().filter(|_| all.get_keepalives()).map(|read| *read / 1000);
+        if let Some(time) = unanswered {
+            config.tcp_user_timeout(time);
+        }
+        // Before version 17, libpq waits at least 2 s.
+        let login_timeout = all.get_connect_timeout().map(|time| Duration::from_secs(2).max(*time));
+        // libpq sets the socket's options before it connects, so both limits hold for a silent address.
+        if let Some(time) = unanswered.into_iter().chain(login_timeout).min() {
+            config.connect_timeout(time);
+        }
+        Self { config, login_timeout }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_address_has_the_timeouts_of_the_uri_and_no_others() {
+        let uri = "postgresql://app:a%2Fb@10.0.0.1:6432,10.0.0.2:6433/app?target_session_attrs=any";
+        let LibpqHost { config, login_timeout } = &LibpqHost::all_of(uri).unwrap()[1];
+        assert_eq!((config.get_ports(), config.get_password()), (&[6433][..], Some(&b"a/b"[..])));
+        assert_eq!([login_timeout.as_ref(), config.get_connect_timeout()], [None, None]);
+        assert_eq!((config.get_tcp_user_timeout(), config.get_keepalives_retries()), (None, None));
+
+        let uri =
+            format!("{uri}&connect_timeout=5&tcp_user_timeout=2500&keepalives_idle=1&keepalives_count=3");
+        let LibpqHost { config, login_timeout } = &LibpqHost::all_of(&uri).unwrap()[1];
+        let unanswered = Some(&Duration::from_millis(2500));
+        assert_eq!([config.get_tcp_user_timeout(), config.get_connect_timeout()], [unanswered; 2]);
+        assert_eq!((config.get_keepalives_idle().as_secs(), config.get_keepalives_retries()), (1, Some(3)));
+        assert_eq!(*login_timeout, Some(Duration::from_secs(5)));
+
+        assert!(LibpqHost::all_of("postgresql://").unwrap().is_empty());
+        assert!(matches!(LibpqHost::all_of("nonsense"), Err(DrillSessionError::Uri(_))));
+    }
+}
