@@ -166,7 +166,7 @@ for what in "$@"; do
                 if ! have dockerd || ! have docker; then need docker; fi
                 have socat || need socat
             fi
-            [ "$what" = tests ] || have haproxy || need haproxy
+            have haproxy || need haproxy
             [ "$what" != bench ] || have pgbackrest || need pgbackrest
             [ "$what" != bench ] || have sysbench || need sysbench
             [ "$what" != bench ] || have etcd || need etcd

@@ -53,6 +53,8 @@ impl FaultsArguments {
 pub(crate) enum Fault {
     NodeKilled,
     NetworkCut,
+    NodeSilent,
+    NodeSilentBehindHaproxy,
     DatabaseKilled,
     Switchover,
     LeaderKilled,
@@ -63,14 +65,23 @@ pub(crate) enum Fault {
 /// cluster has to wait (`FailureHistory` in the protocol), and this wait is not what is measured here.
 const ROWS_BEFORE_FAULT: u64 = 300;
 
-const FAULTS: [Fault; 5] =
-    [Fault::NodeKilled, Fault::NetworkCut, Fault::DatabaseKilled, Fault::Switchover, Fault::LeaderKilled];
+const FAULTS: [Fault; 7] = [
+    Fault::NodeKilled,
+    Fault::NetworkCut,
+    Fault::NodeSilent,
+    Fault::NodeSilentBehindHaproxy,
+    Fault::DatabaseKilled,
+    Fault::Switchover,
+    Fault::LeaderKilled,
+];
 
 impl Fault {
     pub(crate) fn name(self, engine: Engine) -> &'static str {
         match (self, engine) {
             (Self::NodeKilled, _) => "node lost: agent, guard and database killed at once",
             (Self::NetworkCut, _) => "node lost: its network cut off",
+            (Self::NodeSilent, _) => "node silent, with the printed URI",
+            (Self::NodeSilentBehindHaproxy, _) => "node silent, with the printed HAProxy",
             (Self::DatabaseKilled, Engine::Postgres) => "postmaster killed",
             (Self::DatabaseKilled, Engine::Mariadb) => "mariadbd killed",
             (Self::DatabaseKilled, Engine::Mysql) => "mysqld killed",
@@ -83,12 +94,15 @@ impl Fault {
     /// measured on this database.
     fn aim(self, engine: Engine, is_fast: bool) -> Option<(f64, f64)> {
         match (self, engine) {
-            (Self::NodeKilled | Self::NetworkCut, Engine::Postgres) if is_fast => Some((0.5, 2.5)),
-            (Self::NodeKilled | Self::NetworkCut, Engine::Postgres) => Some((1.5, 2.5)),
+            (Self::NodeKilled, Engine::Postgres) if is_fast => Some((0.5, 2.5)),
+            (Self::NodeKilled, Engine::Postgres) => Some((1.5, 2.5)),
+            (Self::NetworkCut | Self::NodeSilent, Engine::Postgres) => Some((5.0, 10.0)),
             (Self::DatabaseKilled, Engine::Postgres) => Some((0.6, 1.2)),
             (Self::Switchover, Engine::Postgres) => Some((0.1, 0.8)),
             (Self::LeaderKilled, Engine::Postgres) => Some((0.1, 0.1)),
-            (Self::NodeKilled | Self::NetworkCut, _) => Some((2.0, 3.5)),
+            (Self::NodeKilled | Self::NetworkCut | Self::NodeSilentBehindHaproxy, _) => Some((2.0, 3.5)),
+            // These URIs have no timeouts, so the clients would wait for many minutes.
+            (Self::NodeSilent, _) => None,
             (Self::DatabaseKilled, _) => Some((1.2, 2.5)),
             (Self::Switchover, _) => Some((0.5, 1.0)),
             // This fault concerns only the agents. The kind of database makes no difference.
@@ -96,11 +110,16 @@ impl Fault {
         }
     }
 
+    fn drops_packets(self) -> bool {
+        matches!(self, Self::NetworkCut | Self::NodeSilent | Self::NodeSilentBehindHaproxy)
+    }
+
+    fn has_haproxy(self, engine: Engine) -> bool {
+        self == Self::NodeSilentBehindHaproxy || (self.drops_packets() && engine != Engine::Postgres)
+    }
+
     fn options(self) -> Options {
-        match self {
-            Self::NetworkCut => Options::network(),
-            _ => Options::local(),
-        }
+        if self.drops_packets() { Options::network() } else { Options::local() }
     }
 }
 
@@ -184,23 +203,21 @@ fn save_section(
 ) -> Result<()> {
     let engine = a.engine;
     let profile = a.profile.as_ref().map(|name| format!(", profile {name}")).unwrap_or_default();
-    let endpoints = match fault {
-        Fault::NetworkCut => {
-            "know the other two nodes' endpoints (one that is cut off with the primary can't write anyway)"
-        }
-        _ if engine == Engine::Postgres => "know every node's endpoint, the primary's first",
-        _ => "know every node's endpoint, each another one first",
+    let endpoints = if fault.has_haproxy(engine) {
+        "use an HAProxy on their machine, with the configuration of `trine endpoints --for haproxy`"
+    } else {
+        "use what `trine endpoints` has printed, with the primary first, and have no other timeouts"
     };
     let begins = match fault {
-        Fault::NodeKilled => "the lost node is started",
+        Fault::NodeKilled | Fault::NodeSilent | Fault::NodeSilentBehindHaproxy => "the lost node is started",
         Fault::LeaderKilled => "that agent is started",
         Fault::NetworkCut => "the network is whole",
         Fault::DatabaseKilled | Fault::Switchover => "that happens",
     };
     let aim = if engine == Engine::Postgres { "" } else { " (aim: 10)" };
     let how = format!(
-        "{} by its own replication. The longest time without any acknowledged insert, of all clients \
-         together, from the fault on. Each client inserts a row every 10 ms through the writer endpoint; the \
+        "{} by its own replication. The longest time between two acknowledged inserts of the worst \
+         client, from the fault on. Each client inserts a row every 10 ms through the writer endpoint; the \
          clients {endpoints}. \"Back\", median and worst: from when {begins} until the cluster has all its \
          standbys again{aim}. At the end every acknowledged row is looked for, and the copies of all three \
          nodes are compared.",
@@ -229,7 +246,7 @@ fn save_section(
 /// The results of all runs of one fault.
 #[derive(Default)]
 pub(crate) struct FaultMeasurements {
-    /// The longest time without an acknowledgement, in seconds.
+    /// The pauses of the worst client, in seconds.
     pub(crate) pauses: Vec<f64>,
     /// The times until the cluster was healthy again, in seconds.
     recoveries: Vec<f64>,
@@ -249,25 +266,9 @@ pub(crate) fn measure(
     for number in runs {
         let status = prepare(cluster, fault)?;
         let primary = status.primary.clone().context("a healthy cluster has a primary")?;
-        let standbys = status.standbys();
-        let dsn = match fault {
-            Fault::NetworkCut => {
-                cluster.writer_at(&standbys.iter().map(String::as_str).collect::<Vec<_>>())?
-            }
-            _ if engine == Engine::Postgres => cluster.endpoints()?.writer,
-            _ => cluster.writers()?,
-        };
+        let dsn = if fault.has_haproxy(engine) { cluster.balanced_writer()? } else { cluster.writers()? };
         let first_id = i64::try_from((clients * 1000 + number) * 1_000_000)?;
-        let options = WriterOptions {
-            dsn,
-            clients,
-            first_id,
-            // MariaDB reports success for a commit whose statement times out while the commit waits for the
-            // standbys. So MariaDB and MySQL get no statement timeout.
-            statement_timeout_ms: if engine == Engine::Postgres { 2000 } else { 0 },
-            answer_timeout_ms: 3000,
-            ..WriterOptions::default()
-        };
+        let options = WriterOptions { dsn, clients, first_id, ..WriterOptions::default() };
         let writer = Writer::start(cluster.client_namespace(), options)?;
         writer.wait_acked(ROWS_BEFORE_FAULT * u64::try_from(clients)?)?;
         let at = now_ns();
@@ -290,13 +291,12 @@ pub(crate) fn measure(
             Fault::DatabaseKilled | Fault::Switchover => at,
             _ => now_ns(),
         };
-        match fault {
-            Fault::NodeKilled | Fault::LeaderKilled => cluster.start_node(&from)?,
-            Fault::NetworkCut => {
-                cluster.switch().heal()?;
-                cluster.query_only(&[]);
-            }
-            Fault::DatabaseKilled | Fault::Switchover => {}
+        if fault.drops_packets() {
+            cluster.switch().heal()?;
+            cluster.query_only(&[]);
+        }
+        if !matches!(fault, Fault::NetworkCut | Fault::DatabaseKilled | Fault::Switchover) {
+            cluster.start_node(&from)?;
         }
         cluster.wait_healthy()?;
         measurements.recoveries.push(seconds(now_ns() - mended));
@@ -325,13 +325,14 @@ fn leader(status: &StatusOutput) -> Option<String> {
 /// Causes the fault. Returns the node that has to be started again, if this node is not the primary.
 fn inject(cluster: &Cluster, fault: Fault, status: &StatusOutput) -> Result<Option<String>> {
     let primary = status.primary.as_deref().context("a healthy cluster has a primary")?;
-    if fault == Fault::NetworkCut {
+    if fault.drops_packets() {
         let standbys = status.standbys();
         cluster.query_only(&standbys.iter().map(String::as_str).collect::<Vec<_>>());
     }
     match fault {
         Fault::NodeKilled => cluster.kill_nodes(&[primary])?,
         Fault::NetworkCut => cluster.switch().cut(primary)?,
+        Fault::NodeSilent | Fault::NodeSilentBehindHaproxy => cluster.silence(primary)?,
         Fault::DatabaseKilled => kill(cluster.database(primary)?)?,
         Fault::Switchover => drop(cluster.trine_ok(&["switchover"])?),
         Fault::LeaderKilled => {

@@ -23,8 +23,8 @@ pub(crate) struct ProbeArguments {
     /// Shortest time between two inserts of one client, in seconds.
     #[arg(long, default_value_t = 0.01)]
     pace: f64,
-    /// Timeout of a statement, in seconds.
-    #[arg(long, default_value_t = 2.0)]
+    /// Timeout of a statement, in seconds. 0: only the timeouts of the URI.
+    #[arg(long, default_value_t = 0.0)]
     timeout: f64,
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 1)]
@@ -141,7 +141,7 @@ fn print_summary(s: &Summary) {
         s.acked,
         s.p50_ms.unwrap_or_default()
     );
-    println!("  longest pause     {:.2} s without any acknowledgement", s.longest_gap_s);
+    println!("  longest pause     {:.2} s of the worst client", s.longest_gap_s);
     println!("  without answer    {} (sent, and the session ended before the answer)", s.unknown);
     for lost in &s.lost {
         println!("  lost              {lost} acknowledged writes");

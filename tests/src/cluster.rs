@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -26,6 +26,7 @@ pub use options::{
 
 use crate::disks::MountedDisk;
 use crate::docker::Docker;
+use crate::haproxy::Haproxy;
 use crate::namespace::{self, Namespace, Switch};
 use crate::process;
 use crate::sql::Sql;
@@ -51,6 +52,7 @@ pub struct Cluster {
     dir: PathBuf,
     trine: PathBuf,
     nodes: Vec<Node>,
+    haproxy: OnceLock<Haproxy>,
     network: Network,
     disks: BTreeMap<String, MountedDisk>,
     docker: Option<Docker>,
@@ -180,6 +182,7 @@ impl Cluster {
             dir,
             trine,
             nodes,
+            haproxy: OnceLock::new(),
             network,
             disks: BTreeMap::new(),
             docker: options.docker.clone(),

@@ -6,6 +6,9 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::timeout;
 
+/// In the place of a time limit: the client has only the timeouts of its URI, as an application has.
+pub const AS_PRINTED: Duration = Duration::MAX;
+
 /// Opens the URIs in order, and returns the result of the first URI that answers. Each URI has the time
 /// `each` to answer, because an endpoint accepts a connection before it knows whether there is a database
 /// behind it.
@@ -27,15 +30,6 @@ where
     Err(last)
 }
 
-/// Rotates the URIs of a DSN, so that each client begins with a different endpoint.
-#[must_use]
-pub fn rotated(dsn: &str, nth: usize) -> String {
-    let mut uris: Vec<&str> = dsn.split(',').collect();
-    let first = nth % uris.len();
-    uris.rotate_left(first);
-    uris.join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,10 +47,5 @@ mod tests {
         assert_eq!(connect_first("a,b, c,d", each, open).await.unwrap(), "c");
         assert_eq!(connect_first("a", each, open).await.unwrap_err().to_string(), "a is down");
         assert!(connect_first("b", each, open).await.unwrap_err().is::<tokio::time::error::Elapsed>());
-    }
-
-    #[test]
-    fn every_client_begins_with_another() {
-        assert_eq!([0, 1, 3].map(|n| rotated("a,b,c", n)), ["a,b,c", "b,c,a", "a,b,c"]);
     }
 }

@@ -284,7 +284,12 @@ impl Switch {
     /// # Errors
     /// iptables refuses.
     pub fn cut_one_way(&self, from: &str, to: &str) -> Result<()> {
-        self.get(to).0.iptables(&format!("-A INPUT -s {} -j DROP", self.get(from).1))
+        self.filter(from, to, "-j DROP")
+    }
+
+    /// Applies a rule of iptables to the packets from `from`, when they arrive at `to`.
+    pub(crate) fn filter(&self, from: &str, to: &str, rule: &str) -> Result<()> {
+        self.get(to).0.iptables(&format!("-A INPUT -s {} {rule}", self.get(from).1))
     }
 
     /// Drops all packets between two machines.

@@ -15,7 +15,7 @@ use crate::checks;
 use crate::cluster::{Cluster, Options, client_binary};
 use crate::machine_lock::lock_machine;
 use crate::namespace::Namespace;
-use crate::wait::{wait_for, wait_until};
+use crate::wait::{now_ns, wait_for, wait_until};
 use crate::writer::{WriterOptions, WriterProgress};
 use crate::writer_report::WriterReport;
 
@@ -75,15 +75,20 @@ impl Writer {
         *self.live.lock().unwrap()
     }
 
-    /// Waits until `more` further inserts are acknowledged.
+    /// Waits until `more` further inserts are acknowledged, and at least one of each client.
     ///
     /// # Errors
     /// The inserts are not acknowledged in time.
     pub fn wait_acked(&self, more: u64) -> Result<()> {
-        let from = self.progress().acked;
-        wait_until(&format!("{more} more acknowledged inserts"), WRITE_TIMEOUT, || {
-            Ok(self.progress().acked >= from + more)
-        })
+        let (from, began) = (self.progress().acked, now_ns());
+        wait_until(
+            &format!("{more} more acknowledged inserts, and one of each client"),
+            WRITE_TIMEOUT,
+            || {
+                let now = self.progress();
+                Ok(now.acked >= from + more && now.last_ack_ns > began)
+            },
+        )
     }
 
     /// Waits until the only session of the writer has ended.
@@ -130,13 +135,21 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Starts a writer with four clients. Each client has its own session, through the writer endpoints of
-    /// all nodes.
+    /// Starts a writer with four clients. Each client has its own session, and connects with what
+    /// `trine endpoints` prints.
     ///
     /// # Errors
     /// The writer's first insert is not acknowledged in time.
     pub fn writer(&self) -> Result<Rc<Writer>> {
         self.writer_with(WriterOptions { dsn: self.cluster.writers()?, ..WriterOptions::default() })
+    }
+
+    /// Like [`Self::writer`], through [`Cluster::balanced_writer`].
+    ///
+    /// # Errors
+    /// HAProxy can't be started, or the writer's first insert is not acknowledged in time.
+    pub fn balanced_writer(&self) -> Result<Rc<Writer>> {
+        self.writer_with(WriterOptions { dsn: self.cluster.balanced_writer()?, ..WriterOptions::default() })
     }
 
     /// Like [`Self::writer`], at a sixth of its rate. In a long scenario, most processor time goes into the

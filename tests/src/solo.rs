@@ -204,7 +204,10 @@ impl SoloGroup {
     /// No insert is acknowledged.
     pub fn writer(&self, dsn: &str) -> Result<Writer> {
         let (dsn, table) = (dsn.to_owned(), TABLE.to_owned());
-        let options = WriterOptions { dsn, table, connect_timeout_ms: 500, ..WriterOptions::default() };
+        // A group of one has one address, which moves with its machine. These limits stand for that.
+        let (connect_timeout_ms, answer_timeout_ms) = (500, 5000);
+        let options =
+            WriterOptions { dsn, table, connect_timeout_ms, answer_timeout_ms, ..Default::default() };
         let writer = Writer::start(self.machines.client_namespace(), options)?;
         writer.wait_acked(100)?;
         Ok(writer)

@@ -107,4 +107,17 @@ pub struct EndpointsOutput {
     /// For each node, a URI that leads to its own database.
     #[serde(default)]
     pub instances: Vec<String>,
+    /// One URI for each node's writer endpoint, if a URI can name only one node.
+    #[serde(default)]
+    pub writers: Vec<String>,
+    /// For PostgreSQL: the URIs with timeouts, which `trine endpoints` prints as text.
+    #[serde(default)]
+    pub libpq: Option<Box<EndpointsOutput>>,
+}
+
+impl EndpointsOutput {
+    /// What `trine endpoints` prints for people.
+    pub(crate) fn printed(self) -> Self {
+        self.libpq.clone().map_or(self, |libpq| *libpq)
+    }
 }

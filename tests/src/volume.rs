@@ -34,8 +34,15 @@ impl VolumeScenario {
     /// # Errors
     /// No value is acknowledged in time.
     pub fn clients(&self) -> Result<Rc<PushClients>> {
-        let all: Vec<&str> = self.cluster.nodes().iter().map(|n| n.name.as_str()).collect();
-        self.clients_in(self.cluster.client_namespace(), PushOptions::to(self.writer_at(&all)?))
+        self.clients_in(self.cluster.client_namespace(), PushOptions::to(self.cluster.writers()?))
+    }
+
+    /// Starts clients that use [`Cluster::balanced_writer`].
+    ///
+    /// # Errors
+    /// HAProxy can't be started, or no value is acknowledged in time.
+    pub fn balanced_clients(&self) -> Result<Rc<PushClients>> {
+        self.clients_in(self.cluster.client_namespace(), PushOptions::to(self.cluster.balanced_writer()?))
     }
 
     /// Starts clients with other options, in another network.

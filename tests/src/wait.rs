@@ -57,3 +57,18 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Resu
 pub fn wait_until(what: &str, within: Duration, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
     wait_for(what, within, || Ok(check()?.then_some(())))
 }
+
+/// Waits for an answer as long as a client runs, and a few seconds more.
+pub(crate) async fn while_running<T>(
+    is_stopped: impl Fn() -> bool,
+    answer: impl Future<Output = T>,
+) -> Result<T, tokio::time::error::Elapsed> {
+    let mut answer = std::pin::pin!(answer);
+    loop {
+        let was_stopped = is_stopped();
+        let result = tokio::time::timeout(Duration::from_secs(3), &mut answer).await;
+        if result.is_ok() || was_stopped {
+            return result;
+        }
+    }
+}

@@ -1,5 +1,5 @@
 //! Clients that write through an endpoint until they are stopped, and record the answers. They work with
-//! every database.
+//! every database. By default they have only the timeouts of their URI, and try its addresses in their order.
 
 mod mariadb;
 mod postgres;
@@ -20,7 +20,8 @@ pub use postgres::connect;
 use redis::RedisWriter;
 pub use session::{Acknowledgement, WriterSession};
 
-use crate::wait::now_ns;
+use crate::dsn::AS_PRINTED;
+use crate::wait::{now_ns, while_running};
 use crate::writer_report::{Ack, SessionEnd, WriterReport};
 use crate::{mariadb as mariadb_client, redis as redis_client};
 
@@ -37,10 +38,10 @@ pub struct WriterOptions {
     pub first_id: i64,
     /// The shortest time between two inserts of one client, in milliseconds.
     pub pace_ms: u64,
-    /// The time limit for a connection attempt to one host, in milliseconds.
+    /// The client's own time limit for a login at one host, in milliseconds. 0: only what the URI says.
     pub connect_timeout_ms: u64,
-    /// The time limit for the answer to an insert, in milliseconds. An insert without an answer counts as
-    /// unknown.
+    /// The client's own time limit for the answer to an insert, in milliseconds. 0: none. An insert without
+    /// an answer counts as unknown.
     pub answer_timeout_ms: u64,
     /// `statement_timeout` of the sessions, in milliseconds. 0: no timeout.
     pub statement_timeout_ms: u64,
@@ -61,14 +62,19 @@ impl Default for WriterOptions {
             clients: 4,
             first_id: 0,
             pace_ms: 10,
-            connect_timeout_ms: 2000,
-            answer_timeout_ms: 5000,
+            connect_timeout_ms: 0,
+            answer_timeout_ms: 0,
             statement_timeout_ms: 0,
             reads: false,
             reconnect: true,
             synchronous_commit: None,
         }
     }
+}
+
+/// Returns a time limit of [`WriterOptions`].
+fn limit(milliseconds: u64) -> Duration {
+    if milliseconds == 0 { AS_PRINTED } else { Duration::from_millis(milliseconds) }
 }
 
 /// What a running writer has seen so far.
@@ -81,7 +87,8 @@ pub struct WriterProgress {
     pub unknown: u64,
     /// The id after the highest id that was sent.
     pub sent: i64,
-    /// When the last answer arrived, in nanoseconds since boot. 0: no answer has arrived.
+    /// When the client that has waited longest got its last acknowledgement, in nanoseconds since boot. 0: a
+    /// client has got none.
     pub last_ack_ns: u64,
     /// Whether a session has ended that must not reconnect.
     pub ended: bool,
@@ -93,7 +100,8 @@ pub struct WriterState {
     acked: AtomicU64,
     unknown: AtomicU64,
     sent: AtomicI64,
-    last_ack_ns: AtomicU64,
+    /// By the client's number.
+    last_acks_ns: Mutex<Vec<u64>>,
     ended: AtomicBool,
     stop: AtomicBool,
 }
@@ -106,7 +114,7 @@ impl WriterState {
             acked: self.acked.load(Ordering::Relaxed),
             unknown: self.unknown.load(Ordering::Relaxed),
             sent: self.sent.load(Ordering::Relaxed),
-            last_ack_ns: self.last_ack_ns.load(Ordering::Relaxed),
+            last_ack_ns: self.last_acks_ns.lock().unwrap().iter().copied().min().unwrap_or(0),
             ended: self.ended.load(Ordering::Relaxed),
         }
     }
@@ -116,21 +124,26 @@ impl WriterState {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn stopped(&self) -> bool {
+    fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn record_sent(&self, id: i64) {
+    fn record_sent(&self, id: i64) {
         self.sent.fetch_max(id + 1, Ordering::Relaxed);
     }
 
-    pub(crate) fn record_acknowledged(&self, at_ns: u64) {
+    fn record_acknowledged(&self, client: usize, at_ns: u64) {
         self.acked.fetch_add(1, Ordering::Relaxed);
-        self.last_ack_ns.store(at_ns, Ordering::Relaxed);
+        self.last_acks_ns.lock().unwrap()[client] = at_ns;
     }
 
-    pub(crate) fn record_unknown(&self) {
+    fn record_unknown(&self) {
         self.unknown.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Treats a missing answer like any other error.
+    async fn within<T>(&self, time: Duration, what: impl Future<Output = Result<T>>) -> Result<T> {
+        while_running(|| self.stopped(), timeout(time, what)).await??
     }
 }
 
@@ -148,7 +161,7 @@ pub async fn prepare(options: &WriterOptions, within: Duration) -> Result<()> {
                 DatabaseKind::Redis => RedisWriter::prepare(options).await,
             }
         };
-        match timeout(Duration::from_secs(5), once).await.unwrap_or_else(|e| Err(e.into())) {
+        match timeout(Duration::from_secs(10), once).await.unwrap_or_else(|e| Err(e.into())) {
             Ok(()) => return Ok(()),
             Err(e) if now_ns() > deadline => return Err(e.context("making the table through the endpoint")),
             Err(_) => sleep(Duration::from_millis(50)).await,
@@ -196,9 +209,11 @@ pub async fn run(options: WriterOptions, live: Arc<WriterState>) -> WriterReport
 async fn run_as<L: WriterSession>(options: WriterOptions, live: Arc<WriterState>) -> WriterReport {
     let report = Arc::new(Mutex::new(WriterReport {
         table: options.table.clone(),
+        clients: options.clients,
         start_ns: now_ns(),
         ..WriterReport::default()
     }));
+    *live.last_acks_ns.lock().unwrap() = vec![0; options.clients];
     let clients: Vec<_> = (0..options.clients)
         .map(|n| tokio::spawn(client::<L>(options.clone(), n, Arc::clone(&live), Arc::clone(&report))))
         .collect();
@@ -221,7 +236,7 @@ async fn client<L: WriterSession>(
 ) {
     let step = i64::try_from(options.clients).unwrap_or(1);
     let mut id = options.first_id + i64::try_from(number).unwrap_or(0);
-    let answer = Duration::from_millis(options.answer_timeout_ms);
+    let answer = limit(options.answer_timeout_ms);
     let mut session: Option<L> = None;
     let failed = |e: &anyhow::Error, what: &str| {
         let mut r = report.lock().unwrap();
@@ -238,7 +253,7 @@ async fn client<L: WriterSession>(
     while !live.stopped() {
         let mut open_session = match session.take() {
             Some(s) => s,
-            None => match L::open(&options, number).await {
+            None => match live.within(AS_PRINTED, L::open(&options, number)).await {
                 Ok(s) => s,
                 Err(e) => {
                     failed(&e, "connect");
@@ -252,16 +267,16 @@ async fn client<L: WriterSession>(
         };
         let sent_ns = now_ns();
         live.record_sent(id);
-        match within(answer, open_session.write(id)).await {
+        match live.within(answer, open_session.write(id)).await {
             Ok(Acknowledgement { node, epoch, not_replicated }) => {
                 let acked_ns = now_ns();
-                let ack = Ack { id, sent_ns, acked_ns, node, epoch };
+                let ack = Ack { id, client: number, sent_ns, acked_ns, node, epoch };
                 let mut r = report.lock().unwrap();
                 if not_replicated {
                     r.let_through.push(id);
                 } else {
                     r.acks.push(ack);
-                    live.record_acknowledged(acked_ns);
+                    live.record_acknowledged(number, acked_ns);
                 }
             }
             Err(e) => {
@@ -278,10 +293,11 @@ async fn client<L: WriterSession>(
         id += step;
         if options.reads {
             let sent_ns = now_ns();
-            match within(answer, open_session.read()).await {
+            match live.within(answer, open_session.read()).await {
                 Ok(Acknowledgement { node, epoch, .. }) => {
                     report.lock().unwrap().reads.push(Ack {
                         id: -1,
+                        client: number,
                         sent_ns,
                         acked_ns: now_ns(),
                         node,
@@ -304,9 +320,4 @@ async fn client<L: WriterSession>(
             sleep(rest).await;
         }
     }
-}
-
-/// Treats a missing answer like any other error.
-async fn within<T>(time: Duration, what: impl Future<Output = Result<T>>) -> Result<T> {
-    timeout(time, what).await.unwrap_or_else(|e| Err(e.into()))
 }

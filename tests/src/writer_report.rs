@@ -13,6 +13,8 @@ const GAP_S: f64 = 0.1;
 pub struct Ack {
     /// The row's id; -1 for a read.
     pub id: i64,
+    /// The number of the client, from 0.
+    pub client: usize,
     /// When the request was sent, in nanoseconds since boot.
     pub sent_ns: u64,
     /// When the answer was complete, in nanoseconds since boot.
@@ -39,6 +41,8 @@ pub struct SessionEnd {
 pub struct WriterReport {
     /// The table written to.
     pub table: String,
+    /// The number of clients.
+    pub clients: usize,
     /// When the writer began, in nanoseconds since boot.
     pub start_ns: u64,
     /// When the writer ended, in nanoseconds since boot.
@@ -68,12 +72,12 @@ pub struct Summary {
     pub unknown: usize,
     /// The number of errors, by kind.
     pub errors: BTreeMap<String, u64>,
-    /// Pauses of more than 100 ms without any acknowledgement: (start, length) in seconds since the writer
-    /// began.
+    /// The pauses of more than 100 ms of the client with the longest pause: (start, length) in seconds since
+    /// the writer began.
     pub gaps: Vec<(f64, f64)>,
-    /// The longest pause, however short, in seconds. A pause that had not ended counts, too.
+    /// The longest pause of a client, however short, in seconds. A pause that had not ended counts, too.
     pub longest_gap_s: f64,
-    /// The length of the pause in which the writer ended, in seconds.
+    /// The length of the longest pause in which a client ended, in seconds.
     pub open_gap_s: Option<f64>,
     /// The median latency of an acknowledged insert, in milliseconds.
     pub p50_ms: Option<f64>,
@@ -91,24 +95,29 @@ fn seconds(ns: u64) -> f64 {
 }
 
 impl WriterReport {
+    /// Returns the pauses of each client, as (start, end). The last one lasts until the writer's end.
+    fn pauses(&self) -> Vec<Vec<(u64, u64)>> {
+        let of_client = |client| {
+            let mut at: Vec<u64> =
+                self.acks.iter().filter(|a| a.client == client).map(|a| a.acked_ns).collect();
+            at.sort_unstable();
+            if at.is_empty() {
+                at.push(self.start_ns);
+            }
+            at.push(self.end_ns);
+            at.windows(2).map(|w| (w[0], w[1])).collect()
+        };
+        (0..self.clients).map(of_client).collect()
+    }
+
     /// Returns the numbers to print.
     #[must_use]
     pub fn summary(&self) -> Summary {
-        let mut at: Vec<u64> = self.acks.iter().map(|a| a.acked_ns.saturating_sub(self.start_ns)).collect();
-        at.sort_unstable();
-        let longest = at.windows(2).map(|w| w[1] - w[0]).max().unwrap_or(0);
-        let mut gaps: Vec<(f64, f64)> = at
-            .windows(2)
-            .map(|w| (seconds(w[0]), seconds(w[1] - w[0])))
-            .filter(|(_, length)| *length > GAP_S)
-            .collect();
-        let mut open_gap_s = None;
-        let last = at.last().copied().unwrap_or(0);
-        let open = seconds(self.end_ns.saturating_sub(self.start_ns).saturating_sub(last));
-        if open > 0.5 {
-            open_gap_s = Some(open);
-            gaps.push((seconds(last), open));
-        }
+        let (pauses, length) = (self.pauses(), |(from, to): &(u64, u64)| to.saturating_sub(*from));
+        let worst = pauses.iter().max_by_key(|own| own.iter().map(length).max()).into_iter().flatten();
+        let gaps =
+            worst.map(|pause| (seconds(pause.0.saturating_sub(self.start_ns)), seconds(length(pause))));
+        let open = pauses.iter().filter_map(|own| own.last().map(length)).max().map(seconds);
         let mut latency: Vec<u64> = self.acks.iter().map(|a| a.acked_ns.saturating_sub(a.sent_ns)).collect();
         latency.sort_unstable();
         let percentile =
@@ -117,36 +126,27 @@ impl WriterReport {
             acked: self.acks.len(),
             unknown: self.unknown.len(),
             errors: self.errors.clone(),
-            longest_gap_s: seconds(longest).max(open_gap_s.unwrap_or_default()),
-            gaps,
-            open_gap_s,
+            longest_gap_s: self.longest_gap_after(0),
+            gaps: gaps.filter(|(_, length)| *length > GAP_S).collect(),
+            open_gap_s: open.filter(|open| *open > 0.5),
             p50_ms: percentile(50),
             p99_ms: percentile(99),
             lost: Vec::new(),
         }
     }
 
-    /// The longest time without an acknowledgement that ended after `since_ns`, in seconds. Pauses of up to
-    /// 100 ms count as 0.
+    /// [`Self::longest_pause_after_ns`] in seconds.
     #[must_use]
     pub fn longest_gap_after(&self, since_ns: u64) -> f64 {
-        let since = seconds(since_ns.saturating_sub(self.start_ns));
-        self.summary()
-            .gaps
-            .iter()
-            .filter(|(at, length)| at + length >= since)
-            .map(|g| g.1)
-            .fold(0.0, f64::max)
+        seconds(self.longest_pause_after_ns(since_ns))
     }
 
-    /// The longest time without an acknowledgement that ended after `since_ns`, in nanoseconds. Short pauses
-    /// count, too.
+    /// The longest time between two acknowledgements of one client that ended after `since_ns`, in
+    /// nanoseconds.
     #[must_use]
     pub fn longest_pause_after_ns(&self, since_ns: u64) -> u64 {
-        let mut at: Vec<u64> = self.acks.iter().map(|a| a.acked_ns).collect();
-        at.sort_unstable();
-        at.push(self.end_ns);
-        at.windows(2).filter(|w| w[1] >= since_ns).map(|w| w[1] - w[0]).max().unwrap_or(0)
+        let later = self.pauses().into_iter().flatten().filter(|(_, to)| *to >= since_ns);
+        later.map(|(from, to)| to.saturating_sub(from)).max().unwrap_or(0)
     }
 
     /// The ids of all acknowledged inserts.
@@ -221,11 +221,11 @@ mod tests {
     use super::*;
 
     fn ack(id: i64, sent_ns: u64, acked_ns: u64, node: &str, epoch: u64) -> Ack {
-        Ack { id, sent_ns, acked_ns, node: node.into(), epoch }
+        Ack { id, client: 0, sent_ns, acked_ns, node: node.into(), epoch }
     }
 
     fn report(acks: Vec<Ack>) -> WriterReport {
-        WriterReport { table: "t".into(), acks, end_ns: 3_000_000_000, ..WriterReport::default() }
+        WriterReport { table: "t".into(), clients: 1, acks, end_ns: 3_000_000_000, ..WriterReport::default() }
     }
 
     #[test]
@@ -256,6 +256,16 @@ mod tests {
         let acks = vec![ack(1, 0, 2_900_000_000, "n1", 1), ack(2, 0, 2_980_000_000, "n2", 2)];
         let summary = report(acks).summary();
         assert_eq!((summary.gaps, summary.longest_gap_s), (vec![], 0.08));
+    }
+
+    #[test]
+    fn the_writes_of_one_client_end_no_pause_of_another() {
+        let at = |client, tenths: u64| Ack { client, ..ack(0, 0, tenths * 100_000_000, "n1", 1) };
+        let acks = (0..30).map(|tenths| at(0, tenths)).chain([at(1, 5), at(1, 25)]).collect();
+        let mut two = WriterReport { clients: 2, ..report(acks) };
+        assert_eq!((two.summary().longest_gap_s, two.summary().gaps[0]), (2.0, (0.5, 2.0)));
+        two.clients = 3;
+        assert_eq!(two.summary().open_gap_s, Some(3.0));
     }
 
     #[test]

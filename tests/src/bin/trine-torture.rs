@@ -57,6 +57,9 @@ struct Arguments {
     /// Steps with slow, failing or missing disks, bad links or a starved processor
     #[arg(long, value_enum, default_value = "some")]
     hardware: HardwareShare,
+    /// Steps with silent machines, links that half work, or power cuts that drop unflushed writes
+    #[arg(long, value_enum, default_value = "some")]
+    outages: HardwareShare,
     /// Keep the cluster's directory (a failed run always keeps it)
     #[arg(long)]
     keep: bool,
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
         let steps = plan(arguments.seed, arguments.engine)
             .with_changes(!arguments.no_changes)
             .with_hardware(arguments.hardware)
+            .with_outages(arguments.outages)
             .faults(faults.unwrap_or(20));
         steps.iter().filter_map(|s| serde_json::to_string(s).ok()).for_each(|line| println!("{line}"));
         return ExitCode::SUCCESS;
@@ -91,6 +95,7 @@ fn main() -> ExitCode {
         time: arguments.seconds.map(Duration::from_secs),
         restores: None,
         hardware: arguments.hardware,
+        outages: arguments.outages,
         has_changes: !arguments.no_changes,
     };
     // A failed scenario panics. The panic has already printed its message.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use trine_api::Client;
 
-use super::{Cluster, HEALTHY_WITHIN, Topology, hosts_file};
+use super::{Cluster, HEALTHY_WITHIN, TestDatabase, Topology, hosts_file};
+use crate::haproxy::Haproxy;
 use crate::process::Process;
 use crate::sql::SecretsFile;
 use crate::status::{EndpointsOutput, StatusOutput};
@@ -111,13 +112,13 @@ impl Cluster {
         serde_json::from_str(&text).with_context(|| format!("endpoints: {text}"))
     }
 
-    /// Returns the writer URI with the endpoints of these nodes only. If a URI of this database can't hold
-    /// several addresses, returns one URI for each node, with commas in between.
+    /// Returns the printed writer URI with the endpoints of these nodes only. If a URI of this database can't
+    /// hold several addresses, returns one URI for each node, with commas in between.
     ///
     /// # Errors
     /// No node knows the endpoints.
     pub fn writer_at(&self, nodes: &[&str]) -> Result<String> {
-        let uri = self.endpoints()?.writer;
+        let uri = self.endpoints()?.printed().writer;
         let hosts: Vec<String> = nodes.iter().map(|n| format!("{}:6432", self.node(n).address)).collect();
         let (before, rest) = uri.rsplit_once('@').with_context(|| format!("no user in {uri}"))?;
         let path = rest.find('/').map_or("", |at| &rest[at..]);
@@ -127,13 +128,31 @@ impl Cluster {
         Ok(hosts.iter().map(|h| format!("{before}@{h}{path}")).collect::<Vec<_>>().join(","))
     }
 
-    /// Returns the writer endpoints of all nodes.
+    /// Returns the writer's URI as `trine endpoints` prints it. If it prints one for each node, they have
+    /// commas in between.
     ///
     /// # Errors
     /// No node knows the endpoints.
     pub fn writers(&self) -> Result<String> {
-        let names: Vec<&str> = self.nodes.iter().map(|n| n.name.as_str()).collect();
-        self.writer_at(&names)
+        let EndpointsOutput { writer, writers, .. } = self.endpoints()?.printed();
+        Ok(if writers.is_empty() { writer } else { writers.join(",") })
+    }
+
+    /// Returns the URI of an HAProxy beside the clients, with the printed configuration. The first call
+    /// starts it. Clients need it for a frozen agent, and for a silent machine unless they use PostgreSQL.
+    ///
+    /// # Errors
+    /// No node knows the endpoints, or HAProxy can't be started.
+    pub fn balanced_writer(&self) -> Result<String> {
+        if self.haproxy.get().is_none() {
+            let _ = self.haproxy.set(Haproxy::as_printed(self)?);
+        }
+        if self.test_database == TestDatabase::Postgres {
+            let uri = self.trine_ok(&["endpoints", "--for", "libpq", "--host", Haproxy::WRITER])?;
+            return Ok(uri.trim().to_owned());
+        }
+        let first = &self.nodes[0];
+        Ok(self.writer_at(&[&first.name])?.replace(&format!("{}:6432", first.address), Haproxy::WRITER))
     }
 
     /// Runs a client's future in the clients' network. The future gets the writer endpoints of all nodes.

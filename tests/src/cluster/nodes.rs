@@ -204,6 +204,15 @@ impl Cluster {
         self.kill_nodes(&[node])
     }
 
+    /// Simulates a machine that falls silent: its packets are dropped first, so no reset leaves it when its
+    /// processes are killed.
+    ///
+    /// # Errors
+    /// iptables refuses, or a process can't be killed.
+    pub fn silence(&self, node: &str) -> Result<()> {
+        self.switch().cut(node).and_then(|()| self.kill_nodes(&[node]))
+    }
+
     /// Simulates a power failure of these nodes: kills all their processes at the same moment.
     ///
     /// # Errors

@@ -25,6 +25,15 @@ use crate::wait::wait_until;
 /// How long a slow disk hangs, and how long it works in between.
 const SLOW: (Duration, Duration) = (Duration::from_millis(250), Duration::from_millis(100));
 
+/// The ways in which a link half works, with their rules for iptables.
+const HALF_LINKS: [(&str, &str); 5] = [
+    ("connections dropped", "--dports PORTS -j DROP"),
+    ("connections reset", "--dports PORTS -j REJECT --reject-with tcp-reset"),
+    ("new connections dropped", "--dports PORTS -m tcp --syn -j DROP"),
+    ("new connections rejected", "--dports PORTS -m tcp --syn -j REJECT"),
+    ("large packets dropped", "--ports PORTS -m length --length 1001: -j DROP"),
+];
+
 /// The nodes that a step affects. They are determined when the step begins, because they depend on who is the
 /// primary.
 #[derive(Clone, Debug)]
@@ -124,6 +133,24 @@ fn kill_everything(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
     process::kill_all(&there)
 }
 
+/// Ends these nodes at once. Their disks lose all that was not flushed, and are mounted again as at a boot.
+fn cut_power(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
+    // No process may react to the errors of a disk that has gone before it.
+    let running: Vec<Process> = nodes.iter().flat_map(|n| cluster.node(n).processes()).collect();
+    running.iter().for_each(|p| drop(process::signal(p.pid, Signal::STOP)));
+    let disks: Vec<&MountedDisk> = nodes.iter().flat_map(|n| disks_of(cluster, n)).collect();
+    let mounts: Vec<PathBuf> = nodes.iter().map(|n| cluster.node(n).data()).collect();
+    disks.iter().rev().try_for_each(|disk| disk.fail())?;
+    process::kill_all(&running)?;
+    cluster.kill_nodes(nodes)?;
+    if cluster.is_on_volume() {
+        mounts.iter().for_each(|at| drop(trine_volume::detach_stale_mounts(at)));
+    }
+    // A node's other disks are mounted within its first one.
+    disks.iter().rev().try_for_each(|disk| disk.unmount())?;
+    disks.iter().try_for_each(|disk| disk.mount_again())
+}
+
 /// Begins a fault, and returns a description of what was done.
 ///
 /// # Errors
@@ -164,6 +191,20 @@ pub fn inject(
             damage.lost.insert(node.to_owned());
             kill_everything(cluster, &[node])?;
             Ok(at("every process killed"))
+        }
+        FaultKind::NodeSilent => {
+            damage.lost.insert(node.to_owned());
+            cluster.silence(node).map(|()| at("silent, and every process killed"))
+        }
+        FaultKind::PowerCut => {
+            damage.lost.insert(node.to_owned());
+            cluster.switch().cut(node)?;
+            cut_power(cluster, &[node]).map(|()| at("silent, and unflushed writes lost"))
+        }
+        FaultKind::PowerCutOfAll => {
+            let all: Vec<&str> = cluster.nodes().iter().map(|n| n.name.as_str()).collect();
+            damage.lost.extend(all.iter().map(|n| (*n).to_owned()));
+            cut_power(cluster, &all).map(|()| "every node off, and unflushed writes lost".to_owned())
         }
         FaultKind::CopyWiped => {
             damage.lost.insert(node.to_owned());
@@ -248,6 +289,19 @@ fn cut(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes) -> Resu
         }
         FaultKind::ReplicationCut => {
             switch.cut_port(node, DATABASE_PORT).map(|()| format!("{node}: databases don't reach it"))
+        }
+        FaultKind::LinkHalfWorks => {
+            let salt = fault.salt as usize;
+            let both = format!("{PEER_PORT},{DATABASE_PORT}");
+            // A volume's log uses the agents' port.
+            let choice = if cluster.is_on_volume() { 0 } else { salt % 3 };
+            let ports = &[PEER_PORT.to_string(), DATABASE_PORT.to_string(), both][choice];
+            let ((manner, rule), is_incoming) = (HALF_LINKS[salt % 5], salt.is_multiple_of(2));
+            for other in &affected.others {
+                let (from, to) = if is_incoming { (other.as_str(), node) } else { (node, other.as_str()) };
+                switch.filter(from, to, &format!("-p tcp -m multiport {}", rule.replace("PORTS", ports)))?;
+            }
+            Ok(format!("{node}: {} {manner} on {ports}", if is_incoming { "incoming" } else { "outgoing" }))
         }
         FaultKind::PacketLoss => {
             let per_mille = [10, 30, 100, 200, 400][fault.salt as usize % 5];

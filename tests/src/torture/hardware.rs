@@ -18,13 +18,13 @@ use crate::disks::{DiskKind, MountedDisk};
 use crate::throttle::Throttle;
 use crate::wait::wait_until;
 
-/// How many steps of a plan are faults of hardware.
+/// How many steps of a plan are faults of hardware, or outages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum HardwareShare {
-    /// No step, and each node has only one disk
+    /// No step
     #[default]
     None,
-    /// Every sixth step
+    /// Every fifth or sixth step
     Some,
     /// Every step
     All,

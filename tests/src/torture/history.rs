@@ -19,6 +19,8 @@ pub struct AnswerRecord {
     pub by: Option<(u8, u64)>,
     /// Whether the answer acknowledged a write.
     pub write: bool,
+    /// The number of the client, if its pauses count.
+    pub client: Option<u32>,
 }
 
 /// All requests and answers so far. Times are in nanoseconds since boot: all clients run on this machine.
@@ -81,7 +83,7 @@ impl OperationLog {
         wrong.extend(self.impossible.iter().cloned());
         let acks = self.answers.iter().filter_map(|a| {
             let (node, epoch) = a.by?;
-            Some(Ack { id: 0, sent_ns: a.asked, acked_ns: a.at, node: format!("n{node}"), epoch })
+            Some(Ack { id: 0, client: 0, sent_ns: a.asked, acked_ns: a.at, node: format!("n{node}"), epoch })
         });
         let answers = WriterReport {
             table: "torture_list".to_owned(),
@@ -93,12 +95,14 @@ impl OperationLog {
         wrong
     }
 
-    /// Returns the times at which writes were acknowledged, in order.
+    /// Returns for each client whose pauses count the times at which its writes were acknowledged, in order.
     #[must_use]
-    pub fn acknowledged_at(&self) -> Vec<u64> {
-        let mut at: Vec<u64> = self.answers.iter().filter(|a| a.write).map(|a| a.at).collect();
-        at.sort_unstable();
-        at
+    pub fn acknowledged_at(&self) -> Vec<Vec<u64>> {
+        let mut times = BTreeMap::<u32, Vec<u64>>::new();
+        for (client, at) in self.answers.iter().filter(|a| a.write).filter_map(|a| Some((a.client?, a.at))) {
+            times.entry(client).or_default().push(at);
+        }
+        times.into_values().collect()
     }
 
     /// Returns the number of acknowledged writes, of answered reads, and of writes whose outcome is unknown.
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     fn answer(asked: u64, at: u64, node: u8, epoch: u64) -> AnswerRecord {
-        AnswerRecord { asked, at, by: Some((node, epoch)), write: true }
+        AnswerRecord { asked, at, by: Some((node, epoch)), write: true, client: Some(0) }
     }
 
     fn example() -> OperationLog {
@@ -182,6 +186,6 @@ mod tests {
     #[test]
     fn counts_are_of_writes_reads_and_the_unknown() {
         assert_eq!(example().counts(), Counts { writes: 2, reads: 0, unknown: 1 });
-        assert_eq!(example().acknowledged_at(), [2, 9]);
+        assert_eq!(example().acknowledged_at(), [[2, 9]]);
     }
 }

@@ -126,6 +126,14 @@ pub enum FaultKind {
     DiskReadOnly,
     /// The node gets little processor time.
     Starved,
+    /// The node's packets are dropped, and then its processes are killed. So no reset tells anybody.
+    NodeSilent,
+    /// Some packets of the agents' port, the database's port or both don't pass, in one direction.
+    LinkHalfWorks,
+    /// The node falls silent, and its disks lose all that was not flushed.
+    PowerCut,
+    /// All nodes end at once, and their disks lose all that was not flushed.
+    PowerCutOfAll,
 }
 
 /// Kinds that affect one node, which can be the primary or a standby.
@@ -180,6 +188,19 @@ pub const HARDWARE_FAULTS: [FaultKind; 6] = [
     FaultKind::Starved,
 ];
 
+/// Outages as real machines and networks have them, in the order in which they come. Each has a step of its
+/// own.
+pub const OUTAGES: [(FaultKind, FaultTarget); 8] = [
+    (FaultKind::NodeSilent, FaultTarget::Primary),
+    (FaultKind::LinkHalfWorks, FaultTarget::Primary),
+    (FaultKind::PowerCutOfAll, FaultTarget::Cluster),
+    (FaultKind::PowerCut, FaultTarget::Primary),
+    (FaultKind::LinkHalfWorks, FaultTarget::Standby),
+    (FaultKind::NodeSilent, FaultTarget::Standby),
+    (FaultKind::LinkHalfWorks, FaultTarget::Primary),
+    (FaultKind::PowerCut, FaultTarget::Standby),
+];
+
 impl FaultKind {
     /// Whether this is a command of an operator.
     #[must_use]
@@ -190,7 +211,7 @@ impl FaultKind {
     /// Whether a majority of the nodes survives the fault.
     #[must_use]
     pub fn leaves_a_majority(self) -> bool {
-        !MAJORITY_FAULTS.contains(&self)
+        !MAJORITY_FAULTS.contains(&self) && self != Self::PowerCutOfAll
     }
 
     /// A short description.
@@ -243,6 +264,10 @@ impl FaultKind {
             Self::LinksBad => "links slow and lossy",
             Self::DiskReadOnly => "disk read-only",
             Self::Starved => "processor starved",
+            Self::NodeSilent => "node silent",
+            Self::LinkHalfWorks => "link half works",
+            Self::PowerCut => "power cut",
+            Self::PowerCutOfAll => "power cut of all",
         }
     }
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::engine::TestedEngine;
 use super::hardware::HardwareShare;
 use super::kind::{
-    FaultKind, FaultTarget, HARDWARE_FAULTS, MAJORITY_FAULTS, NODE_FAULTS, OPERATOR_COMMANDS, SHIPPER_FAULTS,
-    USER_FAULTS,
+    FaultKind, FaultTarget, HARDWARE_FAULTS, MAJORITY_FAULTS, NODE_FAULTS, OPERATOR_COMMANDS, OUTAGES,
+    SHIPPER_FAULTS, USER_FAULTS,
 };
 
 /// One fault of a step.
@@ -66,7 +66,9 @@ pub struct TorturePlan {
     has_changes: bool,
     /// The share of the faults of hardware, and their separate random numbers.
     hardware: (HardwareShare, ChaCha8Rng),
-    /// The number of steps so far.
+    /// The share of the outages, their separate random numbers, and the number of all steps so far.
+    outages: (HardwareShare, ChaCha8Rng, usize),
+    /// The number of steps so far, without outages.
     steps: usize,
 }
 
@@ -83,6 +85,7 @@ impl TorturePlan {
             store: None,
             has_changes: false,
             hardware: (HardwareShare::None, ChaCha8Rng::seed_from_u64(seed ^ 0x6469_736B)),
+            outages: (HardwareShare::None, ChaCha8Rng::seed_from_u64(seed ^ 0x6375_7473), 0),
             steps: 0,
         }
     }
@@ -103,6 +106,13 @@ impl TorturePlan {
     #[must_use]
     pub fn with_hardware(mut self, share: HardwareShare) -> Self {
         self.hardware.0 = share;
+        self
+    }
+
+    /// Returns the same plan, with [`OUTAGES`] between its steps or in their place.
+    #[must_use]
+    pub fn with_outages(mut self, share: HardwareShare) -> Self {
+        self.outages.0 = share;
         self
     }
 
@@ -222,6 +232,21 @@ impl TorturePlan {
         })
     }
 
+    /// Returns a step with one of the [`OUTAGES`], if it is time for one. Those of the first round are short.
+    fn outage_step(&mut self) -> Option<TortureStep> {
+        let (share, random, steps) = &mut self.outages;
+        *steps += 1;
+        let number = match share {
+            HardwareShare::All => *steps - 1,
+            HardwareShare::Some if steps.is_multiple_of(5) => *steps / 5 - 1,
+            _ => return None,
+        };
+        let ((kind, on), salt) = (OUTAGES[number % OUTAGES.len()], random.next_u32());
+        let hold_ms = if number < 4 { 1500 } else { [400, 4000, 15_000][random.next_u32() as usize % 3] };
+        let faults = vec![PlannedFault { kind, salt }];
+        Some(TortureStep { on, salt: salt / 30, faults, hold_ms, rest_ms: 0, until_healthy: true })
+    }
+
     /// Returns an outage of the store for one step in four, and a base backup for one in eight.
     fn store_faults(&mut self, first: FaultKind) -> Vec<PlannedFault> {
         // A rolling restart waits for a healthy cluster.
@@ -252,7 +277,9 @@ impl Iterator for TorturePlan {
     type Item = TortureStep;
 
     fn next(&mut self) -> Option<TortureStep> {
-        if let Some(step) = self.hardware_step().or_else(|| self.shipper_step()) {
+        if let Some(step) =
+            self.outage_step().or_else(|| self.hardware_step()).or_else(|| self.shipper_step())
+        {
             return Some(step);
         }
         let (first, on) = self.next_kind();
@@ -331,6 +358,15 @@ mod tests {
         assert!(plan.take(60).eq(others));
         let added: std::collections::BTreeSet<_> = added.iter().map(|s| (s.faults[0].kind, s.on)).collect();
         assert_eq!(added.len(), 12);
+    }
+
+    #[test]
+    fn outages_only_add_steps() {
+        let plan = TorturePlan::new(1, TestedEngine::Postgres).with_hardware(HardwareShare::Some);
+        let steps = plan.clone().with_outages(HardwareShare::Some).take(40);
+        let (added, others): (Vec<_>, Vec<_>) =
+            steps.partition(|s| OUTAGES.contains(&(s.faults[0].kind, s.on)));
+        assert!(plan.take(32).eq(others) && added.iter().map(|s| (s.faults[0].kind, s.on)).eq(OUTAGES));
     }
 
     #[test]

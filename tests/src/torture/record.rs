@@ -30,7 +30,7 @@ pub struct StepResult {
     /// The time from the end of the faults until the cluster was healthy, in seconds. `None`: the run did not
     /// wait for this.
     pub repaired_s: Option<f64>,
-    /// The longest time without an acknowledged write, from the beginning of the step on, in seconds.
+    /// The longest time between two acknowledged writes of one client, within the step, in seconds.
     pub pause_s: f64,
     /// The epochs before and after the step.
     pub epochs: (u64, u64),
@@ -117,9 +117,9 @@ pub struct TortureRecord {
     pub reads: usize,
     /// The number of writes whose outcome no client knows.
     pub unknown: usize,
-    /// The share of the slots of 100 ms in which a write was acknowledged.
+    /// The share of the slots of 100 ms in which the worst client had a write acknowledged.
     pub availability: f64,
-    /// The times without an acknowledged write that were longer than 0.1 s, in seconds, the longest first.
+    /// That client's pauses of more than 0.1 s, in seconds, the longest first.
     pub pauses_s: Vec<f64>,
     /// The number of errors that clients received, by kind.
     pub errors: BTreeMap<String, u64>,
@@ -148,24 +148,24 @@ fn share(part: usize, all: usize) -> f64 {
 }
 
 impl TortureRecord {
-    /// Computes the pauses and the availability from the times of acknowledged writes, which must be in
-    /// order.
-    pub fn measure(&mut self, acknowledged: &[u64]) {
-        let gaps = || acknowledged.windows(2).map(|w| (w[0], w[1]));
+    /// Computes the pauses and the availability from the times of each client's acknowledged writes, which
+    /// must be in order.
+    pub fn measure(&mut self, clients: &[Vec<u64>]) {
         for step in &mut self.steps {
             let (from, to) = step.window_ns;
             // Every pause that overlaps with the step counts.
-            let longest = gaps().filter(|(a, b)| *b >= from && *a <= to).map(|(a, b)| b - a).max();
-            step.pause_s = seconds(longest.unwrap_or(0));
+            let gaps = clients.iter().flat_map(|at| at.windows(2)).filter(|w| w[1] >= from && w[0] <= to);
+            step.pause_s = seconds(gaps.map(|w| w[1] - w[0]).max().unwrap_or(0));
         }
-        self.pauses_s = gaps().map(|(a, b)| b - a).filter(|g| *g > SLOT_NS).map(seconds).collect();
+        let times = || clients.iter().flatten();
+        let (Some(first), Some(last)) = (times().min(), times().max()) else { return };
+        let used_slots =
+            |own: &[u64]| own.chunk_by(|a, b| (a - first) / SLOT_NS == (b - first) / SLOT_NS).count();
+        let Some(worst) = clients.iter().min_by_key(|own| used_slots(own)) else { return };
+        self.pauses_s = worst.windows(2).map(|w| w[1] - w[0]).filter(|g| *g > SLOT_NS).map(seconds).collect();
         self.pauses_s.sort_by(|a, b| b.total_cmp(a));
-        if let (Some(first), Some(last)) = (acknowledged.first(), acknowledged.last()) {
-            let mut slots: Vec<u64> = acknowledged.iter().map(|at| (at - first) / SLOT_NS).collect();
-            slots.dedup();
-            let all = usize::try_from((last - first) / SLOT_NS + 1).unwrap_or(usize::MAX);
-            self.availability = share(slots.len(), all);
-        }
+        let all = usize::try_from((last - first) / SLOT_NS + 1).unwrap_or(usize::MAX);
+        self.availability = share(used_slots(worst), all);
     }
 }
 
@@ -180,7 +180,8 @@ mod tests {
         let step = |from, to| StepResult { window_ns: (from * MS, to * MS), ..StepResult::default() };
         let mut r =
             TortureRecord { steps: vec![step(100, 900), step(2000, 2100)], ..TortureRecord::default() };
-        r.measure(&[50, 90, 850, 900, 1500, 2050, 2090, 2190].map(|ms| ms * MS));
+        let lucky = (1..44).map(|number| number * 50 * MS).collect();
+        r.measure(&[lucky, [50, 90, 850, 900, 1500, 2050, 2090, 2190].map(|ms| ms * MS).into()]);
         assert_eq!(r.steps.iter().map(|s| s.pause_s).collect::<Vec<_>>(), [0.76, 0.55]);
         assert_eq!(r.pauses_s, [0.76, 0.6, 0.55]);
     }
@@ -188,7 +189,7 @@ mod tests {
     #[test]
     fn availability_is_the_share_of_slots_with_a_write() {
         let mut r = TortureRecord::default();
-        r.measure(&[0, 50, 250, 310, 420].map(|ms| ms * MS));
+        r.measure(&[[0, 50, 250, 310, 420].map(|ms| ms * MS).into()]);
         assert!((r.availability - 0.8).abs() < 1e-9, "{}", r.availability);
     }
 

@@ -67,8 +67,8 @@ pub fn markdown(record: &TortureRecord) -> String {
     let _ = writeln!(
         text,
         "**{}** {} faults in {} steps and {:.0} s; {} acknowledged writes, {} reads, {} writes of which no \
-         client knows what became. A write was acknowledged in {:.2} % of the slots of 100 ms, faults that \
-         take the majority away included.\n",
+         client knows what became. The worst client had a write acknowledged in {:.2} % of the slots of \
+         100 ms, faults that take the majority away included.\n",
         verdict(record),
         record.faults,
         record.steps.len(),
@@ -86,9 +86,9 @@ pub fn markdown(record: &TortureRecord) -> String {
         text.push('\n');
     }
     text.push_str(
-        "Pause: the longest time without an acknowledged write of any client, from the fault on; where no \
-         majority is left it includes the time that the fault lasted. Repair: from the fault's end until the \
-         cluster was healthy. In seconds.\n\n",
+        "Pause: the longest time between two acknowledged writes of the worst client, from the fault on; \
+         where no majority is left it includes the time that the fault lasted. Repair: from the fault's end \
+         until the cluster was healthy. In seconds.\n\n",
     );
     text.push_str(&table(record));
     text

@@ -12,7 +12,7 @@ use super::engine::TestedEngine;
 use super::faults::{self, AffectedNodes, Damage};
 use super::foreign_replica;
 use super::hardware::{self, HardwareShare};
-use super::kind::{FaultKind, FaultTarget};
+use super::kind::{FaultKind, FaultTarget, OUTAGES};
 use super::plan::{TorturePlan, TortureStep};
 use super::record::{StepResult, TortureRecord, seconds};
 use super::restores::{FinishedRun, Restores};
@@ -37,6 +37,8 @@ pub struct RunLimits<'a> {
     pub has_changes: bool,
     /// The faults of hardware. The cluster needs [`HardwareShare::options`].
     pub hardware: HardwareShare,
+    /// The silent machines, links that half work, and power cuts.
+    pub outages: HardwareShare,
 }
 
 /// Runs the plan of this seed on the cluster. The record contains every problem that was found. `say` gets a
@@ -76,7 +78,7 @@ fn run_steps(
     let store = limits.restores.filter(|restores| restores.has_faults).map(|restores| restores.store);
     let plan = if store.is_some() { TorturePlan::with_store } else { TorturePlan::new };
     let plan = plan(record.seed, record.engine).with_changes(limits.has_changes);
-    for (step, number) in plan.with_hardware(limits.hardware).zip(1..) {
+    for (step, number) in plan.with_hardware(limits.hardware).with_outages(limits.outages).zip(1..) {
         let out_of_time = limits.time.is_some_and(|t| Duration::from_nanos(now_ns() - start) >= t);
         if out_of_time || limits.faults.is_some_and(|n| record.faults >= n) {
             break;
@@ -153,8 +155,8 @@ fn run_step(
     start: u64,
     result: &mut StepResult,
 ) -> Result<()> {
-    if step.on == FaultTarget::Shipper || step.hardware_fault().is_some() {
-        // A wiped or failed copy must not be the second one that is missing.
+    if step.on == FaultTarget::Shipper || step.hardware_fault().is_some() || is_silence(step) {
+        // A wiped, failed or silent copy must not be the second one that is missing.
         cluster.wait_healthy()?;
     }
     let status = cluster.wait_status("a primary that takes writes", Duration::from_secs(30), |s| {
@@ -173,7 +175,7 @@ fn run_step(
         result.window_ns.1 = now_ns();
         Vec::new()
     } else {
-        inject_and_repair(cluster, store, step, &affected, result)?
+        inject_and_repair(cluster, store, workload, step, &affected, result)?
     };
     let healed = result.window_ns.1;
     if step.until_healthy && result.kinds.contains(&FaultKind::DiskFull) {
@@ -214,11 +216,17 @@ fn run_step(
     Ok(())
 }
 
+/// Whether a machine falls silent. When it is back it resets its connections, so clients must recover before.
+fn is_silence(step: &TortureStep) -> bool {
+    step.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NodeSilent | FaultKind::PowerCut))
+}
+
 /// Causes the faults of a step, and repairs them. Returns the nodes whose agent was gone although the step
 /// did not kill it.
 fn inject_and_repair(
     cluster: &Cluster,
     store: Option<&TestStore>,
+    workload: &Workload,
     step: &TortureStep,
     affected: &AffectedNodes,
     result: &mut StepResult,
@@ -250,12 +258,14 @@ fn inject_and_repair(
                     result.did.push(what);
                     result.kinds.push(fault.kind);
                 }
+                Err(e) if OUTAGES.contains(&(fault.kind, step.on)) => return Err(e),
                 // An earlier fault of the step has made this fault impossible, so it does not count.
                 Err(e) => result.did.push(format!("{} was not possible: {e:#}", fault.kind.description())),
             }
             going_on.push(scope.spawn(|| faults::sustain(cluster, *fault, affected, &over)));
         }
         thread::sleep(Duration::from_millis(step.hold_ms));
+        let served = if is_silence(step) { workload.wait_acknowledged(20) } else { Ok(()) };
         over.store(true, Ordering::Relaxed);
         drop(outage);
         // The threads of `sustain` may wait for a disk that hangs.
@@ -272,7 +282,7 @@ fn inject_and_repair(
         for outcome in outcomes {
             result.did.push(outcome.map_err(|_| anyhow::anyhow!("an order panicked"))??);
         }
-        ended
+        served.context("clients do not get away from the silent machine").and(ended)
     })
 }
 

@@ -1,11 +1,15 @@
 //! Clients that append to a list and overwrite registers while faults happen, and record the answers.
+//!
+//! Most clients connect as an application does, and their pauses are the run's pauses. But they all use the
+//! same node. So each node also has a *witness*: a client that prefers this node and gives up soon. Only such
+//! clients can hear an old and a new primary at the same time.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use tokio::time::{sleep, timeout};
 use trine_history::list::{Append, Read};
 use trine_history::register::{Operation, RegisterOperation};
@@ -15,20 +19,22 @@ use super::engine::TestedEngine;
 use super::history::{AnswerRecord, OperationLog};
 use super::session::{ClientSession, Failure, WorkloadRequest, WorkloadResponse};
 use crate::cluster::Cluster;
-use crate::wait::{now_ns, wait_until};
+use crate::dsn::AS_PRINTED;
+use crate::wait::{now_ns, wait_until, while_running};
 
 /// The number of clients that append to the list.
 const APPENDERS: u32 = 4;
 /// The number of clients that write and read registers.
 const OVERWRITERS: u32 = 4;
+/// The number of clients that are no witnesses. They come first.
+const APPLICATIONS: u32 = 5;
 /// The number of registers. The number is small, so that several clients use the same register.
 const REGISTERS: u32 = 3;
 /// The shortest time between two requests of one client.
 const PACE: Duration = Duration::from_millis(30);
-/// The time limit to open a session. Each address has a third of this time, then the client tries the next
-/// address.
+/// A witness's time limit to open a session. Each address has a third of this time.
 const CONNECT: Duration = Duration::from_millis(4500);
-/// The time limit for an answer. If no answer arrives in time, the outcome of the request is unknown.
+/// A witness's time limit for an answer. After it, the outcome of the request is unknown.
 const ANSWER: Duration = Duration::from_secs(4);
 /// The time limit for writes to be acknowledged again after a fault. The limit only ends a run that hangs: it
 /// says nothing about the speed of a failover.
@@ -40,7 +46,8 @@ const COMPACT_EVERY: u64 = 150;
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
-    acknowledged: AtomicU64,
+    /// The number of acknowledged writes of each client.
+    acknowledged: [AtomicU64; (APPENDERS + OVERWRITERS) as usize],
     history: Mutex<OperationLog>,
 }
 
@@ -52,15 +59,17 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Creates the tables, starts the clients, and waits until writes are acknowledged. The clients take
-    /// turns in which node's endpoint they try first.
+    /// Creates the tables, starts the clients, and waits until writes are acknowledged.
     ///
     /// # Errors
     /// Writes are not acknowledged in time.
     pub fn start(cluster: &Cluster, engine: TestedEngine) -> Result<Self> {
         engine.prepare(cluster, REGISTERS)?;
         let names: Vec<&str> = cluster.nodes().iter().map(|n| n.name.as_str()).collect();
-        let mut dsns = Vec::new();
+        // Only PostgreSQL's URI has timeouts for a silent machine.
+        let printed =
+            if engine == TestedEngine::Postgres { Cluster::writers } else { Cluster::balanced_writer };
+        let mut dsns = vec![printed(cluster)?; APPLICATIONS as usize];
         for first in 0..names.len() {
             let order: Vec<&str> = names.iter().cycle().skip(first).take(names.len()).copied().collect();
             dsns.push(cluster.writer_at(&order)?);
@@ -84,14 +93,17 @@ impl Workload {
         Ok(started)
     }
 
-    /// Waits until `more` further writes are acknowledged.
+    /// Waits until `more` further writes are acknowledged, and at least one of each client.
     ///
     /// # Errors
     /// The writes are not acknowledged in time.
     pub fn wait_acknowledged(&self, more: u64) -> Result<()> {
-        let from = self.shared.acknowledged.load(Ordering::Relaxed);
+        let counts = || self.shared.acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let from = counts();
         wait_until(&format!("{more} more acknowledged writes"), WRITE_TIMEOUT, || {
-            Ok(self.shared.acknowledged.load(Ordering::Relaxed) >= from + more)
+            let new: Vec<u64> = counts().iter().zip(from).map(|(now, from)| now - from).collect();
+            ensure!(!new.contains(&0), "a client does not recover; the new writes of each: {new:?}");
+            Ok(new.iter().sum::<u64>() >= more)
         })
     }
 
@@ -131,6 +143,7 @@ pub fn read_list(cluster: &Cluster, engine: TestedEngine) -> Result<(u64, Vec<u6
 struct WorkloadClient {
     shared: Arc<Shared>,
     engine: TestedEngine,
+    number: u32,
     dsn: String,
     next: u64,
     session: Option<Box<dyn ClientSession>>,
@@ -138,14 +151,25 @@ struct WorkloadClient {
 
 impl WorkloadClient {
     fn new(shared: &Arc<Shared>, engine: TestedEngine, dsns: &[String], number: u32) -> Self {
-        let dsn = dsns[number as usize % dsns.len()].clone();
+        let dsn = dsns[number as usize].clone();
         Self {
             shared: Arc::clone(shared),
             engine,
+            number,
             dsn,
             next: u64::from(number + 1) * 1_000_000_000,
             session: None,
         }
+    }
+
+    fn is_witness(&self) -> bool {
+        self.number >= APPLICATIONS
+    }
+
+    /// Waits for an answer. Only a witness gives up after `limit`.
+    async fn wait<T>(&self, limit: Duration, answer: impl Future<Output = T>) -> Option<T> {
+        let answer = timeout(if self.is_witness() { limit } else { AS_PRINTED }, answer);
+        while_running(|| self.shared.stop.load(Ordering::Relaxed), answer).await.ok()?.ok()
     }
 
     fn value(&mut self) -> u64 {
@@ -167,10 +191,11 @@ impl WorkloadClient {
             if let Some(session) = self.session.take() {
                 return Some(session);
             }
-            match timeout(CONNECT, self.engine.open(&self.dsn, CONNECT / 3)).await {
-                Ok(Ok(session)) => return Some(session),
-                Ok(Err(failure)) => self.failed("connect", &failure.kind),
-                Err(_) => self.failed("connect", "timeout"),
+            let each = if self.is_witness() { CONNECT / 3 } else { AS_PRINTED };
+            match self.wait(CONNECT, self.engine.open(&self.dsn, each)).await {
+                Some(Ok(session)) => return Some(session),
+                Some(Err(failure)) => self.failed("connect", &failure.kind),
+                None => self.failed("connect", "timeout"),
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -184,9 +209,10 @@ impl WorkloadClient {
         asked: u64,
         request: WorkloadRequest,
     ) -> (Span, Option<WorkloadResponse>) {
-        let answer = timeout(ANSWER, session.request(request))
+        let answer = self
+            .wait(ANSWER, session.request(request))
             .await
-            .unwrap_or_else(|_| Err(Failure::unknown("timeout")));
+            .unwrap_or_else(|| Err(Failure::unknown("timeout")));
         let at = now_ns();
         let write = request.value();
         match answer {
@@ -195,11 +221,12 @@ impl WorkloadClient {
                 (Span::unknown(asked), None)
             }
             Ok(response) => {
+                let (by, client) = (response.by, Some(self.number).filter(|_| !self.is_witness()));
                 self.record(|h| {
-                    h.answers.push(AnswerRecord { asked, at, by: response.by, write: write.is_some() })
+                    h.answers.push(AnswerRecord { asked, at, by, write: write.is_some(), client })
                 });
                 if write.is_some() {
-                    self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
+                    self.shared.acknowledged[self.number as usize].fetch_add(1, Ordering::Relaxed);
                 }
                 self.session = Some(session);
                 (Span::answered(asked, at), Some(response))
@@ -246,11 +273,11 @@ async fn appender(mut me: WorkloadClient) {
             me.wait_pace(span.asked).await;
         }
         if value.is_multiple_of(COMPACT_EVERY)
-            && let Some(session) = &mut me.session
-            && timeout(ANSWER, session.compact()).await.is_err()
+            && let Some(mut session) = me.session.take()
+            && me.wait(ANSWER, session.compact()).await.is_some()
         {
-            // The answer may still arrive, and must not be taken for the answer to a later request.
-            me.session = None;
+            // Only now: a late answer must not be taken for the answer to a later request.
+            me.session = Some(session);
         }
     }
 }

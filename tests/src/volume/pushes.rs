@@ -14,10 +14,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{sleep, timeout};
 
-use crate::dsn;
+use crate::dsn::AS_PRINTED;
 use crate::namespace::Namespace;
 use crate::redis::{RedisReply, RedisSession};
-use crate::wait::{now_ns, wait_until};
+use crate::wait::{now_ns, wait_until, while_running};
 
 /// The key of the list.
 const LIST: &str = "ledger";
@@ -38,7 +38,9 @@ struct PushResults {
     broken: BTreeMap<String, u64>,
     /// Indexes at which two values were acknowledged: (index, first value, second value).
     twice: Vec<(u64, u64, u64)>,
-    last_ns: u64,
+    /// When each client got its last acknowledgement. 0: it has got none.
+    last_ns: Vec<u64>,
+    /// The longest pause of one client.
     longest_gap_ns: u64,
 }
 
@@ -51,15 +53,13 @@ pub struct PushOptions {
     pub clients: usize,
     /// The pause of a client after each answer.
     pub pace: Duration,
-    /// The time limit for an answer. After it, the client gives the value up.
-    pub answer_within: Duration,
 }
 
 impl PushOptions {
     /// Options for four clients that use these endpoints.
     #[must_use]
     pub fn to(dsn: String) -> Self {
-        Self { dsn, clients: 4, pace: Duration::from_millis(5), answer_within: Duration::from_secs(5) }
+        Self { dsn, clients: 4, pace: Duration::from_millis(5) }
     }
 }
 
@@ -82,6 +82,7 @@ impl PushClients {
     /// No value is acknowledged in time.
     pub fn start(network: &Namespace, how: PushOptions, numbers: &ValueCounter) -> Result<Self> {
         let (results, stop) = (Arc::<Mutex<PushResults>>::default(), Arc::<AtomicBool>::default());
+        results.lock().unwrap().last_ns = vec![0; how.clients];
         let (seen, until, numbers) = (Arc::clone(&results), Arc::clone(&stop), numbers.clone());
         let thread = network.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -108,14 +109,15 @@ impl PushClients {
         self.results.lock().unwrap().acked.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// Waits until `more` further values are acknowledged.
+    /// Waits until `more` further values are acknowledged, and at least one of each client.
     ///
     /// # Errors
     /// The values are not acknowledged in time.
     pub fn wait_acked(&self, more: usize) -> Result<()> {
-        let from = self.acked();
-        wait_until(&format!("{more} more acknowledged values"), WRITE_TIMEOUT, || {
-            Ok(self.acked() >= from + more)
+        let (from, began) = (self.acked(), now_ns());
+        wait_until(&format!("{more} more acknowledged values, and one of each client"), WRITE_TIMEOUT, || {
+            Ok(self.acked() >= from + more
+                && self.results.lock().unwrap().last_ns.iter().all(|at| *at > began))
         })
         .with_context(|| format!("so far: {}", self.summary()))
     }
@@ -174,14 +176,15 @@ async fn client(
     results: &Mutex<PushResults>,
     stop: &AtomicBool,
 ) {
-    let dsn = dsn::rotated(&how.dsn, nth);
+    let is_stopped = || stop.load(Ordering::Relaxed);
     let mut session = None;
-    while !stop.load(Ordering::Relaxed) {
+    while !is_stopped() {
         let mut open: RedisSession = match session.take() {
             Some(open) => open,
-            None => match RedisSession::connect(&dsn, Duration::from_secs(2)).await {
-                Ok(open) => open,
-                Err(e) => {
+            None => match while_running(is_stopped, RedisSession::connect(&how.dsn, AS_PRINTED)).await {
+                Ok(Ok(open)) => open,
+                Err(_) => return,
+                Ok(Err(e)) => {
                     failed(&mut results.lock().unwrap(), "connect", &e);
                     sleep(Duration::from_millis(5)).await;
                     continue;
@@ -190,10 +193,10 @@ async fn client(
         };
         let number = numbers.0.fetch_add(1, Ordering::Relaxed);
         let text = value(number);
-        let answer = timeout(how.answer_within, open.request(&["RPUSH", LIST, &text]))
+        let answer = while_running(is_stopped, open.request(&["RPUSH", LIST, &text]))
             .await
             .unwrap_or_else(|e| Err(e.into()));
-        if results.lock().unwrap().take(number, answer) {
+        if results.lock().unwrap().take(nth, number, answer) {
             session = Some(open);
             sleep(how.pace).await;
         }
@@ -202,14 +205,14 @@ async fn client(
 
 impl PushResults {
     /// Records the answer to a value. Returns true if the value was acknowledged.
-    fn take(&mut self, number: u64, answer: Result<RedisReply>) -> bool {
+    fn take(&mut self, client: usize, number: u64, answer: Result<RedisReply>) -> bool {
         match answer {
             Ok(RedisReply::Integer(length)) if length > 0 => {
                 let now = now_ns();
-                if self.last_ns > 0 {
-                    self.longest_gap_ns = self.longest_gap_ns.max(now - self.last_ns);
+                let last = std::mem::replace(&mut self.last_ns[client], now);
+                if last > 0 {
+                    self.longest_gap_ns = self.longest_gap_ns.max(now - last);
                 }
-                self.last_ns = now;
                 let place = u64::try_from(length).unwrap_or(0) - 1;
                 if let Some(other) = self.acked.insert(place, number) {
                     self.twice.push((place, other, number));

@@ -7,8 +7,8 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Statement};
 use tokio::time::timeout;
 
-use super::{Acknowledgement, WriterOptions, WriterSession};
-use crate::{dsn, mariadb};
+use super::{Acknowledgement, WriterOptions, WriterSession, limit};
+use crate::mariadb;
 
 /// A session with prepared statements.
 pub(super) struct MariadbWriter {
@@ -29,8 +29,7 @@ impl WriterSession for MariadbWriter {
     }
 
     async fn open(options: &WriterOptions, client: usize) -> Result<Self> {
-        let dsn = dsn::rotated(&options.dsn, client);
-        let mut conn = mariadb::connect(&dsn, Duration::from_millis(options.connect_timeout_ms)).await?;
+        let mut conn = mariadb::connect(&options.dsn, limit(options.connect_timeout_ms)).await?;
         let table = &options.table;
         let prepare = async {
             if options.statement_timeout_ms > 0 {
@@ -40,7 +39,7 @@ impl WriterSession for MariadbWriter {
             }
             anyhow::Ok(conn.prep(format!("insert into {table} (writer, number) values (?, ?)")).await?)
         };
-        let insert = timeout(Duration::from_millis(options.answer_timeout_ms), prepare).await??;
+        let insert = timeout(limit(options.answer_timeout_ms), prepare).await??;
         Ok(Self { conn, client, insert, read: format!("select id from {table} order by id desc limit 1") })
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::time::timeout;
-use tokio_postgres::config::Host;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Statement};
+use tokio_postgres::{AsyncMessage, Client, NoTls, Statement};
+use trine_drill::LibpqHost;
 
-use super::{Acknowledgement, WriterOptions, WriterSession};
+use super::{Acknowledgement, WriterOptions, WriterSession, limit};
+use crate::dsn::AS_PRINTED;
 
 /// Returns the statement that creates a writer's table. The primary itself fills in the node and the epoch,
 /// so each row says which node wrote it.
@@ -36,41 +37,16 @@ pub(super) struct PostgresWriter {
 /// every version since 9.1.
 const NOT_REPLICATED: &str = "canceling wait for synchronous replication";
 
-/// Returns a configuration for each host of a DSN.
-fn hosts(dsn: &str) -> Result<Vec<Config>> {
-    let all: Config = dsn.parse().context("the DSN")?;
-    let ports = all.get_ports();
-    let of_each = all.get_hosts().iter().enumerate().map(|(n, host)| {
-        let mut one = Config::new();
-        match host {
-            Host::Tcp(name) => one.host(name),
-            Host::Unix(path) => one.host_path(path),
-        };
-        one.port(ports.get(n).or(ports.first()).copied().unwrap_or(5432));
-        one.user(all.get_user().unwrap_or("postgres")).dbname(all.get_dbname().unwrap_or("postgres"));
-        if let Some(password) = all.get_password() {
-            one.password(password);
-        }
-        // A node that is cut off does not answer at all. Without these settings, a client would keep its half
-        // of the connection for hours.
-        one.connect_timeout(Duration::from_secs(1)).tcp_user_timeout(Duration::from_secs(2));
-        one.keepalives_idle(Duration::from_secs(1))
-            .keepalives_interval(Duration::from_secs(1))
-            .keepalives_retries(2);
-        one
-    });
-    Ok(of_each.collect())
-}
-
-/// Connects to the first host that accepts a session within `each`, as libpq does. If a host only *accepts*
-/// the connection, for example because its agent is frozen, the next host is tried. The returned flag becomes
-/// true when the server sends a warning that makes an OK worthless.
+/// Connects to the first host that accepts a session, as libpq does. `each` replaces the URI's time limit for
+/// a login, unless it is [`AS_PRINTED`]. The returned flag becomes true when the server sends a warning that
+/// makes an OK worthless.
 ///
 /// # Errors
 /// No host of the DSN accepts a session. Returns the error of the last host.
 pub async fn connect(dsn: &str, each: Duration) -> Result<(Client, Arc<AtomicBool>)> {
     let mut last = anyhow::anyhow!("the DSN names no host");
-    for config in hosts(dsn)? {
+    for LibpqHost { config, login_timeout, .. } in LibpqHost::all_of(dsn)? {
+        let each = login_timeout.filter(|_| each == AS_PRINTED).unwrap_or(each);
         let (client, mut connection) = match timeout(each, config.connect(NoTls)).await {
             Ok(Ok(session)) => session,
             Ok(Err(e)) => {
@@ -126,8 +102,7 @@ impl WriterSession for PostgresWriter {
 
     async fn open(options: &WriterOptions, client: usize) -> Result<Self> {
         let number = i32::try_from(client)?;
-        let (client, not_replicated) =
-            connect(&options.dsn, Duration::from_millis(options.connect_timeout_ms)).await?;
+        let (client, not_replicated) = connect(&options.dsn, limit(options.connect_timeout_ms)).await?;
         let table = &options.table;
         let prepare = async {
             let mut settings = format!("set statement_timeout = {}", options.statement_timeout_ms);
@@ -142,7 +117,7 @@ impl WriterSession for PostgresWriter {
             let read = if options.reads { Some(client.prepare(read).await?) } else { None };
             anyhow::Ok((insert, read))
         };
-        let (insert, read) = timeout(Duration::from_millis(options.answer_timeout_ms), prepare).await??;
+        let (insert, read) = timeout(limit(options.answer_timeout_ms), prepare).await??;
         Ok(Self { client, number, insert, read, not_replicated })
     }
 

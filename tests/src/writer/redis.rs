@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{Acknowledgement, WriterOptions, WriterSession};
+use super::{Acknowledgement, WriterOptions, WriterSession, limit};
 use crate::redis::{RedisSession, counter};
 
 /// The session of one of a writer's clients.
@@ -21,8 +21,7 @@ impl WriterSession for RedisWriter {
     }
 
     async fn open(options: &WriterOptions, client: usize) -> Result<Self> {
-        let session =
-            RedisSession::connect(&options.dsn, Duration::from_millis(options.connect_timeout_ms)).await?;
+        let session = RedisSession::connect(&options.dsn, limit(options.connect_timeout_ms)).await?;
         Ok(Self { session, table: options.table.clone(), client })
     }
 

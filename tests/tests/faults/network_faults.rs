@@ -17,8 +17,7 @@ fn primary_loses_its_network(name: &str, fault: impl Fn(&Switch, &str) -> Result
         let primary = status.primary.clone().expect("a healthy cluster has a primary");
         let standbys = status.standbys();
         let others: Vec<&str> = standbys.iter().map(String::as_str).collect();
-        let writer =
-            s.writer_with(WriterOptions { dsn: s.cluster.writer_at(&others)?, ..WriterOptions::default() })?;
+        let writer = s.writer()?;
         let inside = WriterOptions {
             dsn: s.cluster.writer_at(&[&primary])?,
             clients: 2,
@@ -32,7 +31,6 @@ fn primary_loses_its_network(name: &str, fault: impl Fn(&Switch, &str) -> Result
             clients: 1,
             pace_ms: 2,
             reconnect: false,
-            answer_timeout_ms: 60_000,
             ..WriterOptions::default()
         };
         let session = s.writer_in(s.cluster.node_namespace(&primary), session)?;
@@ -132,12 +130,10 @@ fn pair_cut_changes_no_primary() {
 fn standby_isolated_and_back() {
     scenario("standby-isolated", &Options::network(), |s| {
         let status = s.cluster.wait_healthy()?;
-        let primary = status.primary.clone().expect("a healthy cluster has a primary");
         let standbys = status.standbys();
-        let writer = s.writer_with(WriterOptions {
-            dsn: s.cluster.writer_at(&[&primary, &standbys[1]])?,
-            ..WriterOptions::default()
-        })?;
+        // Such a URI was printed while this standby was the primary.
+        let dsn = s.cluster.writer_at(&[&standbys[0], &standbys[1], &s.cluster.primary()?])?;
+        let writer = s.writer_with(WriterOptions { dsn, ..WriterOptions::default() })?;
         s.cluster.switch().cut(&standbys[0])?;
         writer.wait_acked(500)?;
         s.cluster.switch().heal()?;

@@ -185,7 +185,7 @@ fn agent_killed_and_started_again_at_once() {
 #[test]
 fn agent_frozen_is_fenced_and_yields_when_it_thaws() {
     scenario("agent-frozen", &Options::local(), |s| {
-        let writer = s.writer()?;
+        let writer = s.balanced_writer()?;
         let (primary, epoch) = primary(s)?;
         let (agent, database) = (s.cluster.agent(&primary)?, s.cluster.postmaster(&primary)?);
         s.cluster.signal(agent, Signal::STOP)?;
@@ -234,10 +234,7 @@ fn guard_frozen_and_agent_killed() {
 fn node_frozen_thaws_after_its_successor_has_opened() {
     scenario("node-frozen", &Options::local(), |s| {
         let (primary, epoch) = primary(s)?;
-        let standbys = s.cluster.status()?.standbys();
-        let others: Vec<&str> = standbys.iter().map(String::as_str).collect();
-        let writer =
-            s.writer_with(WriterOptions { dsn: s.cluster.writer_at(&others)?, ..WriterOptions::default() })?;
+        let writer = s.balanced_writer()?;
         // Slow clients that also read, on the frozen node's own endpoint. Some of them send a request while
         // the node is frozen. If the node then answers from its old state, the checks at the end find this
         // answer.
@@ -246,7 +243,6 @@ fn node_frozen_thaws_after_its_successor_has_opened() {
             clients: 16,
             pace_ms: 2000,
             reads: true,
-            answer_timeout_ms: 20_000,
             ..WriterOptions::default()
         })?;
         s.cluster.signal_node(&primary, Signal::STOP)?;

@@ -79,13 +79,11 @@ fn database_and_agent_frozen_and_thawed_after_the_failover(database: TestDatabas
         let (primary, status) = primary(s)?;
         let standbys = status.standbys();
         let others: Vec<&str> = standbys.iter().map(String::as_str).collect();
-        let writer =
-            s.writer_with(WriterOptions { dsn: s.cluster.writer_at(&others)?, ..Default::default() })?;
-        // Clients that wait up to 20 s for the answers of this node.
+        let writer = s.balanced_writer()?;
+        // Clients that wait for the answers of this node.
         s.writer_with(WriterOptions {
             dsn: s.cluster.writer_at(&[&primary])?,
             pace_ms: 2,
-            answer_timeout_ms: 20_000,
             ..Default::default()
         })?
         .wait_acked(50)?;
@@ -110,15 +108,10 @@ fn primary_isolated_acknowledges_nothing(database: TestDatabase) {
         let (primary, status) = primary(s)?;
         let standbys = status.standbys();
         let others: Vec<&str> = standbys.iter().map(String::as_str).collect();
-        let writer =
-            s.writer_with(WriterOptions { dsn: s.cluster.writer_at(&others)?, ..Default::default() })?;
+        let writer = s.balanced_writer()?;
         let own = s.cluster.node_namespace(&primary);
-        let inside = WriterOptions {
-            dsn: s.cluster.writer_at(&[&primary])?,
-            pace_ms: 2,
-            answer_timeout_ms: 60_000,
-            ..Default::default()
-        };
+        let inside =
+            WriterOptions { dsn: s.cluster.writer_at(&[&primary])?, pace_ms: 2, ..Default::default() };
         let inside = s.writer_in(own, inside)?;
         inside.wait_acked(20)?;
         s.cluster.query_only(&others);

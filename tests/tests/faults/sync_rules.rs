@@ -23,7 +23,9 @@ pub(crate) fn freeze_receivers(s: &Scenario) -> Result<Vec<u32>> {
 #[test]
 fn strict_waits_for_a_standby() {
     scenario("strict", &Options::local(), |s| {
-        let writer = s.writer()?;
+        let impatient =
+            WriterOptions { dsn: s.cluster.writers()?, answer_timeout_ms: 2000, ..Default::default() };
+        let writer = s.writer_with(impatient)?;
         let receivers = freeze_receivers(s)?;
         // Commits that were on their way may still be answered.
         let primary = s.cluster.primary()?;

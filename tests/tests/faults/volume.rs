@@ -67,7 +67,7 @@ fn agent_killed() {
 #[test]
 fn agent_frozen_longer_than_its_lease() {
     redis_scenario("v-frozen", Options::local(), |s| {
-        let clients = s.clients()?;
+        let clients = s.balanced_clients()?;
         let (primary, epoch) = s.primary()?;
         let (agent, database) = (s.cluster.agent(&primary)?, s.cluster.database(&primary)?);
         s.cluster.signal(agent, Signal::STOP)?;
@@ -92,7 +92,7 @@ fn primary_cut_off_with_clients() {
         let primary = status.primary.clone().context("a healthy cluster has a primary")?;
         let standbys = status.standbys();
         let others: Vec<&str> = standbys.iter().map(String::as_str).collect();
-        let clients = s.clients_in(s.cluster.client_namespace(), PushOptions::to(s.writer_at(&others)?))?;
+        let clients = s.balanced_clients()?;
         let inside =
             s.clients_in(s.cluster.node_namespace(&primary), PushOptions::to(s.writer_at(&[&primary])?))?;
         inside.wait_acked(20)?;
@@ -126,8 +126,7 @@ fn standby_cut_off_and_back() {
         let status = s.cluster.wait_healthy()?;
         let primary = status.primary.clone().context("a healthy cluster has a primary")?;
         let standbys = status.standbys();
-        let reached = s.writer_at(&[&primary, &standbys[1]])?;
-        let clients = s.clients_in(s.cluster.client_namespace(), PushOptions::to(reached))?;
+        let clients = s.balanced_clients()?;
         s.cluster.switch().cut(&standbys[0])?;
         s.cluster.query_only(&[&primary, &standbys[1]]);
         s.cluster.wait_status("the lost standby to be noticed", SOON, |s| s.health == "degraded")?;

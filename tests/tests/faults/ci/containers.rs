@@ -115,8 +115,9 @@ fn redis_in_a_container_survives_its_agents() {
     let dsn = writers.collect::<Vec<_>>().join(",");
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let options =
-        WriterOptions { dsn: dsn.clone(), table: "t".into(), clients: 4, ..WriterOptions::default() };
+    // The subject is the container. These limits get the clients away from the frozen agent.
+    let patience = WriterOptions { connect_timeout_ms: 2000, answer_timeout_ms: 5000, ..Default::default() };
+    let options = WriterOptions { dsn: dsn.clone(), table: "t".into(), ..patience };
     runtime.block_on(writer::prepare(&options, Duration::from_secs(60))).unwrap();
     let live = Arc::new(WriterState::default());
     let writer = runtime.spawn(writer::run(options, Arc::clone(&live)));

@@ -111,7 +111,7 @@ fn old_folders(node: &Path) -> Result<usize> {
 
 /// Restores a time that is too early, and corrects it from the old history.
 fn back_and_forth(cluster: &Cluster, _: &TestStore) -> Result<()> {
-    let (name, writer) = (name_of(cluster)?, cluster.writers()?);
+    let (name, writer) = (name_of(cluster)?, cluster.writer_at(&["n1"])?);
     let (early, right) = (add_step(cluster, "a")?, add_step(cluster, "b")?);
     add_step(cluster, "c")?;
     let old = series(cluster)?;
@@ -126,7 +126,7 @@ fn back_and_forth(cluster: &Cluster, _: &TestStore) -> Result<()> {
     cluster.forget_epoch();
     add_step(cluster, "x")?;
     check_steps(cluster, "ax")?;
-    ensure!(series(cluster)? != old && cluster.writers()? == writer);
+    ensure!(series(cluster)? != old && cluster.writer_at(&["n1"])? == writer);
     expect(&cluster.trine(&["backup", "list"])?, 0, &old)?;
     cluster.trine_ok(&["backup", "list", "--cluster", &old])?;
 

@@ -217,7 +217,7 @@ fn what_somebody_does_to_a_primary_that_is_cut_off(database: TestDatabase) {
         lost_with_a_tail(s, |primary, cut| {
             let own = s.cluster.node_namespace(primary);
             let dsn = s.cluster.writer_at(&[primary])?;
-            let patient = WriterOptions { dsn, clients: 4, answer_timeout_ms: 60_000, ..Default::default() };
+            let patient = WriterOptions { dsn, clients: 4, ..Default::default() };
             let inside = s.writer_in(own, patient)?;
             inside.wait_acked(50)?;
             let local = NodeSession::of(&s.cluster, primary)?;
@@ -372,8 +372,11 @@ fn two_primaries_that_are_lost_before_either_has_a_copy_again(database: TestData
         s.cluster.wait_healthy()?;
         // Only one client writes. Behind two commits that wait for an acknowledgement, the new table would
         // not get into the log.
-        let writer =
-            s.writer_with(WriterOptions { clients: 1, dsn: s.cluster.writers()?, ..Default::default() })?;
+        let writer = s.writer_with(WriterOptions {
+            clients: 1,
+            dsn: s.cluster.balanced_writer()?,
+            ..Default::default()
+        })?;
         writer.wait_acked(50)?;
         s.cluster.trine_ok(&["pause", "--reason", "both are to be lost first"])?;
         for _ in 0..2 {

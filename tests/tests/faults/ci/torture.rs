@@ -27,6 +27,17 @@ fn torture_hardware(engine: TestedEngine, faults: usize) {
     run_torture(engine, 1, faults, limits);
 }
 
+/// The same with only outages. `hardware` decides whether data and log have disks of their own.
+fn torture_outages(engine: TestedEngine, faults: usize, hardware: HardwareShare) {
+    let outages = HardwareShare::All;
+    run_torture(
+        engine,
+        1,
+        faults,
+        RunLimits { faults: Some(faults), outages, hardware, ..RunLimits::default() },
+    );
+}
+
 /// The same with a store. The run ends with the restores of one time and one position.
 fn torture_with_restores(engine: TestedEngine, seed: u64, faults: usize, possible: usize) {
     let store = &TestStore::create(&format!("torture-{}", engine.name())).unwrap();
@@ -66,6 +77,12 @@ fn twenty_faults_lose_nothing() {
 #[test]
 fn bad_hardware_loses_nothing() {
     torture_hardware(TestedEngine::Postgres, 4);
+}
+
+/// A silent primary, a link that half works, and a power cut of all nodes.
+#[test]
+fn outages_lose_nothing_and_no_client() {
+    torture_outages(TestedEngine::Postgres, 3, HardwareShare::None);
 }
 
 #[test]
@@ -172,6 +189,26 @@ mod soak {
     fn redis_loses_nothing_in_longer_runs() {
         torture_with_restores(TestedEngine::Redis, 385, 12, 11);
         torture(TestedEngine::RedisDocker, 189, 8, 7);
+    }
+
+    #[test]
+    fn postgres_in_outages_loses_nothing() {
+        torture_outages(TestedEngine::Postgres, 16, HardwareShare::Some);
+    }
+
+    #[test]
+    fn mariadb_in_outages_loses_nothing() {
+        torture_outages(TestedEngine::Mariadb, 8, HardwareShare::Some);
+    }
+
+    #[test]
+    fn mysql_in_outages_loses_nothing() {
+        torture_outages(TestedEngine::Mysql, 8, HardwareShare::Some);
+    }
+
+    #[test]
+    fn redis_in_outages_loses_nothing() {
+        torture_outages(TestedEngine::Redis, 8, HardwareShare::Some);
     }
 
     #[test]

@@ -296,7 +296,10 @@ fn a_node_that_thaws_changes_no_restore(role: &str) -> Result<()> {
     let (store, options) = (TestStore::create("thaw")?, Options::local());
     let report = explained(&mut Cluster::up("thaw", &store.options(options.clone()))?, |cluster| {
         wait_restorable(cluster)?;
-        let writer = start_writer(cluster, TABLE, 200)?;
+        let (dsn, table) = (cluster.balanced_writer()?, TABLE.to_owned());
+        let options = WriterOptions { dsn, table, clients: 1, pace_ms: 200, ..WriterOptions::default() };
+        let writer = Writer::start(cluster.client_namespace(), options)?;
+        writer.wait_acked(1)?;
         let shipper = store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned();
         let frozen = if role == "primary" { cluster.primary()? } else { shipper };
         cluster.signal_node(&frozen, Signal::STOP)?;
