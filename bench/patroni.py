@@ -47,10 +47,10 @@ def run(*command: str | Path) -> str:
 
 
 def spawn(*command: str | Path, node: str | None = None, user: str = "postgres") -> subprocess.Popen[bytes]:
-    machine = ["nsenter", f"--net=/run/netns/{node}"] if node else []
-    account = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups"]
+    prefix = ["nsenter", f"--net=/run/netns/{node}"] if node else []
+    prefix += ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups"]
     with (WORK / "log").open("a") as log:
-        return subprocess.Popen([*machine, *account, *command], stdout=log, stderr=log, start_new_session=True)
+        return subprocess.Popen([*prefix, *command], stdout=log, stderr=log, start_new_session=True)
 
 
 def add_machines(network: int) -> list[str]:

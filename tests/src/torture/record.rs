@@ -153,8 +153,8 @@ impl TortureRecord {
     pub fn measure(&mut self, clients: &[Vec<u64>]) {
         for step in &mut self.steps {
             let (from, to) = step.window_ns;
-            // Every pause that overlaps with the step counts.
-            let gaps = clients.iter().flat_map(|at| at.windows(2)).filter(|w| w[1] >= from && w[0] <= to);
+            // A step lasts until each client has written again, so a later end is that of the next step.
+            let gaps = clients.iter().flat_map(|at| at.windows(2)).filter(|w| (from..=to).contains(&w[1]));
             step.pause_s = seconds(gaps.map(|w| w[1] - w[0]).max().unwrap_or(0));
         }
         let times = || clients.iter().flatten();

@@ -32,7 +32,7 @@ fn torture_outages(engine: TestedEngine, faults: usize, hardware: HardwareShare)
     let outages = HardwareShare::All;
     run_torture(
         engine,
-        1,
+        46,
         faults,
         RunLimits { faults: Some(faults), outages, hardware, ..RunLimits::default() },
     );
@@ -79,7 +79,7 @@ fn bad_hardware_loses_nothing() {
     torture_hardware(TestedEngine::Postgres, 4);
 }
 
-/// A silent primary, a link that half works, and a power cut of all nodes.
+/// A silent primary, a primary that gets no connection from its peers, and a power cut of all nodes.
 #[test]
 fn outages_lose_nothing_and_no_client() {
     torture_outages(TestedEngine::Postgres, 3, HardwareShare::None);
