@@ -406,7 +406,7 @@ pub(crate) mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_client_that_hangs_is_the_result() {
-        let (fault, timeout) = (Some(Box::new(NoFault) as _), Duration::from_secs(9));
+        let (fault, timeout) = (Some(Box::new(NoFault) as Box<dyn CustomFault>), Duration::from_secs(9));
         let options = DrillOptions { standby: None, include_primary: false, fault, aim_s: None, timeout };
         let (plan, cluster) =
             (DrillPlan::new(options, &status()), RefusingCluster(ErrorCode::Unknown, 0.into()));

@@ -180,7 +180,7 @@ mod tests {
         let step = |from, to| StepResult { window_ns: (from * MS, to * MS), ..StepResult::default() };
         let mut r =
             TortureRecord { steps: vec![step(100, 900), step(2000, 2100)], ..TortureRecord::default() };
-        let lucky = (1..44).map(|number| number * 50 * MS).collect();
+        let lucky: Vec<u64> = (1..44).map(|number| number * 50 * MS).collect();
         r.measure(&[lucky, [50, 90, 850, 900, 1500, 2050, 2090, 2190].map(|ms| ms * MS).into()]);
         assert_eq!(r.steps.iter().map(|s| s.pause_s).collect::<Vec<_>>(), [0.76, 0.55]);
         assert_eq!(r.pauses_s, [0.76, 0.6, 0.55]);
