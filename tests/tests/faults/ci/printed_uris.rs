@@ -126,9 +126,9 @@ fn clients_outlast_a_lock_and_a_slow_switchover() -> Result<()> {
             Client::start_all(cluster, "patience", &[printed(cluster)?, through_haproxy(cluster)?])?;
         let primary = cluster.primary()?;
         let next = cluster.nodes().iter().find(|node| node.name != primary).context("no standby")?;
-        // The new primary opens only when a standby has connected to it.
+        // The new primary opens only when a standby has logged in. Its port stays open, or it would be left.
         let mut iptables = cluster.node_namespace(&next.name).command("iptables".as_ref());
-        run(iptables.args("-w -A INPUT -p tcp --dport 6500 -j DROP".split(' ')))?;
+        run(iptables.args("-w -A INPUT -p tcp --dport 6500 --tcp-flags PSH PSH -j DROP".split(' ')))?;
         std::thread::scope(|scope| {
             let switchover = scope.spawn(|| cluster.trine(&["switchover", "--to", &next.name]));
             wait_until("a primary that is not open", LONG, || {
