@@ -97,6 +97,17 @@ fn a_machine_whose_clock_stops_with_it_loses_nothing() {
 mod ci {
     use super::*;
 
+    /// The first node leads consensus, and is cut from the second, which is the primary.
+    #[test]
+    fn consensus_gets_a_leader_that_hears_the_primary() {
+        let steps = [step(0, 0, Fault::Switchover(Some(1))), step(3000, 9000, Fault::Pair(0, 1))];
+        let outcome = run(&plan(1, Postgres, &steps), &RunConditions::default());
+        let (during, _) = outcome.story.split_once("over: Pair").unwrap();
+        let leader = during.lines().rfind(|line| line.contains("this node leads consensus")).unwrap();
+        assert!(!leader.contains(" n1 "), "{leader}");
+        assert_eq!((outcome.failures, outcome.epoch), (Vec::new(), 3));
+    }
+
     #[test]
     fn each_client_writes_again() {
         check([

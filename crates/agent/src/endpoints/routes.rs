@@ -35,7 +35,7 @@ pub(crate) async fn run_router(node: Arc<Node>) {
         follow_hand_over(&node);
         let mut writer = writer_route(&node);
         if let (Destination::Hold { why }, true) = (&mut writer.destination, node.paths.is_cut_off()) {
-            *why = format!("{} is cut off from the cluster: use another node", node.me());
+            *why = format!("{} is cut off from the primary or the majority: use another node", node.me());
         }
         // A switchover waits until the writer endpoint is paused. By then, the instance endpoint must be
         // paused, too.

@@ -65,7 +65,7 @@ pub(crate) struct PathVerdicts {
     pub(crate) no_log: BTreeMap<NodeName, String>,
     /// The nodes that answer nothing.
     lost: BTreeSet<NodeName>,
-    /// The nodes that consensus must do without, so that it gets a leader to whom the majority can report.
+    /// The nodes that consensus must do without, so that it gets a leader to whom the others can report.
     shunned: BTreeSet<NodeName>,
     /// Whether this node knows that no primary will become reachable from here.
     is_cut_off: bool,
@@ -138,8 +138,7 @@ impl PathTable {
     }
 
     pub(crate) fn shuns(&self, node: &NodeName) -> bool {
-        let verdicts = self.verdicts.borrow();
-        verdicts.shunned.contains(node) && verdicts.no_sessions.contains_key(node)
+        self.verdicts.borrow().shunned.contains(node)
     }
 
     pub(crate) fn is_cut_off(&self) -> bool {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use trine_platform::{BoxStream, error_chain};
-use trine_protocol::{DatabaseState, Moment, NodeName};
+use trine_protocol::{ClusterState, DatabaseState, Moment, NodeName};
 
 use super::reporter::database_state;
 use crate::node::{Node, PathKind};
@@ -37,6 +37,9 @@ const MAX_SILENCE: Duration = Duration::from_secs(3);
 
 /// How long clients wait beyond the lease for the failover from a primary that the majority can't reach.
 const FAILOVER_WAIT: Duration = Duration::from_secs(10);
+
+/// What the other voters say counts when they have said it again in this many further rounds.
+const SURE_AFTER: u32 = 2;
 
 /// How the cluster looks from a node. Nodes ask each other, because the controller may be out of reach.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -145,41 +148,47 @@ pub(crate) async fn answer_probe(mut stream: BoxStream) {
 async fn compare_outlooks(node: &Node) {
     let started = node.clock.now();
     let mut primary_closed: Option<(NodeName, Moment)> = None;
-    let mut rounds_left_out = 0_u32;
+    let (mut left_out, mut primary_left_out) = (0_u32, 0_u32);
     loop {
         node.ticks.wait(DOUBT_INTERVAL).await;
         let (state, closed) = (node.state(), node.paths.verdicts().no_sessions);
         let silence = || node.clock.now().since(node.cluster_view.borrow().at.unwrap_or(started));
         let primary = state.primary().filter(|primary| closed.contains_key(*primary));
         primary_closed.take_if(|(name, _)| primary != Some(name));
-        if primary.is_none() && own_outlook(node).is_controlled {
+        let unheard = {
+            let view = node.cluster_view.borrow();
+            let is_unheard = |p: &&NodeName| state.is_open() && !view.reports.contains_key(*p);
+            state.primary().filter(is_unheard).zip(view.from.clone())
+        };
+        if primary.is_none() && unheard.is_none() && own_outlook(node).is_controlled {
             node.paths.conclude(BTreeSet::new(), false);
-            rounds_left_out = 0;
+            (left_out, primary_left_out) = (0, 0);
             continue;
         }
-        let ask = async |voter: &NodeName| match node
-            .peers
-            .call(voter, "node/outlook", &(), DOUBT_INTERVAL)
-            .await
-        {
-            Ok(outlook) => Some(outlook),
-            // An older version refuses the call.
-            Err(error) => error.refusal().map(|_| Outlook::default()),
-        };
-        let others = state.voters().filter(|voter| *voter != node.me());
-        let mut outlooks: Vec<Outlook> = join_all(others.map(ask)).await.into_iter().flatten().collect();
-        // After an election, another node may be the first to hear from the new controller.
-        let is_controlled_elsewhere = outlooks.iter().any(|outlook| outlook.is_controlled);
-        rounds_left_out = if is_controlled_elsewhere { rounds_left_out.saturating_add(1) } else { 0 };
-        outlooks.extend(state.voters().any(|voter| voter == node.me()).then(|| own_outlook(node)));
+        let outlooks = ask_voters(node, &state).await;
+        let count = |rounds: u32, holds: bool| if holds { rounds.saturating_add(1) } else { 0 };
         let is_shared = |name: &NodeName| {
-            outlooks.iter().filter(|outlook| outlook.doubted.contains(name)).count() >= state.majority()
+            outlooks.values().filter(|outlook| outlook.doubted.contains(name)).count() >= state.majority()
         };
-        // The leader of consensus may be one of these nodes. It keeps its role while its own calls get out.
+
+        // The leader of consensus keeps its role while its own calls get out, even if no report gets in.
         let is_blind = !own_outlook(node).is_controlled;
-        let shunned = closed.keys().filter(|name| is_blind && is_shared(name)).cloned().collect();
+        let mut shunned: BTreeSet<NodeName> =
+            closed.keys().filter(|name| is_blind && is_shared(name)).cloned().collect();
+        // A leader that only lacks the primary would call a working cluster unavailable. This node reaches both.
+        let would_report = |o: &Outlook| !o.is_controlled && !o.doubted.contains(node.me());
+        let leader = unheard.filter(|(primary, _)| {
+            *primary != node.me()
+                && silence() < MAX_SILENCE
+                && outlooks.get(*primary).is_some_and(would_report)
+        });
+        primary_left_out = count(primary_left_out, leader.is_some());
+        shunned.extend(leader.map(|(_, leader)| leader).filter(|_| primary_left_out > SURE_AFTER));
+
+        // After an election, another node may be the first to hear from the new controller.
+        left_out = count(left_out, is_blind && outlooks.values().any(|outlook| outlook.is_controlled));
         let is_alone = !state.members.is_empty() && outlooks.len() < state.majority();
-        let is_isolated = silence() >= MAX_SILENCE && (is_alone || rounds_left_out > 1);
+        let is_isolated = silence() >= MAX_SILENCE && (is_alone || left_out > SURE_AFTER);
         let lacks_primary = primary.is_some_and(|primary| {
             let now = node.clock.now();
             let (_, since) = primary_closed.get_or_insert_with(|| (primary.clone(), now));
@@ -188,4 +197,20 @@ async fn compare_outlooks(node: &Node) {
         });
         node.paths.conclude(shunned, is_isolated || lacks_primary);
     }
+}
+
+/// Returns the outlooks of the voters that answer, this node among them.
+async fn ask_voters(node: &Node, state: &ClusterState) -> BTreeMap<NodeName, Outlook> {
+    let ask = async |voter: &NodeName| {
+        if voter == node.me() {
+            return Some((voter.clone(), own_outlook(node)));
+        }
+        let outlook = match node.peers.call(voter, "node/outlook", &(), DOUBT_INTERVAL).await {
+            Ok(outlook) => outlook,
+            // An older version refuses the call.
+            Err(error) => error.refusal().map(|_| Outlook::default())?,
+        };
+        Some((voter.clone(), outlook))
+    };
+    join_all(state.voters().map(ask)).await.into_iter().flatten().collect()
 }

@@ -6,7 +6,7 @@ use trine_api::{
     Endpoints, EventView, Health, NodeRole, NodeState, NodeStatus, RequestState, RequestStatus, Sessions,
     SettingsView, Status, SyncStatus,
 };
-use trine_config::{Config, MemberConfig};
+use trine_config::{Config, MemberConfig, Ports};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
     ClusterState, Durability, Event, NodeName, ProblemKind, ServiceReport, SyncSetting, sync_setting,
@@ -43,7 +43,7 @@ pub(crate) fn status(node: &Node) -> Status {
         let of_lists = node.files.problems().into_iter().filter(|p| p.other.as_ref() == Some(&member.name));
         let reported = cluster_view.reports.get(&member.name).into_iter().flat_map(|report| &report.problems);
         let own = reported.filter(|p| matches!(p.kind, ProblemKind::Settings | ProblemKind::Lag)).cloned();
-        let of_paths = closed_paths(&cluster_view, &member.name);
+        let of_paths = closed_paths(&cluster_view, &node.config().ports, &member.name);
         for differs in of_lists.chain(own).map(|problem| problem.text).chain(of_votes).chain(of_paths) {
             let problem = shown.problem.map(|problem| format!("{problem}; ")).unwrap_or_default();
             shown.problem = Some(problem + &differs);
@@ -90,7 +90,11 @@ pub(crate) fn status(node: &Node) -> Status {
     let at_risk = short || held_up || stuck || !problems.is_empty() || reported.any(|p| is_risk(p.kind));
     let at_risk = at_risk || state.members.keys().any(|member| state.is_slow(member));
     let at_risk = at_risk || replicas.iter().any(|replica| replica.problem.is_some());
-    let at_risk = at_risk || state.members.keys().any(|member| closed_paths(&cluster_view, member).is_some());
+    let at_risk = at_risk
+        || state
+            .members
+            .keys()
+            .any(|member| closed_paths(&cluster_view, &node.config().ports, member).is_some());
     let at_risk = at_risk || !votes.is_empty() || !are_votes_settled(node);
     let health = health(&state, &nodes, writable, at_risk);
     Status {
@@ -135,15 +139,15 @@ pub(crate) fn status(node: &Node) -> Status {
 }
 
 /// Says which nodes can't reach `member`, if its agent reports all the same.
-fn closed_paths(view: &ClusterView, member: &NodeName) -> Option<String> {
-    let missing = |what: &str, of: fn(&ServiceReport) -> &BTreeSet<NodeName>| {
+fn closed_paths(view: &ClusterView, ports: &Ports, member: &NodeName) -> Option<String> {
+    let missing = |port: u16, of: fn(&ServiceReport) -> &BTreeSet<NodeName>| {
         let misses = |report: &FullReport| report.service.as_ref().is_some_and(|s| of(s).contains(member));
         let from: Vec<&str> =
             view.reports.iter().filter(|(_, r)| misses(r)).map(|(n, _)| n.as_str()).collect();
-        (!from.is_empty()).then(|| format!("{} can't connect to its {what}", from.join(", ")))
+        (!from.is_empty()).then(|| format!("{} can't connect to port {port} of {member}", from.join(", ")))
     };
     view.reports.get(member)?;
-    missing("agent", |s| &s.no_sessions).or_else(|| missing("database", |s| &s.no_log))
+    missing(ports.peer, |s| &s.no_sessions).or_else(|| missing(ports.database, |s| &s.no_log))
 }
 
 /// The settings in force. Consensus decides the lease and the durability, whatever this node's file says.

@@ -72,7 +72,7 @@ impl Service for NodeService {
         }
         match method {
             _ if method.starts_with("consensus/") && node.paths.shuns(from) => {
-                Err(CallRefused::Unavailable(format!("a majority of the voters can't reach {from}")))
+                Err(CallRefused::Unavailable(format!("other voters can't report to {from}")))
             }
             _ if method.starts_with("consensus/") => node.consensus.handle_call(from, method, body).await,
             "lease/renew" => {
