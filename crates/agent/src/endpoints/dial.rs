@@ -199,8 +199,8 @@ fn is_primary_session(permit: Option<&Arc<dyn Permit>>) -> bool {
     permit.is_some()
 }
 
-/// Cancels the session when this node stops serving the epoch, or when the node `from` is lost. Never returns:
-/// the relay ends the session.
+/// Cancels the session when this node stops serving the epoch, or when the node `from` is lost. Never
+/// returns: the relay ends the session.
 async fn cancel_when_over(
     node: &Node,
     from: &NodeName,

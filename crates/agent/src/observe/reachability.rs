@@ -16,11 +16,11 @@ use trine_protocol::{ClusterState, DatabaseState, Moment, NodeName};
 use super::reporter::database_state;
 use crate::node::{Node, PathKind};
 
-/// The pauses between two checks: of a path in doubt, of the primary, and of any other node. Each check costs
+/// The pauses between two checks: of a path in doubt, by a standby, and by the primary. Each check costs
 /// a handshake, and PostgreSQL starts a process for it.
 const DOUBT_INTERVAL: Duration = Duration::from_millis(500);
-const PRIMARY_INTERVAL: Duration = Duration::from_secs(2);
-const OTHER_INTERVAL: Duration = Duration::from_secs(5);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+const PRIMARY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a check may take: as long as an endpoint gives a client's connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,52 +70,49 @@ async fn check_paths(node: &Node) {
             _ if lacks_stream || paths.doubted.contains(name) || !paths.reached.contains(name) => {
                 Duration::ZERO
             }
-            true => PRIMARY_INTERVAL,
-            false => OTHER_INTERVAL,
+            true => STANDBY_INTERVAL,
+            false => PRIMARY_INTERVAL,
         };
         // Ticks come a little early or late.
         let is_due = |name: &&NodeName| {
             checked.get(*name).is_none_or(|at| now.since(*at) + DOUBT_INTERVAL / 2 >= interval(name))
         };
-        let due: Vec<&NodeName> = config.other_members().map(|member| &member.name).filter(is_due).collect();
+        // Only attempts of the same moment say whether another primary would do better.
+        let are_all_due = state.primary().is_some_and(|primary| primary != node.me() && is_due(&primary));
+        let others = config.other_members().map(|member| &member.name);
+        let due: Vec<&NodeName> = others.filter(|name| are_all_due || is_due(name)).collect();
         checked.extend(due.iter().map(|name| ((*name).clone(), now)));
-        let checks =
-            due.iter().flat_map(|to| [PathKind::Sessions, PathKind::Log].map(|kind| check(node, to, kind)));
-        join_all(checks).await;
+        let sessions = join_all(due.iter().map(|to| check_sessions(node, to)));
+        let (_, logs) = tokio::join!(sessions, join_all(due.iter().map(|to| in_time(reach_log(node, to)))));
+        due.iter().zip(logs).for_each(|(to, result)| record(node, to, PathKind::Log, result));
         node.ticks.wait(DOUBT_INTERVAL).await;
     }
 }
 
-async fn check(node: &Node, to: &NodeName, kind: PathKind) {
-    let (is_old, database) = {
-        let view = node.cluster_view.borrow();
-        let report = view.reports.get(to);
-        (report.is_some_and(|r| r.service.is_none()), report.map(|r| r.report.database.clone()))
-    };
-    let attempt = async {
-        match kind {
-            PathKind::Log => {
-                node.engine.check_reachable(&node.upstream(to).await.map_err(io::Error::other)?).await
-            }
-            _ if is_old => Ok(()),
-            _ => probe(node, to).await,
-        }
-    };
-    let result =
-        timeout(CHECK_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+async fn check_sessions(node: &Node, to: &NodeName) {
+    record(node, to, PathKind::Sessions, in_time(probe(node, to)).await);
+}
+
+async fn reach_log(node: &Node, to: &NodeName) -> io::Result<()> {
+    node.engine.check_reachable(&node.upstream(to).await.map_err(io::Error::other)?).await
+}
+
+async fn in_time(attempt: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+    timeout(CHECK_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+fn record(node: &Node, to: &NodeName, kind: PathKind, result: io::Result<()>) {
     let (now, suspect_ms) = (node.clock.now(), node.state().settings.suspect_ms);
+    let database = node.cluster_view.borrow().reports.get(to).map(|r| r.report.database.clone());
     let is_down = matches!(database, None | Some(DatabaseState::Stopped | DatabaseState::Starting));
-    if kind == PathKind::Log
-        && is_down
-        && result.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
-    {
-        // A database that does not run says nothing against the network, however long that lasts.
+    let is_refused = result.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
+    if kind == PathKind::Log && is_down && is_refused {
+        // A database that does not run says nothing against the network, so the row of failures begins anew.
         node.paths.record(to, kind, now, None, suspect_ms);
     }
-    let ports = &node.config().ports;
     let path = match kind {
         PathKind::Log => format!("the database of {to}"),
-        _ => format!("the agent of {to} (port {})", ports.peer),
+        _ => format!("the agent of {to} (port {})", node.config().ports.peer),
     };
     let error =
         result.err().map(|error| format!("no new connection to {path} works: {}", error_chain(&error)));
@@ -123,6 +120,10 @@ async fn check(node: &Node, to: &NodeName, kind: PathKind) {
 }
 
 async fn probe(node: &Node, to: &NodeName) -> io::Result<()> {
+    // An older version would log each probe as an error.
+    if node.cluster_view.borrow().reports.get(to).is_some_and(|report| report.service.is_none()) {
+        return Ok(());
+    }
     let preface = BTreeMap::from([(PROBE_KEY, PROBE_BYTES)]);
     let mut stream = node.peers.open_stream(to, &preface).await.map_err(io::Error::other)?;
     // An older version closes the stream, which is an answer too. Only silence fails.
@@ -175,7 +176,7 @@ async fn compare_outlooks(node: &Node) {
         let is_blind = !own_outlook(node).is_controlled;
         let mut shunned: BTreeSet<NodeName> =
             closed.keys().filter(|name| is_blind && is_shared(name)).cloned().collect();
-        // A leader that only lacks the primary would call a working cluster unavailable. This node reaches both.
+        // A leader that only lacks the primary would call a working cluster unavailable.
         let would_report = |o: &Outlook| !o.is_controlled && !o.doubted.contains(node.me());
         let leader = unheard.filter(|(primary, _)| {
             *primary != node.me()
