@@ -633,6 +633,11 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
+    /// What the database itself has found damaged in this copy. Only a new copy ends this. Never blocks.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     /// The folders outside the data directory in which the database keeps data, such as tablespaces. Blocks,
     /// but touches none of these folders.
     fn outside_folders(&self) -> BTreeSet<std::path::PathBuf> {

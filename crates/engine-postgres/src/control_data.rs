@@ -23,6 +23,8 @@ pub(super) struct ControlData {
     /// primary.
     pub(super) consistent_at: u64,
     pub(super) consistent_timeline: u64,
+    /// Whether the copy is a base backup whose end the replay has not reached.
+    pub(super) is_in_backup: bool,
     /// The size of a WAL file in bytes.
     pub(super) segment: u64,
     /// The size of a page of a WAL file in bytes.
@@ -89,6 +91,7 @@ impl ControlData {
             timeline: number("Latest checkpoint's TimeLineID")?,
             consistent_at: lsn("Minimum recovery ending location")?,
             consistent_timeline: number("Min recovery ending loc's timeline")?,
+            is_in_backup: lsn("Backup start location").is_some_and(|start| start != 0),
             segment: number("Bytes per WAL segment")?,
             has_checksums: number("Data page checksum version").is_some_and(|version| version != 0),
             is_logical: lines.get("wal_level setting") == Some(&"logical"),

@@ -21,9 +21,10 @@ use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
-    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector,
-    PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped,
-    Sealed, SharedCredentials, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements,
+    PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions,
+    ReplicationStopped, Sealed, SharedCredentials, SyncSetting, Upstream, Verification, Versions,
+    WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
@@ -88,6 +89,7 @@ impl PostgresEngine {
             notices: Mutex::default(),
             was_primary: AtomicBool::new(false),
             has_store: AtomicBool::new(false),
+            is_damaged: AtomicBool::new(false),
             idle: Mutex::new(Vec::new()),
             cached_binaries: Mutex::new(None),
             inspections: InspectionRunner::default(),
@@ -97,6 +99,7 @@ impl PostgresEngine {
             gate: PrimaryGate::default(),
             logical: LogicalState::default(),
             logins: LoginCheck::default(),
+            closed: Mutex::default(),
             subscription_lock: AsyncMutex::default(),
             archive_lock: AsyncMutex::default(),
             archive_run: AtomicU64::new(0),
@@ -237,8 +240,7 @@ impl Engine for PostgresEngine {
     ) -> Result<(), EngineError> {
         let (this, members) = (self.inner(), members.clone());
         let promote = async move {
-            this.release_slots(epoch, sealed.last_loss()).await?;
-            Postgres::promote(&this, epoch, &members, sealed.is_planned()).await
+            Postgres::promote(&this, epoch, &members, sealed.is_planned(), sealed.last_loss()).await
         };
         self.threads.run(promote).await
     }
@@ -249,6 +251,16 @@ impl Engine for PostgresEngine {
     ) -> Result<(), EngineError> {
         let (this, members) = (self.inner(), members.clone());
         self.threads.run(async move { this.admit_only(&members).await }).await
+    }
+
+    async fn trim_log(&self, holders: Vec<LogHolder>) -> Option<LogRoom> {
+        let this = self.inner();
+        Some(self.threads.run(async move { this.trim_log(holders).await }).await)
+    }
+
+    fn damage(&self) -> Option<String> {
+        let text = "PostgreSQL has read a page with a wrong checksum: its log names the file";
+        self.inner.is_damaged.load(Ordering::Relaxed).then(|| text.to_owned())
     }
 
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {

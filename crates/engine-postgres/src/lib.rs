@@ -138,6 +138,8 @@ struct Postgres {
     was_primary: AtomicBool,
     /// Whether the cluster has a store, for which the database keeps its log.
     has_store: AtomicBool,
+    /// Whether the database has met a wrong checksum in this copy.
+    is_damaged: AtomicBool,
     /// The idle connections, each with the process number of the database that it belongs to. A connection is
     /// taken out while it is used, so that a connection with an unfinished operation is never used again.
     idle: Mutex<Vec<(u32, PgSession)>>,
@@ -150,6 +152,7 @@ struct Postgres {
     gate: PrimaryGate,
     logical: logical::LogicalState,
     logins: LoginCheck,
+    closed: Mutex<Option<replication::closed::ClosedRun>>,
     /// These count, not the passwords of `config`.
     credentials: SharedCredentials,
     /// Locked while subscriptions are corrected.

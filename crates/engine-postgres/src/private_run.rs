@@ -123,24 +123,37 @@ impl PrivateRun<'_> {
         overrides: &[&str],
         work: impl AsyncFnOnce(PgSession) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
+        self.while_running_or(overrides, work, async |_| std::future::pending().await).await
+    }
+
+    /// The same, but ends with `instead` if that completes before the database admits a session. `instead`
+    /// gets the number of the database's first process.
+    pub(super) async fn while_running_or<T>(
+        &self,
+        overrides: &[&str],
+        work: impl AsyncFnOnce(PgSession) -> Result<T, EngineError>,
+        instead: impl AsyncFnOnce(u32) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
         self.write_settings()?;
         let mut server = self.start(overrides)?;
-        let log = self.folder.join("log");
-        let done = async {
+        let (log, database) = (self.folder.join("log"), server.id().unwrap_or(0));
+        let login = async {
             let open = || PgSession::open(&self.folder, 5432, "", "postgres");
             let mut before = None;
-            let session = loop {
+            loop {
                 let opened = startup::private_session(&mut server, &log, POLL_INTERVAL, &open).await;
                 // A base backup accepts no session before it is consistent, however long this takes.
                 let now = server.id().and_then(replay_title);
                 if opened.is_ok() || now.is_none() || now == before {
-                    break opened?;
+                    break opened;
                 }
                 before = now;
-            };
-            work(session).await
+            }
         };
-        let done = done.await;
+        let done = tokio::select! {
+            session = login => async { work(session?).await }.await,
+            done = instead(database) => done,
+        };
         let ended = startup::stop_private_run(&mut server, Signal::INT, &log).await;
         done.and_then(|result| ended.map(|()| result))
     }

@@ -53,6 +53,7 @@ duty! {
     fn process() -> watch::Receiver<ProcessState>;
     fn exit_reason() -> Option<String>;
     fn request_progress();
+    fn damage() -> Option<String>;
     fn outside_folders() -> BTreeSet<std::path::PathBuf>;
     fn writer_probe() -> Option<Arc<dyn WriterProbe>>;
     async fn inspect() -> Inspection;

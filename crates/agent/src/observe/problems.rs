@@ -74,6 +74,10 @@ fn apply_progress(unit: OffsetUnit, seen: &Inspection) -> String {
     format!("it still applies its log{progress}: wait, because a restart only makes this take longer")
 }
 
+pub(super) fn damage(node: &Node) -> Option<String> {
+    node.engine.damage().map(|what| format!("its copy is damaged: {what}"))
+}
+
 /// The problems of this node alone, the most important first. `trine status` shows the first one beside the
 /// node.
 pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
@@ -88,7 +92,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let applying =
         is_applying(node, seen, reconciler).then(|| apply_progress(node.engine.offset_unit(), seen));
     let disk = node.investigation.check_disk(node.clock.now()).and_then(Result::err);
-    let disk = disk.map(|why| format!("its disk fails: {why}"));
+    let disk = disk.map(|why| format!("its disk fails: {why}")).or_else(|| damage(node));
     // The only alarms of a standby are about its replay.
     let alarm =
         if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };

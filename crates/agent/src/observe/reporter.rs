@@ -15,7 +15,7 @@ use trine_protocol::{
 };
 
 use super::events::ready_level;
-use super::problems::{all_problems, is_applying, own_problems};
+use super::problems::{all_problems, damage, is_applying, own_problems};
 use super::view_history::ViewHistory;
 use crate::lease::fence;
 use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
@@ -61,6 +61,7 @@ pub(crate) async fn run_inspector(node: Arc<Node>) {
         let seen = node.inspect().await;
         record_notices(&node, &seen, &mut known);
         flow_control.adjust(&node, &seen).await;
+        crate::reconciler::replace_damaged_copy(&node);
         let leading = node.reconciler.borrow().leading;
         if let Some(epoch) = leading
             && seen.process == ProcessState::Hung
@@ -177,7 +178,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     node.voter.observe_epoch(led);
     let database = database_state_from(node, &seen, &reconciler);
     let since = time_since_streaming(node);
-    let readable = has_readable_standbys(node) && may_serve_reads(&seen, &reconciler, &database, since);
+    let readable = has_readable_copy(node) && may_serve_reads(&seen, &reconciler, &database, since);
     let used_elsewhere = node.claim.as_ref().map(|claim| claim.first_epoch().0.saturating_sub(1));
     let report = NodeReport {
         promised: node.voter.promised(),
@@ -239,7 +240,8 @@ fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
     service.fault = node
         .investigation
         .disk_failure()
-        .map(|why| format!("its disk fails: {}", strip_os_error_codes(&why)));
+        .map(|why| format!("its disk fails: {}", strip_os_error_codes(&why)))
+        .or_else(|| damage(node));
     service.is_unwell =
         problems.iter().any(|p| matches!(p.kind, Disk | DiskSpace | NotReady | ReplayStuck | Unwell));
     // A volume's log has writes that wait for no standby. It takes the way of the sessions, which is probed.
@@ -275,12 +277,12 @@ fn database_state_from(node: &Node, seen: &Inspection, reconciler: &ReconcilerSt
 pub(crate) fn is_readable(node: &Node) -> bool {
     let (seen, reconciler) = (node.inspection.borrow().clone(), node.reconciler.borrow().clone());
     let database = database_state_from(node, &seen, &reconciler);
-    has_readable_standbys(node) && may_serve_reads(&seen, &reconciler, &database, time_since_streaming(node))
+    has_readable_copy(node) && may_serve_reads(&seen, &reconciler, &database, time_since_streaming(node))
 }
 
-/// The standbys of a volume run no database, so readers are led to the primary.
-fn has_readable_standbys(node: &Node) -> bool {
-    node.config().volume.is_none()
+/// The standbys of a volume run no database, so readers are led to the primary. They get no damaged copy.
+fn has_readable_copy(node: &Node) -> bool {
+    node.config().volume.is_none() && node.engine.damage().is_none()
 }
 
 /// How long ago the database was last seen streaming. `None`: not since the start of the agent or the last

@@ -31,6 +31,7 @@ use crate::node::{Node, Replication};
 use backoff::{Backoff, CostlyStep, RetryContext};
 pub(crate) use create::create;
 pub(crate) use lead::step_down;
+pub(crate) use rebuild::replace_damaged_copy;
 
 /// The pause after a failed run, if a new try costs little.
 const RETRY_DELAY: Duration = Duration::from_millis(250);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trine_api::NodeState;
 use trine_engine_core::{EpochHistory, Upstream};
 use trine_platform::{error_chain, shorten};
 use trine_protocol::{
@@ -26,6 +27,24 @@ pub(super) fn require_rebuild(node: &Arc<Node>, why: &str) {
         node.spawn_record_event(EventKind::Notification, text, Evidence::new());
     }
     node.update_reconciler(|r| (r.needs, r.rebuilds_for) = (Some(Repair::Rebuild), None));
+}
+
+/// Gives up a standby's damaged copy once commits can go on without it, on copies without a known fault.
+pub(crate) fn replace_damaged_copy(node: &Arc<Node>) {
+    let Some(damage) = node.engine.damage() else { return };
+    let (state, view) = (node.state(), node.cluster_view.borrow().clone());
+    let is_good = |name: &NodeName| {
+        view.recent_report(node.clock.now(), name).is_some_and(|other| {
+            other.status.state == NodeState::Running
+                && other.service.as_ref().is_none_or(|s| s.fault.is_none())
+        })
+    };
+    let good = state.voters().filter(|name| *name != node.me() && is_good(name)).count();
+    let has_good_primary = state.is_open() && state.primary().is_some_and(|p| p != node.me() && is_good(p));
+    // In a pause, a copy that waits for its rebuild would follow no further primary.
+    if has_good_primary && state.paused.is_none() && good > state.settings.acks.max(1) {
+        require_rebuild(node, &damage);
+    }
 }
 
 /// Makes a new copy. A rebuild that only a person wants ends with its request, and when space is lacking.

@@ -14,7 +14,11 @@ mod replica;
 mod snapshot;
 mod tablespace_filter;
 mod wal;
+mod wal_end;
 mod wal_feed;
+
+pub(crate) use wal::WalLayout;
+pub(crate) use wal_end::find_end;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +36,6 @@ use super::Postgres;
 use super::config::file::Settings;
 use super::control_data::parse_lsn;
 use super::session::PgSession;
-use wal::WalLayout;
 
 pub(super) use replica::PostgresReplica;
 

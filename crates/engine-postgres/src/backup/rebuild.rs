@@ -84,8 +84,9 @@ impl Postgres {
             let raised: Vec<String> = floor.iter().map(|(name, least)| format!("{name}={least}")).collect();
             let mut overrides = [&STANDBY_SETTINGS[..], &[target.as_str()]].concat();
             overrides.extend(raised.iter().map(String::as_str));
-            let end =
-                private.while_running(&overrides, async |session| self.replay_all(&session).await).await;
+            let closed = async |database| Ok(self.wait_until_closed(database, data, false).await?.end);
+            let replay = async |session| self.replay_all(&session).await;
+            let end = private.while_running_or(&overrides, replay, closed).await;
             // The replay ends where the cluster had higher limits for a while.
             let higher =
                 limits::above(ControlData::read(&binaries, account, data).await?.min_settings, &floor);

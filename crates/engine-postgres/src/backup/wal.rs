@@ -18,9 +18,9 @@ const RECORD_HEADER: u64 = 24;
 
 /// The sizes of a WAL file and of its pages, in bytes. Both are powers of two.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WalLayout {
-    pub(super) segment: u64,
-    pub(super) page: u64,
+pub(crate) struct WalLayout {
+    pub(crate) segment: u64,
+    pub(crate) page: u64,
 }
 
 impl WalLayout {
@@ -32,7 +32,16 @@ impl WalLayout {
     /// The name of the file that contains `offset`. A new timeline begins with a copy of the file in which
     /// the old timeline ends, so the name has the timeline of the file's last byte.
     pub(super) fn file_name(self, history: &LogHistory, offset: u64) -> String {
-        let timeline = history.epoch_before(self.segment_start(offset) + self.segment).0;
+        self.file_of_timeline(history.epoch_before(self.segment_start(offset) + self.segment).0, offset)
+    }
+
+    /// The offset of the first byte of the file with this name.
+    pub(crate) fn file_start(self, name: &str) -> Option<u64> {
+        let number = |place| u64::from_str_radix(name.get(place)?, 16).ok();
+        Some((number(8..16)? << 32) + number(16..24)? * self.segment)
+    }
+
+    pub(super) fn file_of_timeline(self, timeline: u64, offset: u64) -> String {
         format!("{timeline:08X}{:08X}{:08X}", offset >> 32, (offset & 0xFFFF_FFFF) / self.segment)
     }
 
@@ -95,7 +104,7 @@ impl WalLayout {
     }
 }
 
-fn page_address(page: &[u8]) -> Option<u64> {
+pub(super) fn page_address(page: &[u8]) -> Option<u64> {
     Some(u64::from_ne_bytes(page.get(PAGE_ADDRESS)?.try_into().ok()?))
 }
 

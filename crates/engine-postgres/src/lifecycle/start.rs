@@ -117,9 +117,13 @@ impl Postgres {
 
     pub(super) async fn wait_until_up(&self) -> Result<(), EngineError> {
         let is_refusal = |e: &EngineError| e.refused_login().is_some() || e.refused_session().is_some();
-        match startup::first_session(&self.guard, || self.new_session(), is_refusal).await {
+        let first = tokio::select! {
+            first = startup::first_session(&self.guard, || self.new_session(), is_refusal) => first,
+            closed = self.become_closed() => return closed,
+        };
+        match first {
             Ok(Some(session)) => {
-                self.drop_slots(&session).await;
+                self.drop_slots(&session, false).await;
                 self.return_session(session);
                 Ok(())
             }

@@ -84,16 +84,15 @@ impl Postgres {
     /// dropped: a consumer would ask for a position in the lost log, and skip the new changes before it.
     pub(crate) async fn release_slots(
         &self,
+        session: &PgSession,
         epoch: Epoch,
         last_loss: Option<Epoch>,
     ) -> Result<(), EngineError> {
         if !self.may_decode(self.database_pid()?) {
             return Ok(());
         }
-        let session = self.session().await?;
-        self.end_mirror(&session).await?;
-        let lost =
-            if self.slots_epoch() < last_loss { LogicalSlot::all(&session).await? } else { Vec::new() };
+        self.end_mirror(session).await?;
+        let lost = if self.slots_epoch() < last_loss { LogicalSlot::all(session).await? } else { Vec::new() };
         if !lost.is_empty() {
             session.run("release its logical slots", DROP_ALL).await?;
         }
@@ -103,7 +102,6 @@ impl Postgres {
                  may have changes that the cluster has lost: it must start again"
             ));
         }
-        self.return_session(session);
         // Each primary since the loss must vouch for its own slots, because they become its copies.
         last_loss.map_or(Ok(()), |_| self.record_slots_epoch(epoch))
     }

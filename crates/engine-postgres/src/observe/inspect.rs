@@ -49,6 +49,10 @@ const STATE: &str = "select pg_is_in_recovery(), \
     from (select 1) x left join pg_stat_wal_receiver r on true \
     left join pg_stat_activity s on s.backend_type = 'startup'";
 
+/// Has a row if a page has failed its check since the start. Earlier failures may be those of another copy.
+const WRONG_CHECKSUMS: &str = "select from (select oid from pg_database union all select 0) d \
+    where pg_stat_get_db_checksum_last_failure(oid) > pg_postmaster_start_time()";
+
 impl Postgres {
     /// Starts an inspection, unless another inspection is under way.
     pub(crate) fn start_inspection(
@@ -83,11 +87,17 @@ impl Postgres {
         let this = Arc::clone(self);
         let copy = blocking(move || this.copy_state()).await;
         let mut seen = Inspection::of(copy, *self.guard.state().borrow());
+        let mut is_closed = false;
         if let Ok(database) = self.database_pid() {
             match self.query_state(database, &mut seen).await {
                 Ok(()) => {
                     self.guard.mark_answered(database);
                     seen.process = *self.guard.state().borrow();
+                    self.inspections.mark_answered(self.clock.now());
+                }
+                Err(e) if self.is_closed(&e) => {
+                    is_closed = true;
+                    self.inspect_closed(&mut seen).await;
                     self.inspections.mark_answered(self.clock.now());
                 }
                 Err(e) => {
@@ -105,7 +115,9 @@ impl Postgres {
         }
         let mut seen = self.add_process_state(seen, self.inspections.last_answer());
         let this = Arc::clone(self);
-        self.logins.complete(&mut seen, &self.guard, async move { this.log_in().await });
+        if !is_closed {
+            self.logins.complete(&mut seen, &self.guard, async move { this.log_in().await });
+        }
         if seen.role == Some(Role::Primary) {
             self.start_role_check();
         }
@@ -118,11 +130,17 @@ impl Postgres {
     /// Logs in where the clients do. The owner of that database can lock, close and drop it, so there only
     /// damage counts.
     async fn log_in(&self) -> Result<(), EngineError> {
-        match timeout(APP_LOGIN_TIMEOUT, self.new_session_in("app")).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) if is_server_fault(&error) => Err(error),
-            _ => self.new_session().await.map(drop),
+        let session = match timeout(APP_LOGIN_TIMEOUT, self.new_session_in("app")).await {
+            Ok(Ok(session)) => session,
+            Ok(Err(error)) if is_server_fault(&error) => return Err(error),
+            _ => self.new_session().await?,
+        };
+        // The login has succeeded, whatever becomes of this.
+        let asked = timeout(APP_LOGIN_TIMEOUT, session.client.query_typed(WRONG_CHECKSUMS, &[])).await;
+        if asked.is_ok_and(|rows| rows.is_ok_and(|rows| !rows.is_empty())) {
+            self.is_damaged.store(true, std::sync::atomic::Ordering::Relaxed);
         }
+        Ok(())
     }
 
     fn update_replay(&self, replay: ReplayProgress) -> (Option<Duration>, Option<String>) {
@@ -150,6 +168,7 @@ impl Postgres {
         let timeline = |t: i32| u64::try_from(t).ok();
         seen.identity = Some(CopyId(state.get::<_, i64>(6).cast_unsigned()));
         if state.get(0) {
+            self.finish_start(&prepared.session).await;
             // A promotion then need not ask.
             self.decoding(&prepared.session).await?;
             seen.role = Some(Role::Standby);

@@ -44,19 +44,21 @@ impl Postgres {
         history: &EpochHistory,
     ) -> Result<FollowOutcome, EngineError> {
         let _lock = self.operation_lock.lock().await;
-        let session = self.session().await?;
-        let found = self.follow_with(&session, upstream, history).await?;
-        self.return_session(session);
+        let session = self.session_unless_closed().await?;
+        let found = self.follow_with(session.as_ref(), upstream, history).await?;
+        session.into_iter().for_each(|session| self.return_session(session));
         Ok(found)
     }
 
     async fn follow_with(
         &self,
-        session: &PgSession,
+        session: Option<&PgSession>,
         upstream: &Upstream,
         history: &EpochHistory,
     ) -> Result<FollowOutcome, EngineError> {
-        if self.primary_state(session).await?.is_some() {
+        if let Some(session) = session
+            && self.primary_state(session).await?.is_some()
+        {
             let (found, needed) = (Role::Primary, Role::Standby);
             return Err(EngineError::WrongRole { operation: "follow", found, needed });
         }
@@ -64,8 +66,8 @@ impl Postgres {
         if !self.live().link.is_some_and(|l| l.upstream == *upstream && l.name == name) {
             // No log may arrive while the two histories are compared.
             self.cut_replication().await?;
-            let end = self.replay_all(session).await?;
-            if let Some(why) = self.diverged(session, upstream, history).await? {
+            let (end, own) = self.own_history(session).await?;
+            if let Some(why) = self.diverged(&own, upstream, history)? {
                 return Ok(FollowOutcome::Diverged(why));
             }
             if let Some(why) = missing_log(end, upstream, history) {
@@ -74,7 +76,10 @@ impl Postgres {
             let live = self.settings_to_follow(upstream, history)?;
             self.log_mark.store(self.log_length(), std::sync::atomic::Ordering::Relaxed);
             self.write_live(&live)?;
-            self.connect_receiver(session, end, history).await?;
+            match session {
+                Some(session) => self.connect_receiver(session, end, history).await?,
+                None => self.reload()?,
+            }
         }
         let streams = async {
             while !self.is_streaming(session).await? {
@@ -85,7 +90,11 @@ impl Postgres {
         match timeout(STREAM_TIMEOUT, streams).await {
             Ok(done) => done,
             Err(_) => {
-                if let Some(why) = missing_log(self.log_end(session).await?, upstream, history) {
+                let end = match session {
+                    Some(session) => self.log_end(session).await?,
+                    None => self.closed_log().await?.end,
+                };
+                if let Some(why) = missing_log(end, upstream, history) {
                     return Ok(FollowOutcome::TooFarBehind(why));
                 }
                 let error = self.receiver_error().await;
@@ -121,13 +130,12 @@ impl Postgres {
         Ok(())
     }
 
-    async fn diverged(
+    fn diverged(
         &self,
-        session: &PgSession,
+        own: &EpochHistory,
         upstream: &Upstream,
         history: &EpochHistory,
     ) -> Result<Option<String>, EngineError> {
-        let own = self.own_history(session).await?;
         if own.identity != history.identity {
             return Err(EngineError::OtherCluster {
                 what: upstream.node.to_string(),
@@ -136,8 +144,8 @@ impl Postgres {
             });
         }
         self.paths.identity.remember(own.identity);
-        self.set_diverged_log(DivergedLog::find(&own, history));
-        Ok(divergence(&own, history, upstream))
+        self.set_diverged_log(DivergedLog::find(own, history));
+        Ok(divergence(own, history, upstream))
     }
 
     /// The settings for following `upstream`, with credentials for this connection only: see
@@ -160,7 +168,8 @@ impl Postgres {
         })
     }
 
-    async fn is_streaming(&self, session: &PgSession) -> Result<bool, EngineError> {
+    async fn is_streaming(&self, session: Option<&PgSession>) -> Result<bool, EngineError> {
+        let Some(session) = session else { return Ok(self.received_by_title().is_some()) };
         let row = session
             .client
             .query_one(IS_STREAMING, &[])

@@ -4,6 +4,7 @@ mod admission;
 pub(super) mod archive;
 pub(super) mod cancelled_waits;
 pub(super) mod clone;
+pub(super) mod closed;
 pub(super) mod follow;
 pub(super) mod log_start;
 pub(super) mod position;

@@ -1,6 +1,8 @@
 //! Finds the end of a standby's log, and the timeline of that end.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Signal, kill_process};
@@ -184,14 +186,19 @@ impl Postgres {
         Ok(Position { epoch: Epoch(self.timeline_history(startup).await?.timeline_at(offset)), offset })
     }
 
-    /// The history of a sealed standby's log, up to the replayed offset. Two copies diverge where their
-    /// histories diverge.
-    pub(crate) async fn own_history(&self, session: &PgSession) -> Result<EpochHistory, EngineError> {
+    /// The end of a sealed standby's log, and its history up to the last whole record. Two copies diverge
+    /// where their histories diverge. Without a session, the standby is closed.
+    pub(crate) async fn own_history(
+        &self,
+        session: Option<&PgSession>,
+    ) -> Result<(u64, EpochHistory), EngineError> {
+        let Some(session) = session else { return self.closed_log().await.map(|log| (log.end, log)) };
+        let end = self.replay_all(session).await?;
         let now = self.replay_state(session).await?;
         let asked = session.client.query_one("select system_identifier from pg_control_system()", &[]).await;
         let identity: i64 = asked.map_err(EngineError::sql("report its system identifier"))?.get(0);
         let line = self.timeline_history(now.pid).await?;
-        Ok(history_up_to(&line, now.replayed, CopyId(identity.cast_unsigned())))
+        Ok((end, history_up_to(&line, now.replayed, CopyId(identity.cast_unsigned()))))
     }
 
     /// The timeline that a standby is on, with the timelines before it. This is the timeline of the file that
@@ -202,29 +209,33 @@ impl Postgres {
     ) -> Result<TimelineHistory, EngineError> {
         let wal = self.paths.wal();
         let reading = startup.and_then(process_tree::title).and_then(|t| timeline_in_title(&t));
-        let found = {
-            let wal = wal.clone();
-            blocking(move || -> std::io::Result<Option<TimelineHistory>> {
-                if let Some(timeline) = reading
-                    && let Some(line) = timeline::read(&wal, timeline)?
-                {
-                    return Ok(Some(line));
-                }
-                for timeline in timeline::list(&wal)? {
-                    if let Some(line) = timeline::read(&wal, timeline)? {
-                        return Ok(Some(line));
-                    }
-                }
-                Ok(None)
-            })
-            .await
-        };
+        let folder = wal.clone();
+        let found = blocking(move || newest_history(&folder, reading, 0)).await;
         match found.map_err(EngineError::io("read the timelines in", &wal))? {
-            Some(line) => Ok(line),
-            // There is no history file at all: use the timeline in the control file, without known ancestors.
-            None => Ok(TimelineHistory { timeline: self.control().await?.timeline, forks: Vec::new() }),
+            TimelineHistory { timeline: 0, forks } => {
+                Ok(TimelineHistory { timeline: self.control().await?.timeline, forks })
+            }
+            line => Ok(line),
         }
     }
+}
+
+/// The history of the timeline `reading`, or else the newest one. Without any history file, this is the
+/// timeline `otherwise`, without known ancestors.
+pub(super) fn newest_history(
+    wal: &Path,
+    reading: Option<u64>,
+    otherwise: u64,
+) -> io::Result<TimelineHistory> {
+    if let Some(line) = reading.map(|timeline| timeline::read(wal, timeline)).transpose()?.flatten() {
+        return Ok(line);
+    }
+    for timeline in timeline::list(wal)? {
+        if let Some(line) = timeline::read(wal, timeline)? {
+            return Ok(line);
+        }
+    }
+    Ok(TimelineHistory { timeline: otherwise, forks: Vec::new() })
 }
 
 /// The timeline in the title of the startup process: `postgres: startup recovering 000000050000000000000003`
@@ -235,7 +246,7 @@ fn timeline_in_title(title: &str) -> Option<u64> {
 }
 
 /// The history of a line up to an offset.
-fn history_up_to(line: &TimelineHistory, offset: u64, identity: CopyId) -> EpochHistory {
+pub(super) fn history_up_to(line: &TimelineHistory, offset: u64, identity: CopyId) -> EpochHistory {
     let timeline = line.timeline_at(offset);
     let forks = line.forks.iter().take_while(|f| f.epoch.0 != timeline).copied().collect();
     EpochHistory {

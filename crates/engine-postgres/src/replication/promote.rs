@@ -65,17 +65,23 @@ impl Postgres {
         epoch: Epoch,
         members: &BTreeSet<NodeName>,
         is_planned: bool,
+        last_loss: Option<Epoch>,
     ) -> Result<(), EngineError> {
         let _lock = this.operation_lock.lock().await;
-        let mut session = this.session().await?;
+        let mut session = match this.session_unless_closed().await? {
+            Some(session) => session,
+            None => {
+                this.prepare_promotion(epoch).await?;
+                this.promote_closed().await?
+            }
+        };
+        this.release_slots(&session, epoch, last_loss).await?;
         let identity = if let Some(primary) = this.primary_state(&session).await? {
             this.check_timeline(epoch, &primary)?;
             this.update_slots(&session, members).await?;
             primary.identity
         } else {
-            this.cut_replication().await?;
-            this.prepare_timeline(epoch)?;
-            this.lock_tablespaces(&this.paths.data, false)?;
+            this.prepare_promotion(epoch).await?;
             session.run("promote itself", "select pg_promote(false)").await?;
             // The new primary must keep the log for its members from its first byte on.
             this.update_slots(&session, members).await?;
@@ -103,6 +109,12 @@ impl Postgres {
         }
         this.return_session(session);
         Ok(())
+    }
+
+    async fn prepare_promotion(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.cut_replication().await?;
+        self.prepare_timeline(epoch)?;
+        self.lock_tablespaces(&self.paths.data, false)
     }
 
     /// Opens the sessions for the barrier and the standbys' questions while the promotion waits for the disk.

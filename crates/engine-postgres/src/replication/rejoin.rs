@@ -158,10 +158,9 @@ impl Postgres {
             other => other?,
         }
         self.cut_replication().await?;
-        let session = self.session().await?;
-        self.replay_all(&session).await?;
-        let own = self.own_history(&session).await?;
-        self.return_session(session);
+        let session = self.session_unless_closed().await?;
+        let (_, own) = self.own_history(session.as_ref()).await?;
+        session.into_iter().for_each(|session| self.return_session(session));
         if own.identity != history.identity {
             let (found, expected) = (history.identity, own.identity);
             return Err(EngineError::OtherCluster { what: upstream.node.to_string(), found, expected });

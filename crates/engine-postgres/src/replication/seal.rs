@@ -22,8 +22,11 @@ const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Postgres {
     pub(crate) async fn seal(&self) -> Result<Position, EngineError> {
         let _lock = self.operation_lock.lock().await;
-        let session = self.session().await?;
+        let session = self.session_unless_closed().await?;
         self.cut_replication().await?;
+        let Some(session) = session else {
+            return self.closed_log().await.map(|log| Position { epoch: log.epoch, offset: log.end });
+        };
         let position = self.sealed_position(&session).await?;
         self.return_session(session);
         Ok(position)

@@ -25,8 +25,12 @@ const PRIORITIES: &str = "select application_name, sync_priority from pg_stat_re
 impl Postgres {
     pub(crate) async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
-        let session = self.session().await?;
-        let now = self.live();
+        let (session, now) = (self.session_unless_closed().await?, self.live());
+        let Some(session) = session else {
+            // The rule of a start is stricter than any other. The agent sets its own again after a promotion.
+            let waits = now.sync == SyncSetting::Wait && !now.passing;
+            return waits.then_some(()).ok_or(EngineError::NotConfirmed("commits wait for standbys".into()));
+        };
         let same = now.settled && now.sync == *setting;
         let stricter = now.passing && *setting != SyncSetting::Alone;
         if same

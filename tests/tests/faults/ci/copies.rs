@@ -221,10 +221,13 @@ fn postgres_a_damaged_page_is_found() {
             Ok(s.cluster.database(&standby).is_ok_and(|d| d != ended))
         })?;
         s.cluster.wait_healthy()?;
+        // The copy would be made anew as soon as the comparison has read a damaged page.
+        s.cluster.trine_ok(&["pause", "--reason", "to look at the damage"])?;
         is_told(s, "table public.of_app in app", &standby)?;
         let (_, said, _) = text(&s.cluster.trine(&["verify"])?);
         ensure!(said.lines().any(|l| l.contains("public.t in app") && l.contains("differs on")), "{said}");
         s.cluster.trine_ok(&["node", "rebuild", &standby])?;
+        s.cluster.trine_ok(&["resume"])?;
         is_equal(s)
     });
 }

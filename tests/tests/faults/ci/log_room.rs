@@ -1,4 +1,4 @@
-//! Binary logs on disks that are smaller than what is written.
+//! Logs on disks that are smaller than what is written.
 
 use std::fs;
 use std::time::Duration;
@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
+use trine_tests::scenario::wait_event;
 use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
-use trine_tests::{Cluster, DiskKind, Options, checks, scenario_on, wait_until};
+use trine_tests::{Cluster, DiskKind, Options, checks, scenario, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -63,6 +64,28 @@ fn logs_go_unless_a_node_needs_them(cluster: &Cluster) -> Result<()> {
     cluster.start_node("n3")?;
     checks::not_rebuilt(cluster)?;
     wait_trimmed(cluster, &NODES)
+}
+
+#[test]
+fn postgres_gives_up_the_log_of_a_lost_node_before_the_disk_is_full() {
+    let small = ["max_wal_size=48MB", "min_wal_size=32MB", "wal_keep_size=0"];
+    let options = small.iter().fold(own_disks(), |o, setting| o.set(&format!("engine.parameters.{setting}")));
+    scenario("lost-log", &options.set("sync.grace_ms=1000"), |s| {
+        let (cluster, before) = (&s.cluster, s.cluster.wait_healthy()?);
+        let (sql, lost) = (cluster.sql(&cluster.primary()?, "app")?, before.standbys().remove(0));
+        leave_free(cluster, 340)?;
+        cluster.kill_node(&lost)?;
+        cluster.wait_status("a sync rule without the node", SOON, |s| !s.sync.standbys.contains(&lost))?;
+        // 400 MiB of log.
+        for _ in 0..25 {
+            sql.rows("select pg_logical_emit_message(true, 'test', '')")?;
+            sql.rows("select pg_switch_wal(); checkpoint; select pg_sleep(0.1)")?;
+        }
+        wait_event(cluster, &["has given up the log", &lost], SOON)?;
+        cluster.start_node(&lost)?;
+        ensure!(cluster.wait_healthy()?.epoch == before.epoch, "the primary has moved");
+        Ok(())
+    });
 }
 
 #[test]

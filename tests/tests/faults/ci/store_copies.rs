@@ -196,6 +196,17 @@ mod soak {
     }
 
     #[test]
+    fn a_copy_from_the_store_needs_no_login() -> Result<()> {
+        with_cluster("copies-closed", Options::local(), |cluster, store| {
+            let _open = crate::ci::closed_standbys::leave_savepoints_open(cluster)?;
+            let (_, node) = backup_node_and_other(cluster, store)?;
+            let events = lose_copy(cluster, &node)?;
+            ensure!(events.contains("has a fresh copy from the store"), "{events}");
+            crate::ci::closed_standbys::wait_closed(cluster, &node)
+        })
+    }
+
+    #[test]
     fn a_standby_that_is_too_far_behind_uses_the_store_unless_it_is_in_doubt() -> Result<()> {
         let small = ["max_slot_wal_keep_size=32MB", "wal_keep_size=0", "min_wal_size=32MB"];
         let options =

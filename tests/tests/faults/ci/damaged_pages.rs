@@ -1,0 +1,43 @@
+//! A copy in which PostgreSQL has met a wrong checksum does not lead, and is made anew.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use anyhow::ensure;
+use trine_tests::scenario::wait_event;
+use trine_tests::{Options, scenario};
+
+const SOON: Duration = Duration::from_secs(30);
+
+#[test]
+fn a_damaged_primary_is_left_gets_no_readers_and_is_rebuilt() {
+    scenario("damaged", &Options::local().set("engine.parameters.shared_buffers=1MB"), |s| {
+        let (cluster, epoch, primary) = (&s.cluster, s.cluster.wait_healthy()?.epoch, s.cluster.primary()?);
+        let sql = cluster.sql(&primary, "app")?;
+        // The table is larger than the buffers, so its first page has left them.
+        sql.rows("create table large as select generate_series(1, 200000) i; grant all on large to app")?;
+        sql.rows("vacuum freeze large").and_then(|_| sql.rows("checkpoint"))?;
+        let file = cluster.node(&primary).data().join(sql.value("select pg_relation_filepath('large')")?);
+        cluster.trine_ok(&["pause", "--reason", "to see the damaged copy"])?;
+        OpenOptions::new().write(true).open(file)?.write_all_at(&[0xA5; 16], 20 * 8192 + 4000)?;
+        ensure!(sql.value("select count(*) from large").is_err(), "the damage is not seen");
+
+        let next = cluster.wait_new_primary(epoch)?;
+        ensure!(next.primary.as_ref() != Some(&primary) && next.health == "degraded", "{next:#?}");
+        cluster.wait_status("the damaged copy to be a standby", SOON, |status| {
+            let says = |problem: &String| problem.contains("its copy is damaged");
+            status.node(&primary).is_some_and(|n| n.role == "standby" && n.problem.as_ref().is_some_and(says))
+        })?;
+        let reader = cluster.writer_at(&[&primary])?.replace(":6432", ":6433");
+        let mut psql = cluster.client_namespace().command("psql".as_ref());
+        let read = psql.args([&reader, "-Atc", "select count(*) from large"]).output()?;
+        ensure!(read.stdout == b"200000\n", "{read:?}");
+
+        cluster.trine_ok(&["resume"])?;
+        wait_event(cluster, &[&primary, "needs a whole new copy", "wrong checksum"], SOON)?;
+        cluster.wait_healthy()?;
+        ensure!(cluster.sql(&primary, "app")?.value("select count(*) from large")? == "200000");
+        Ok(())
+    });
+}
