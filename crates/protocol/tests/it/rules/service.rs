@@ -112,7 +112,8 @@ fn commits_that_wait_without_a_known_cause_move_the_primary_unless_the_standbys_
         (after, &*because),
         (7000, "no standby has taken more of the log of n1 for 7.0 s; n3 can reach n2")
     );
-    let excuses: [(&str, fn(&mut Scene)); 4] = [
+    type Excuse = (&'static str, fn(&mut Scene));
+    let excuses: [Excuse; 4] = [
         ("a large transaction", |s| s.service(1).shows_progress = false),
         ("a standby is unwell", |s| s.service(3).is_unwell = true),
         ("the receivers hang", |s| s.report(1).standbys.clear()),
