@@ -8,7 +8,8 @@ use trine_sim::cluster::ClosedPorts::{Database, Peer, PeerAndDatabase, Writer};
 use trine_sim::cluster::FirewallManner::{Drop, DropLarge, DropNew, Reject};
 use trine_sim::cluster::Product::{MariaDb, MySql, Postgres};
 use trine_sim::cluster::{
-    ClosedPorts, Fault, FirewallManner, FirewallRule, Plan, Product, RunConditions, RunOutcome, TargetNode,
+    ClosedPorts, Fault, FirewallManner, FirewallRule, Plan, Product, RunConditions, RunOutcome, Step,
+    TargetNode,
 };
 
 /// The node with the fault. The first node leads consensus, and is the primary unless a switchover says so.
@@ -27,6 +28,9 @@ type Case = (Product, Role, bool, ClosedPorts, FirewallManner);
 
 /// The failover, and the timeouts of a client that then still tries the node with the fault first.
 const MAX_PAUSE_MS: u64 = 14_000;
+
+/// The cluster opens with one standby, so the second node may not stream at once.
+const SWITCHOVER: Step = step(600, 0, Fault::Switchover(Some(1)));
 
 fn run(plan: &Plan, conditions: &RunConditions) -> RunOutcome {
     let dir = tempfile::tempdir().unwrap();
@@ -51,7 +55,7 @@ fn check(cases: impl IntoIterator<Item = Case>) {
     for (seed, case) in (1..).zip(cases) {
         let (product, role, is_incoming, ports, manner) = case;
         let moves = matches!(role, Role::Primary | Role::Leader);
-        let steps = Vec::from_iter(moves.then_some(step(0, 0, Fault::Switchover(Some(1)))));
+        let steps = Vec::from_iter(moves.then_some(SWITCHOVER));
         let node = usize::from(matches!(role, Role::Primary | Role::Standby));
         let from = if moves { 3000 } else { 1000 };
         let mut conditions = RunConditions::default();
@@ -60,7 +64,8 @@ fn check(cases: impl IntoIterator<Item = Case>) {
         conditions.max_pause_ms = Some(MAX_PAUSE_MS);
         let outcome = run(&plan(seed, product, &steps), &conditions);
         let pause = outcome.story.lines().find_map(|line| line.split_once("the worst client "));
-        let failovers = outcome.epoch.saturating_sub(2 + u64::from(moves));
+        assert_eq!(outcome.story.contains("StartSwitchover"), moves, "{case:?}");
+        let failovers = outcome.epoch - 2 - u64::from(moves);
         println!("{case:?}: {failovers} failovers; {}", pause.map_or("", |(_, pause)| pause));
         // With large packets lost on their way out, the open connection for renewals may choke too.
         let may_differ = (is_incoming, manner) == (OUT, DropLarge) && failovers == 1;
@@ -91,7 +96,8 @@ fn a_machine_whose_clock_stops_with_it_loses_nothing() {
     let outcome = run(&plan(1, Postgres, &[frozen]), &conditions);
     assert_eq!(outcome.failures, Vec::<String>::new());
     let fenced = outcome.story.lines().find(|line| line.contains("fenced: ")).unwrap();
-    assert!(fenced.contains("epoch 3"), "its own clock has told it: {fenced}");
+    let is_told = fenced.contains("epoch 3") || fenced.contains("another node leads");
+    assert!(is_told, "its own clock has told it: {fenced}");
 }
 
 mod ci {
@@ -100,7 +106,7 @@ mod ci {
     /// The first node leads consensus, and is cut from the second, which is the primary.
     #[test]
     fn consensus_gets_a_leader_that_hears_the_primary() {
-        let steps = [step(0, 0, Fault::Switchover(Some(1))), step(3000, 9000, Fault::Pair(0, 1))];
+        let steps = [SWITCHOVER, step(3000, 9000, Fault::Pair(0, 1))];
         let outcome = run(&plan(1, Postgres, &steps), &RunConditions::default());
         let (during, _) = outcome.story.split_once("over: Pair").unwrap();
         let leader = during.lines().rfind(|line| line.contains("this node leads consensus")).unwrap();

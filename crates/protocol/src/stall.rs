@@ -136,7 +136,9 @@ impl StallDetector {
         let [acknowledges, receives, replays] = self.progress(state, led, reports);
         let waits = is_judged && !acknowledges && reports.commits_wait(state, led);
         let waiting = since(&mut self.waiting, waits);
-        let still = since(&mut self.still, waits && led.opened && !receives && !replays);
+        // The time of a cut does not count: when it heals, the streams need a moment to return.
+        let is_explained = reports.nodes.keys().all(|n| n == primary || reports.is_cut(state, led, n));
+        let still = since(&mut self.still, waits && led.opened && !receives && !replays && !is_explained);
         let is_shut_out = |n: &&NodeName| reports.service(n).is_some_and(|s| s.no_sessions.contains(primary));
         let voters: Vec<&NodeName> = state.voters().filter(is_shut_out).collect();
         let shut_out = since(&mut self.shut_out, is_judged && voters.len() >= state.majority());

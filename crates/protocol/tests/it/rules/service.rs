@@ -127,6 +127,20 @@ fn commits_that_wait_without_a_known_cause_move_the_primary_unless_the_standbys_
 }
 
 #[test]
+fn the_streams_get_time_to_return_after_a_cut_of_all_links() {
+    let mut scene = scene();
+    scene.write();
+    for i in [2, 3] {
+        (scene.service(i).no_log, scene.report(i).reaches) = (names(&[1, 5 - i]), names(&[]));
+    }
+    assert_eq!(scene.failover(|_| ()), None, "nobody would do better");
+    for i in [2, 3] {
+        (scene.service(i).no_log, scene.report(i).reaches) = (names(&[]), names(&[1, 5 - i]));
+    }
+    assert_eq!(scene.failover(|_| ()).map(|(after, _)| after), Some(7000));
+}
+
+#[test]
 fn a_primary_with_a_fault_is_left_only_for_nodes_without_one() {
     let mut scene = scene();
     (1..=3).for_each(|i| scene.service(i).fault = Some("its disk fails".to_owned()));
