@@ -72,12 +72,14 @@ impl StallDetector {
         let primary = &led.primary;
         let stalls = self.stalls(state, led, reports, now);
         let last = self.ended.filter(|(epoch, _)| *epoch != state.epoch).map(|(_, at)| now.since(at));
+        // A silent primary looks like a stall too. It keeps the time that a long lease gives it.
+        let patience = Duration::from_millis(state.settings.suspect_ms).saturating_add(STALL_TIMEOUT / 2);
         let (stall, lasted, (successor, witnesses)) = stalls.into_iter().find_map(|(stall, lasted)| {
             let (timeout, interval) = match stall {
                 // The node has waited before it said so.
                 Stall::Fault(_) => (Duration::ZERO, MIN_INTERVAL),
-                Stall::NoSessions(_) | Stall::NoLog => (STALL_TIMEOUT, MIN_INTERVAL),
-                Stall::Unexplained => (UNEXPLAINED_TIMEOUT, UNEXPLAINED_INTERVAL),
+                Stall::NoSessions(_) | Stall::NoLog => (STALL_TIMEOUT.max(patience), MIN_INTERVAL),
+                Stall::Unexplained => (UNEXPLAINED_TIMEOUT.max(patience), UNEXPLAINED_INTERVAL),
             };
             let is_due = lasted >= timeout && last.is_none_or(|ago| ago >= interval);
             let better = is_due.then(|| successor(state, led, reports, &stall))??;

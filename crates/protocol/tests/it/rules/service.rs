@@ -85,6 +85,14 @@ fn a_primary_that_the_majority_cannot_lead_clients_to_is_left_even_if_it_does_no
 }
 
 #[test]
+fn a_long_lease_gives_a_stall_more_time() {
+    let mut scene = scene();
+    scene.state.settings.suspect_ms = 6000;
+    [2, 3].into_iter().for_each(|i| scene.service(i).no_sessions = names(&[1]));
+    assert_eq!(scene.failover(|_| ()).map(|(after, _)| after), Some(7000));
+}
+
+#[test]
 fn a_primary_stays_while_commits_pass_however_slowly() {
     let mut scene = scene();
     [2, 3].into_iter().for_each(|i| scene.service(i).no_log = names(&[1]));
