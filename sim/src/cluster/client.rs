@@ -86,20 +86,21 @@ impl Client {
     /// Runs until the clients must end.
     pub(super) async fn run(mut self) {
         let network = SimNetwork::of(self.world.clone(), usize::MAX);
-        let mut failed: Option<usize> = None;
+        let mut after: Option<usize> = None;
         while !lock_history(&self.history).stop {
             let standby = self.number == 0 && self.rng.random_bool(0.3);
             let endpoints = if standby { &self.readers } else { &self.writers };
-            // After a failure, a driver tries the next address of its list.
+            // After a failure, a driver tries the next address of its list. Behind a firewall, clients always
+            // do: each must meet the fault, and each node must get a chance to serve.
             let node =
-                failed.map_or(self.rng.random_range(0..endpoints.len()), |last| (last + 1) % endpoints.len());
+                after.map_or(self.rng.random_range(0..endpoints.len()), |last| (last + 1) % endpoints.len());
             let Some(endpoint) = endpoints.get(node).copied() else { return };
             let served = match timeout(REQUEST_TIMEOUT, network.connect(endpoint)).await {
                 Ok(Ok(stream)) => self.session(stream, node, standby).await,
                 _ => None,
             };
             if !standby {
-                failed = served.is_none().then_some(node);
+                after = (served.is_none() || lock(&self.world).firewall.is_some()).then_some(node);
             }
             let pause = self.rng.random_range(10..150);
             sleep(Duration::from_millis(pause)).await;
@@ -127,9 +128,7 @@ impl Client {
             };
             let asked = lock(&self.world).now;
             let index = self.record_request(&request, asked);
-            if write.write_all(line.as_bytes()).await.is_err() {
-                return None;
-            }
+            timeout(REQUEST_TIMEOUT, write.write_all(line.as_bytes())).await.ok()?.ok()?;
             let Ok(Ok(Some(answer))) = timeout(REQUEST_TIMEOUT, lines.next_line()).await else { return None };
             let now = lock(&self.world).now;
             if !self.record_answer(&request, index, asked, now, &answer, standby) {
