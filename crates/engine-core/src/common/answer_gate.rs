@@ -29,7 +29,7 @@ const ALARM_AFTER: Duration = Duration::from_secs(3);
 #[async_trait]
 pub trait WaitWitness: Send + Sync + fmt::Debug + 'static {
     /// Returns `true` only if no wait was cut short since the last successful [`settle`](Self::settle) began.
-    /// Called for each answer, so it may cost one system call.
+    /// Called for each answer, so it may cost two system calls.
     fn is_quiet(&self) -> bool;
 
     /// Returns once the sync rule has each commit that was visible at the call. Calls never overlap.

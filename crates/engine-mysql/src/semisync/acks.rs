@@ -175,11 +175,11 @@ fn is_binlog_name(name: &str) -> bool {
 /// The file that was acknowledged last. It is kept open, so that a new file of the same name can't be
 /// mistaken for it.
 #[derive(Debug, Default)]
-struct AckedFile(Option<(String, File)>);
+pub(super) struct AckedFile(Option<(String, File)>);
 
 impl AckedFile {
     /// Opens the log's last file. Standbys will acknowledge this file or a later one.
-    fn newest(folder: &Path) -> io::Result<Self> {
+    pub(super) fn newest(folder: &Path) -> io::Result<Self> {
         let names = fs::read_dir(folder)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         match names.filter(|name| is_binlog_name(name)).max() {
             Some(name) => Self::open(folder, &name),
@@ -200,6 +200,11 @@ impl AckedFile {
         if self.0.as_ref().is_none_or(|(known, _)| known != name) {
             *self = Self::open(folder, name)?;
         }
+        self.is_linked()
+    }
+
+    /// Returns whether the file is still in its folder.
+    pub(super) fn is_linked(&self) -> io::Result<bool> {
         match &self.0 {
             Some((_, file)) => Ok(file.metadata()?.nlink() > 0),
             None => Ok(false),

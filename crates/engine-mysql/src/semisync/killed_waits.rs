@@ -3,9 +3,12 @@
 //! MariaDB does so for a `KILL`, and then for the whole group of commits. It
 //! logs nothing, but counts such commits before it shows them. MySQL does so only when it shuts down, and
 //! logs this first.
+//!
+//! After a reset of the binary log, commits may not wait at all: an acknowledgement that the database reads
+//! just too late counts for the new log. The reset removes the old log's files first.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use async_trait::async_trait;
 use trine_engine_core::EngineError;
@@ -13,6 +16,7 @@ use trine_engine_core::common::answer_gate::WaitWitness;
 use trine_engine_core::common::log_watch::LogWatch;
 use trine_protocol::Epoch;
 
+use super::acks::AckedFile;
 use super::exported_counter::ExportedCounter;
 use crate::dialect::Dialect;
 use crate::state::Mysql;
@@ -27,6 +31,14 @@ struct MysqlWitness {
     engine: Weak<Mysql>,
     epoch: Epoch,
     trace: Arc<Trace>,
+    /// A file of the binary log from before any reset.
+    log_file: RwLock<AckedFile>,
+}
+
+impl MysqlWitness {
+    fn has_log_file(&self) -> bool {
+        self.log_file.read().unwrap_or_else(PoisonError::into_inner).is_linked().unwrap_or(false)
+    }
 }
 
 #[derive(Debug)]
@@ -43,16 +55,22 @@ enum Trace {
 #[async_trait]
 impl WaitWitness for MysqlWitness {
     fn is_quiet(&self) -> bool {
-        match &*self.trace {
-            Trace::Count { safe, counter } => {
-                counter.as_ref().and_then(ExportedCounter::read) == Some(safe.load(SeqCst))
+        self.has_log_file()
+            && match &*self.trace {
+                Trace::Count { safe, counter } => {
+                    counter.as_ref().and_then(ExportedCounter::read) == Some(safe.load(SeqCst))
+                }
+                Trace::Log(log) => log.is_quiet(),
             }
-            Trace::Log(log) => log.is_quiet(),
-        }
     }
 
     async fn settle(&self) -> Result<(), EngineError> {
         let engine = self.engine.upgrade().ok_or(EngineError::NotRunning)?;
+        if !self.has_log_file() {
+            let this = Arc::clone(&engine);
+            let file = engine.threads.run(async move { this.file_before_any_reset().await }).await?;
+            *self.log_file.write().unwrap_or_else(PoisonError::into_inner) = file;
+        }
         let (this, trace, epoch) = (Arc::clone(&engine), Arc::clone(&self.trace), self.epoch);
         let settle = async move {
             let safe = match &*trace {
@@ -91,8 +109,24 @@ impl Mysql {
                 Trace::Count { safe: self.count_killed_waits().await?.into(), counter: counter.ok() }
             }
         };
-        self.gate.set(database, MysqlWitness { engine: Arc::downgrade(self), epoch, trace: trace.into() });
+        let (engine, log_file) = (Arc::downgrade(self), self.newest_log_file()?.into());
+        self.gate.set(database, MysqlWitness { engine, epoch, trace: trace.into(), log_file });
         Ok(())
+    }
+
+    fn newest_log_file(&self) -> Result<AckedFile, EngineError> {
+        AckedFile::newest(&self.paths.logs()).map_err(EngineError::io("read", self.paths.logs()))
+    }
+
+    /// Returns the log's last file if the older ones were only purged. Ends the database after a reset.
+    async fn file_before_any_reset(&self) -> Result<AckedFile, EngineError> {
+        let (file, mut session) = (self.newest_log_file()?, self.session().await?);
+        if self.is_own_log_reset(&mut session).await? {
+            self.kill_after_log_reset();
+            return Err(EngineError::NotRunning);
+        }
+        self.return_session(session);
+        Ok(file)
     }
 
     async fn count_killed_waits(&self) -> Result<u64, EngineError> {
