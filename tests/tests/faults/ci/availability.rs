@@ -57,13 +57,14 @@ fn an_outage_is_counted_and_a_switchover_is_planned() {
         // The first probe in the outage begins up to 1 s after the loss. After the outage, the first writes
         // may take longer than half a second.
         let is_right = |lost: u64| (outage.saturating_sub(5)..=outage + 5).contains(&lost);
-        let report = wait_report(cluster, &format!("an outage of {outage} s"), |report| {
-            Ok(is_right(lost_seconds(report)?.0.saturating_sub(before)))
+        // A report from the last seconds of the outage has the right length, but no events yet.
+        let report = wait_report(cluster, &format!("an outage of {outage} s with its events"), |report| {
+            let outages = report["outages"].as_array().context("no outages")?;
+            let events =
+                outages.iter().filter(|o| o["planned"] == false).flat_map(|o| o["events"].as_array());
+            Ok(is_right(lost_seconds(report)?.0.saturating_sub(before)) && events.flatten().count() > 0)
         })?;
         println!("availability: {outage} s, {report}");
-        let outages = report["outages"].as_array().context("no outages")?;
-        let events = outages.iter().filter(|o| o["planned"] == false).flat_map(|o| o["events"].as_array());
-        ensure!(events.flatten().count() > 0, "no outage names its events: {report}");
 
         let (before, planned) = lost_seconds(&report)?;
         std::thread::scope(|scope| {
