@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::{Change, Durability, Evidence, OperatorRequest};
-use crate::election::{ElectionResult, are_leases_over, elect, elect_without, missing_after_seals, rule_for};
+use crate::election::{
+    ElectionResult, are_leases_over, covered_by_others, elect, elect_without, missing_after_seals, rule_for,
+};
 use crate::failure_history::{DATABASE_FAILS, FailureHistory};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
 use crate::report::{CopyState, DatabaseState, NodeReport, Repair, ServiceReport, is_streaming};
@@ -20,6 +22,9 @@ const MAX_REPORT_AGE: Duration = Duration::from_millis(500);
 /// How long an election that is already safe waits for nodes that are about to report, so that the first sync
 /// rule includes them.
 const ELECTION_DELAY: Duration = Duration::from_millis(150);
+
+/// The same for the former primary while all disks are full. Its database has to start first.
+const FULL_DISK_DELAY: Duration = Duration::from_secs(5);
 
 /// How long an election may be impossible before an alarm is raised.
 const NO_PRIMARY_ALARM_AFTER: Duration = Duration::from_secs(5);
@@ -160,6 +165,9 @@ impl Controller {
             return Vec::new();
         }
         let since = first_seen(&mut self.no_primary_since, state.epoch, now);
+        let (covered, mut with_covered) = (covered_by_others(state, fresh, &self.services), fresh.clone());
+        with_covered.extend(covered.iter().map(|(name, report)| (name.clone(), report)));
+        let fresh = &with_covered;
         let mut verdict = elect(state, fresh);
         if let (ElectionResult::Wait(_), EpochState::Electing { without: Some(out), .. }) =
             (&verdict, &state.epoch_state)
@@ -177,11 +185,14 @@ impl Controller {
             }
         }
         match verdict {
-            ElectionResult::Elect { primary, rule, caretaker, position, evidence } => {
+            ElectionResult::Elect { primary, rule, caretaker, position, mut evidence } => {
+                let replays = |n| (format!("position of {n}"), "no further, and it still replays".to_owned());
+                evidence.extend(covered.keys().map(replays));
                 let safe_since = first_seen(&mut self.safe_since, state.epoch, now);
                 let is_wanted = |n: &NodeName| !state.is_slow(n) || rule.standbys.is_empty();
                 let awaited = fresh.iter().any(|(n, r)| is_wanted(n) && is_about_to_seal(state, r));
-                if awaited && now.since(safe_since) < ELECTION_DELAY {
+                let delay = if returns_to_full_disk(state, fresh) { FULL_DISK_DELAY } else { ELECTION_DELAY };
+                if (awaited || delay == FULL_DISK_DELAY) && now.since(safe_since) < delay {
                     return Vec::new();
                 }
                 let mut changes = Vec::from_iter(state.mark_survivor(&rule));
@@ -227,7 +238,10 @@ impl Controller {
             // A failover that a person requests does not wait for the end of the pause.
             return match requested_failover(state, fresh) {
                 Some(asked) => vec![asked],
-                None => self.failures.epoch_failed(state, led, why, now),
+                None => {
+                    let full = fresh.iter().map(|(name, report)| (name, report.short_of_room)).collect();
+                    self.failures.epoch_failed(state, led, why, &full, now)
+                }
             };
         }
         if let Some(over) = end_epoch(state, led, fresh) {
@@ -532,6 +546,13 @@ fn is_about_to_seal(state: &ClusterState, report: &NodeReport) -> bool {
     !done
         && report.data == CopyState::Complete
         && matches!(report.database, DatabaseState::Following { .. } | DatabaseState::Sealed)
+}
+
+/// Returns `true` if all disks are nearly full, and the preferred node has not sealed its copy yet.
+fn returns_to_full_disk(state: &ClusterState, fresh: &BTreeMap<NodeName, &NodeReport>) -> bool {
+    let EpochState::Electing { prefer: Some(node), .. } = &state.epoch_state else { return false };
+    let has_sealed = |r: &NodeReport| r.seal.is_some_and(|s| s.epoch == state.epoch && s.position.is_some());
+    fresh.values().all(|r| r.short_of_room) && fresh.get(node).is_some_and(|r| !has_sealed(r))
 }
 
 /// Returns the change that replaces an epoch without a primary by another epoch. The new epoch keeps the

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::report::{CopyState, NodeReport, Seal};
+use crate::report::{CopyState, NodeReport, Seal, ServiceReport};
 use crate::state::{ClusterState, EpochState};
 use crate::successor::Rank;
 use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule};
@@ -159,6 +159,28 @@ pub(crate) fn elect_without(
         evidence.insert("left out".to_owned(), out.to_string());
     }
     ElectionResult::Elect { primary, rule, caretaker, position: furthest, evidence }
+}
+
+/// Returns the reports of the nodes that still replay, but have received no more than a sealed copy has. Such
+/// a copy counts in the election with the position zero: it adds nothing to the winner's log, and can't win.
+pub(crate) fn covered_by_others(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeName, &NodeReport>,
+    services: &BTreeMap<NodeName, ServiceReport>,
+) -> BTreeMap<NodeName, NodeReport> {
+    let EpochState::Electing { prefer, without, .. } = &state.epoch_state else { return BTreeMap::new() };
+    let (sealed, _) = sealed_positions(state, reports);
+    let furthest = sealed.iter().filter(|(n, _)| without.as_ref() != Some(*n)).map(|(_, p)| *p).max();
+    let cover = |(name, report): (&NodeName, &&NodeReport)| {
+        let (epoch, received) = services.get(name)?.received?;
+        let seal = report.seal.filter(|seal| seal.epoch == epoch && seal.position.is_none())?;
+        let is_covered = Position::default() < received && Some(received) <= furthest;
+        let seal = Some(Seal { position: Some(Position::default()), log_reset: false, ..seal });
+        // Somebody wants the preferred node to win.
+        (is_covered && prefer.as_ref() != Some(name))
+            .then(|| (name.clone(), NodeReport { seal, ..(*report).clone() }))
+    };
+    reports.iter().filter_map(cover).collect()
 }
 
 /// Returns what an election will still miss once the nodes in `applying` have finished their seals. This is

@@ -1,6 +1,7 @@
 //! Handles a database that fails repeatedly before anybody can use it. The controller tries another node
 //! first, then tries less often and raises an alarm.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::command::Change;
@@ -37,6 +38,8 @@ pub(crate) struct FailureHistory {
     /// The primary of the last failed epoch, and how many of the latest failures in a row were under this
     /// primary.
     same: Option<(NodeName, u32)>,
+    /// Whether the disk of the failed primary was nearly full when it last reported.
+    was_full: bool,
 }
 
 impl FailureHistory {
@@ -68,14 +71,20 @@ impl FailureHistory {
     }
 
     /// Handles an epoch whose primary reports that it can't go on. `why` is the reason that the primary
-    /// gives.
+    /// gives. `full` says for each node that reports whether its disk is nearly full.
     pub(crate) fn epoch_failed(
         &mut self,
         state: &ClusterState,
         led: &Leadership,
         why: &str,
+        full: &BTreeMap<&NodeName, bool>,
         now: Moment,
     ) -> Vec<Change> {
+        let is_full = full.get(&led.primary) == Some(&true);
+        if std::mem::replace(&mut self.was_full, is_full) && !is_full {
+            // The failures before had a cause that is gone.
+            (self.count, self.same) = (0, None);
+        }
         let since = match self.last {
             Some((epoch, since)) if epoch == state.epoch => since,
             _ => {
@@ -100,9 +109,12 @@ impl FailureHistory {
             );
             return raise_alarm(state, DATABASE_FAILS, text);
         }
-        let again = self.same.as_ref().is_some_and(|(_, times)| *times >= LEAVE_OUT_AFTER);
+        // Another node that is as full would fail as soon, and the copies would need repairs without room.
+        let stays = full.values().all(|is_full| *is_full);
+        let again = !stays && self.same.as_ref().is_some_and(|(_, times)| *times >= LEAVE_OUT_AFTER);
         let because = format!("{primary} reports: {why}");
-        let next = begin_epoch(state, state.epoch.next(), &because, led.successor.clone());
+        let prefer = led.successor.clone().or_else(|| stays.then(|| primary.clone()));
+        let next = begin_epoch(state, state.epoch.next(), &because, prefer);
         let without = again.then(|| primary.clone());
         next.map(|change| leave_out(change, without)).into_iter().collect()
     }

@@ -19,7 +19,7 @@ pub struct Lease {
     epoch: Epoch,
     majority: usize,
     length: Duration,
-    /// For each voter: when the latest request that this voter granted was sent.
+    /// For each voter: when the leases that this voter has granted run out.
     granted: BTreeMap<NodeName, Moment>,
 }
 
@@ -38,17 +38,21 @@ impl Lease {
 
     /// Records that `voter` granted a request that was sent at `sent`.
     pub fn granted(&mut self, voter: &NodeName, sent: Moment) {
-        let last = self.granted.entry(voter.clone()).or_insert(sent);
-        *last = sent.max(*last);
+        self.granted_for(voter, sent, self.length);
+    }
+
+    /// Like [`granted`](Self::granted), for a request with another length than the usual one.
+    pub fn granted_for(&mut self, voter: &NodeName, sent: Moment, length: Duration) {
+        let until = self.granted.entry(voter.clone()).or_default();
+        *until = (sent + lease_for_holder(length)).max(*until);
     }
 
     /// Returns the moment at which the lease runs out. `None`: no majority has granted it yet.
     #[must_use]
     pub fn until(&self) -> Option<Moment> {
-        let mut sent: Vec<Moment> = self.granted.values().copied().collect();
-        sent.sort_unstable_by(|a, b| b.cmp(a));
-        let oldest_of_majority = *sent.get(self.majority.checked_sub(1)?)?;
-        Some(oldest_of_majority + lease_for_holder(self.length))
+        let mut ends: Vec<Moment> = self.granted.values().copied().collect();
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        ends.get(self.majority.checked_sub(1)?).copied()
     }
 
     /// Returns `true` if the primary may serve at `now`.
@@ -76,5 +80,7 @@ mod tests {
         lease.granted(&c, at(300));
         lease.granted(&a, at(50));
         assert_eq!(lease.until(), Some(at(1190)));
+        lease.granted_for(&a, at(300), Duration::from_secs(4));
+        assert_eq!(lease.until(), Some(at(1290)), "one long grant is no majority");
     }
 }

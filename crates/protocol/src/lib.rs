@@ -16,6 +16,7 @@ mod ids;
 mod leader_step;
 mod lease;
 mod member_step;
+mod patience;
 mod proposals;
 mod replacement;
 mod report;
@@ -51,6 +52,7 @@ pub use ids::{BadNodeName, Epoch, NodeName, Position};
 pub use leader_step::{LeaderProgress, LeaderStep, leader_step};
 pub use lease::Lease;
 pub use member_step::{Machines, MemberStep, votes_for};
+pub use patience::{LeaseChoice, Patience, longest_lease};
 pub use replacement::{
     NextReplacement, ProbedDisk, ProbedDisks, ReplacedPart, Replacement, ReplacementHistory,
     ReplacementPolicy, ReplacementReason, ReplacementReports, ReplacementRule, ReplacementStep, Replacements,

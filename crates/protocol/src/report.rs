@@ -69,6 +69,17 @@ pub struct ServiceReport {
     /// Whether the positions of the standbys move with each part of the log that arrives. Where they count
     /// transactions, they stand still during a large one.
     pub shows_progress: bool,
+    /// By which factor load makes the node slower than the usual time limits allow. 0 or 1: it does not.
+    pub strain: u32,
+    /// How often the node has lately lost the primary's role under such load.
+    pub strained_failovers: u32,
+    /// Whether a small write to one of its disks has just taken seconds.
+    pub has_slow_disk: bool,
+    /// Whether a reader or a person holds up the replay of this standby.
+    pub is_replay_blocked: bool,
+    /// An epoch for which the node has cut replication, and a position beyond which it has acknowledged
+    /// nothing. Its seal has no position yet, because it still replays.
+    pub received: Option<(Epoch, Position)>,
 }
 
 /// The state of a node's copy of the data.

@@ -10,7 +10,7 @@ use crate::proposals::first_seen;
 use crate::report::{CopyState, DatabaseState, NodeReport, ServiceReport, is_streaming};
 use crate::state::{ClusterState, Leadership};
 use crate::successor::Rank;
-use crate::{Epoch, Moment, NodeName};
+use crate::{Epoch, Moment, NodeName, Patience};
 
 /// How long a stall lasts before the epoch ends, if the network explains it. A receiver reconnects within
 /// tenths of a second.
@@ -74,6 +74,7 @@ impl StallDetector {
         let last = self.ended.filter(|(epoch, _)| *epoch != state.epoch).map(|(_, at)| now.since(at));
         // A silent primary looks like a stall too. It keeps the time that a long lease gives it.
         let patience = Duration::from_millis(state.settings.suspect_ms).saturating_add(STALL_TIMEOUT / 2);
+        let load = Patience::under_load(primary, reports.services);
         let (stall, lasted, (successor, witnesses)) = stalls.into_iter().find_map(|(stall, lasted)| {
             let (timeout, interval) = match stall {
                 // The node has waited before it said so.
@@ -81,7 +82,7 @@ impl StallDetector {
                 Stall::NoSessions(_) | Stall::NoLog => (STALL_TIMEOUT.max(patience), MIN_INTERVAL),
                 Stall::Unexplained => (UNEXPLAINED_TIMEOUT.max(patience), UNEXPLAINED_INTERVAL),
             };
-            let is_due = lasted >= timeout && last.is_none_or(|ago| ago >= interval);
+            let is_due = lasted >= load.limit(timeout) && last.is_none_or(|ago| ago >= interval);
             let better = is_due.then(|| successor(state, led, reports, &stall))??;
             Some((stall, lasted, better))
         })?;
@@ -253,7 +254,7 @@ fn successor<'a>(
     }
     let is_fit = |n: &NodeName, r: &NodeReport| {
         r.needs.is_none()
-            && reports.service(n).is_none_or(|s| s.fault.is_none())
+            && reports.service(n).is_none_or(|s| s.fault.is_none() && !s.has_slow_disk)
             && (!matches!(stall, Stall::Unexplained) || reports.is_blameless(state, led, n))
     };
     let furthest = there().map(|(_, r)| r.position).max()?;

@@ -174,6 +174,14 @@ impl Voter {
     pub fn silence(&self, now: Moment) -> Duration {
         now.since(self.renewed_at)
     }
+
+    /// Like [`silence`](Self::silence), without the time by which the lease is longer than `usual`. So a
+    /// primary is suspected equally long before the end of any lease.
+    #[must_use]
+    pub fn silence_beyond(&self, now: Moment, usual: Duration) -> Duration {
+        let extra = (self.renewed_at + lease_for_voter(usual)).until(self.lease_until);
+        self.silence(now).saturating_sub(extra)
+    }
 }
 
 #[cfg(test)]
@@ -233,6 +241,15 @@ mod tests {
         v.restore_promise(Epoch(5));
         assert_eq!(v.renew(Epoch(4), at(2100), LEASE), Grant::Refused { promised: Epoch(5) });
         assert_eq!(v.renew(Epoch(5), at(2200), LEASE), Grant::Granted);
+    }
+
+    #[test]
+    fn a_longer_lease_delays_the_suspicion() {
+        let mut v = Voter::restored(Some(Epoch(2)), at(0), LEASE);
+        let _ = v.renew(Epoch(2), at(5000), 4 * LEASE);
+        assert_eq!([8000, 8630].map(|ms| v.silence_beyond(at(ms), LEASE).as_millis()), [0, 600]);
+        let _ = v.renew(Epoch(2), at(9000), LEASE);
+        assert_eq!(v.silence_beyond(at(9600), LEASE), Duration::from_millis(600));
     }
 
     #[test]

@@ -15,6 +15,9 @@ const AS_EVER: f64 = 0.6;
 /// A node's own work queues for the processors if its [`stretch`] is this many times that of a peer.
 const CROWDED: f64 = 2.0;
 
+/// With this many threads of its own that want a processor, and many more than usual, a node is overrun.
+const OVERRUN: f64 = 24.0;
+
 /// A database that appends to its log may always need this many plain flushes for one of its own.
 const MAX_FLUSHES: f64 = 3.0;
 
@@ -38,6 +41,7 @@ impl Comparison<'_> {
 pub(super) struct Habits {
     parts: BTreeMap<SlowPart, Usual>,
     cores: Usual,
+    demand: Usual,
     disk_bytes: Usual,
     writes: Usual,
 }
@@ -46,6 +50,7 @@ impl Habits {
     pub(super) fn learn(&mut self, speed: &NodeSpeed) {
         speed.parts_ms.iter().for_each(|(part, ms)| self.parts.entry(*part).or_default().learn(*ms));
         self.cores.learn(speed.work.cores);
+        self.demand.learn(demand(speed));
         self.disk_bytes.learn(speed.work.disk_bytes);
         self.writes.learn(speed.work.writes);
     }
@@ -91,7 +96,11 @@ impl Habits {
         // Every probe needs a processor, and large results fill a link without touching a disk.
         let is_crowded = c.peers().any(|(_, peer)| stretch(c.own) >= CROWDED * stretch(peer));
         let may_compute = is_crowded || part == SlowPart::Network;
-        (may_compute && explains(&self.cores, |work| work.cores))
+        // Under a quota, such a node may get less done than before. Its clients would overrun the next one,
+        // too.
+        let is_overrun = demand(c.own) >= OVERRUN.max(FACTOR * self.demand.percentile(50).unwrap_or(0.0));
+        is_overrun
+            || (may_compute && explains(&self.cores, |work| work.cores))
             || explains(&self.disk_bytes, |work| work.disk_bytes)
             || explains(&self.writes, |work| work.writes)
     }
@@ -99,6 +108,11 @@ impl Habits {
     fn usual_ms(&self, part: SlowPart) -> Option<f64> {
         self.parts.get(&part)?.percentile(50)
     }
+}
+
+/// Returns how many threads of a node run or wait for a processor.
+fn demand(speed: &NodeSpeed) -> f64 {
+    speed.work.cores * stretch(speed)
 }
 
 /// Returns the figure of a peer that `part` is compared with. A peer may have fewer disks, and its database

@@ -8,6 +8,7 @@ mod epochs;
 mod levels;
 mod log_resets;
 mod members;
+mod patience;
 mod replacements;
 mod rollout;
 mod service;

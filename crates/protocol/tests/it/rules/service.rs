@@ -212,3 +212,36 @@ fn an_election_passes_over_a_node_whose_fault_lasts() {
         assert!(state.handicap(&name(1)).is_some());
     }
 }
+
+#[test]
+fn a_starved_primary_has_more_time_and_a_slow_disk_is_no_better_successor() {
+    let after = |strain, has_slow_disk| {
+        let mut scene = scene();
+        scene.service(1).strain = strain;
+        for i in [2, 3] {
+            (scene.service(i).no_sessions, scene.service(i).has_slow_disk) = (names(&[1]), has_slow_disk);
+        }
+        scene.failover(|_| {}).map(|(ms, _)| ms)
+    };
+    assert_eq!([after(1, false), after(8, false), after(1, true)], [Some(2000), Some(16_000), None]);
+}
+
+#[test]
+fn an_election_waits_only_for_the_replay_of_a_standby_that_has_received_more() {
+    let winner = |received: Option<u64>| {
+        let mut state = open_cluster();
+        let change = begin_epoch(&state);
+        apply_ok(&mut state, change);
+        let mut scene = Scene::of(state);
+        scene.reports.remove(&name(1));
+        let seal = scene.report(2).seal.as_mut().unwrap();
+        let (epoch, sealed) = (seal.epoch, seal.position.take().unwrap());
+        scene.service(2).received =
+            received.map(|offset| (epoch, trine_protocol::Position { offset, ..sealed }));
+        scene.step().into_iter().find_map(|change| match change {
+            Change::Elect { rule, position, .. } if position == sealed => Some(rule),
+            _ => None,
+        })
+    };
+    assert_eq!([None, Some(10), Some(11)].map(winner), [None, Some(rule(3, &[2])), None]);
+}

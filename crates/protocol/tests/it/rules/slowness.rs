@@ -262,3 +262,18 @@ fn bad_links_that_share_a_node_are_one_trouble() {
     assert_eq!(run.troubles(), ["slow/n3"]);
     assert!(run.state.troubles["slow/n3"].text.contains("packet loss holds up 50 %"));
 }
+
+#[test]
+fn a_primary_that_its_clients_overrun_under_a_quota_is_not_slow() {
+    let had_trouble = |slowdown| {
+        let mut run = Run::of(SlowPart::Processor);
+        run.pass(20, |_, _| WELL);
+        run.pass(150, only(1, truth(slowdown, 0.125)));
+        run.had_trouble
+    };
+    assert_eq!(
+        [had_trouble(320.0), had_trouble(32.0)],
+        [false, true],
+        "80 and 8 threads on a quarter of a core"
+    );
+}
