@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
-use trine_platform::{PendingConnection, PendingConnections, network_of};
+use trine_platform::{PendingConnection, PendingConnections, network_of, patient};
 
 /// A client's turn to log in. Dropping it lets the next client in.
 pub(crate) struct LoginTurn {
@@ -74,7 +74,8 @@ impl LoginQueues {
                 let holders = self.holders.clone();
                 return Ok(LoginTurn { holder: None, _permits: permits?, network, holders });
             }
-            self.holders.evict(eviction_age);
+            // On an overloaded machine, an honest login is slow, too.
+            self.holders.evict(patient(eviction_age));
         }
     }
 

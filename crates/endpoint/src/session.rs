@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::{debug, info};
-use trine_platform::PendingConnection;
+use trine_platform::{PendingConnection, patient};
 
 use crate::conn::{PrefixedStream, accept_tls, begins_tls};
 use crate::counters::CountGuard;
@@ -80,7 +80,7 @@ pub(crate) async fn serve(
             let free = CountGuard::increment_below(&shared.counters.open, shared.limits().max_connections);
             // If a client that has not logged in is told to leave, its place will be free in a moment.
             let evict_login = || {
-                let is_evicted = shared.logins.evict(shared.limits().login_eviction_age());
+                let is_evicted = shared.logins.evict(patient(shared.limits().login_eviction_age()));
                 is_evicted.then(|| CountGuard::increment(&shared.counters.open))
             };
             let Some(_open) = free.or_else(evict_login) else {
@@ -158,7 +158,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
     let mut routes = shared.routes.clone();
     let deadline = shared.clock.now() + shared.hold_timeout();
     let (mut failed, mut failure) = (0, None);
-    let mut turn_wait_left = shared.limits().login_timeout;
+    let mut turn_wait_left = patient(shared.limits().login_timeout);
     loop {
         let mut waiting = WaitingClient {
             shared,
@@ -249,7 +249,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 client = is;
                 tracker.iter_mut().filter(|_| is_followed).for_each(Tracker::follow_state);
                 let (half_closed, counters) = (shared.limits().half_closed_timeout, &shared.counters);
-                let limit = (!is_raw).then_some(shared.limits().login_timeout);
+                let limit = (!is_raw).then_some(patient(shared.limits().login_timeout));
                 let mut relay =
                     Relay::new(&mut client, server, received, tracker, half_closed, busy, counters);
                 if may_begin_tls {

@@ -167,8 +167,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// The node's folder can't be read or cleaned up.
     async fn attach(&self) -> Result<ProcessState, EngineError>;
 
-    /// The current state of the database. Never takes longer than 300 ms, even when the database or a disk
-    /// hangs.
+    /// The current state of the database. Never takes longer than 300 ms (see
+    /// [`patient`](trine_platform::patient)), even when the database or a disk hangs.
     async fn inspect(&self) -> Inspection;
 
     /// The identity of this node's copy, whether the database runs or not. `None`: there is no copy, or the
@@ -214,6 +214,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::NotRunning`]; [`EngineError::WrongRole`] on a primary (stop or kill the database, start
     /// it, then seal).
     async fn seal(&self) -> Result<Sealed, EngineError>;
+
+    /// Like [`seal`](Self::seal), but only returns a position beyond which this copy has acknowledged
+    /// nothing. `None`: only the replay shows this, or the replay is short.
+    ///
+    /// # Errors
+    /// As for [`seal`](Self::seal).
+    async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
+        Ok(None)
+    }
 
     /// Promotes a sealed standby to the primary of `epoch`. Does nothing if the database already is this
     /// primary. The promotion alone accepts nothing from clients: commits wait until
@@ -635,6 +644,28 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
 
     /// What the database itself has found damaged in this copy. Only a new copy ends this. Never blocks.
     fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// The signal that has ended the last database process, unless the agent or the guard has sent it.
+    fn exit_signal(&self) -> Option<i32> {
+        None
+    }
+
+    /// On a standby: whether a reader or a person holds up the replay. Never blocks.
+    fn is_replay_blocked(&self) -> bool {
+        false
+    }
+
+    /// On a primary whose offsets count bytes: a number that grows with each writing transaction, as of the
+    /// last inspection.
+    fn transaction_count(&self) -> Option<u64> {
+        None
+    }
+
+    /// Runs a query as `app`, with the defaults that a client gets. Returns the database's error, if the
+    /// password, the load or the state of the database is not its cause.
+    async fn client_error(&self) -> Option<String> {
         None
     }
 

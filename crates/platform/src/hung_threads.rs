@@ -25,7 +25,7 @@ pub async fn wait_until_hung(runtime: &Handle, patience: Duration) {
 pub(crate) async fn ends_within(task: &mut JoinHandle<()>, patience: Duration) -> bool {
     // If the whole process was paused, one step is over at once. The other steps give the thread its time.
     for _ in 0..PATIENCE_STEPS {
-        if timeout(patience / PATIENCE_STEPS, &mut *task).await.is_ok() {
+        if timeout(crate::patient(patience) / PATIENCE_STEPS, &mut *task).await.is_ok() {
             return true;
         }
     }

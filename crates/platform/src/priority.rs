@@ -1,5 +1,7 @@
 //! Sets the scheduling priority of this process's threads.
 
+use std::sync::OnceLock;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 
 /// How long a thread with real-time priority may run without waiting, in microseconds. After that time the
@@ -7,6 +9,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimi
 /// would take a processor from the database. So these threads do nothing that strangers can ask for without
 /// end, such as accepting connections.
 const REAL_TIME_LIMIT_US: u64 = 5_000_000;
+
+/// With this nice value, a thread of normal priority gets as much processor time as 28 sessions.
+const YIELDING_NICE: i32 = 15;
 
 /// The kind of work that a thread does, which decides its priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +64,7 @@ pub fn set_thread_priority(priority: ThreadPriority) -> GrantedPriority {
             };
         }
         ThreadPriority::Relay => {
-            let _ = setpriority_process(None, 0);
+            let _ = setpriority_process(None, ordinary_nice());
             return GrantedPriority::Normal;
         }
     };
@@ -71,6 +76,17 @@ pub fn set_thread_priority(priority: ThreadPriority) -> GrantedPriority {
     } else {
         GrantedPriority::Refused
     }
+}
+
+/// The nice value of the database, its tools and the relay. Where the heartbeat can't get a higher priority,
+/// as in a container, they take a lower one: that needs no right.
+pub fn ordinary_nice() -> i32 {
+    static IS_REFUSED: OnceLock<bool> = OnceLock::new();
+    let ask = || {
+        let asked = std::thread::Builder::new().spawn(|| set_thread_priority(ThreadPriority::Heartbeat));
+        asked.is_ok_and(|thread| thread.join().is_ok_and(|granted| granted == GrantedPriority::Refused))
+    };
+    if *IS_REFUSED.get_or_init(ask) { YIELDING_NICE } else { 0 }
 }
 
 fn limit_real_time() {
@@ -156,7 +172,7 @@ mod tests {
                 std::thread::spawn(|| (set_thread_priority(ThreadPriority::Relay), shown().1))
                     .join()
                     .unwrap(),
-                (GrantedPriority::Normal, "0".to_owned())
+                (GrantedPriority::Normal, ordinary_nice().to_string())
             );
         })
         .join()

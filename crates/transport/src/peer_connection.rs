@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
-use trine_platform::{BoxStream, HostPort, Resolver};
+use trine_platform::{BoxStream, HostPort, Resolver, patient};
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, issued_ms, peer_name};
@@ -132,11 +132,11 @@ impl PeerConnection {
 
     async fn ping_after_silence(&self) {
         let last = self.received.last();
-        sleep_until(last + PING_INTERVAL).await;
+        sleep_until(last + patient(PING_INTERVAL)).await;
         if self.received.last() == last {
             // If the channel is full, another call has asked already.
             let _ = self.pings.try_send(());
-            sleep(PING_INTERVAL).await;
+            sleep(patient(PING_INTERVAL)).await;
         }
     }
 
@@ -160,7 +160,7 @@ impl PeerConnection {
                 started
             }
         };
-        since.elapsed() >= SILENCE_LIMIT
+        since.elapsed() >= patient(SILENCE_LIMIT)
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
@@ -186,7 +186,7 @@ async fn read_answer(response: ResponseFuture) -> Answer {
 async fn ping_until_lost(ping_pong: Option<PingPong>, mut asked: mpsc::Receiver<()>) {
     if let Some(mut ping_pong) = ping_pong {
         while asked.recv().await.is_some() {
-            if timeout(PING_INTERVAL, ping_pong.ping(Ping::opaque())).await.is_err() {
+            if timeout(patient(PING_INTERVAL), ping_pong.ping(Ping::opaque())).await.is_err() {
                 return;
             }
         }

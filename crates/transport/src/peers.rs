@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
-use trine_platform::{BoxStream, HostPort, Network, Resolver};
+use trine_platform::{BoxStream, HostPort, Network, Resolver, patient};
 use trine_protocol::NodeName;
 
 use crate::errors::{CallError, CallRefused, ConnectError};
@@ -81,6 +81,16 @@ impl Peers {
         peers
     }
 
+    /// Returns a list with only `node`, at another address. This list stays as it is.
+    #[must_use]
+    pub fn only(&self, node: &NodeName, address: HostPort) -> Self {
+        let (identity, resolver, runtime) =
+            (self.identity.clone(), self.resolver.clone(), self.runtime.clone());
+        let peers = Self { identity, resolver, peers: RwLock::default(), runtime };
+        peers.set_addresses(BTreeMap::from([(node.clone(), address)]));
+        peers
+    }
+
     /// The identity with which this node calls others.
     #[must_use]
     pub fn identity(&self) -> &Arc<Identity> {
@@ -119,10 +129,11 @@ impl Peers {
     /// [`CallError::UnknownPeer`], or [`CallError::Unreachable`] if the node's host name can't be resolved.
     pub async fn ip_address(&self, node: &NodeName) -> Result<IpAddr, CallError> {
         let peer = self.peer(node)?;
-        let found = match timeout(CONNECT_TIMEOUT, self.resolver.ip_address(&peer.address.host)).await {
-            Ok(found) => found.map_err(ConnectError::Tcp),
-            Err(_) => Err(ConnectError::Deadline(CONNECT_TIMEOUT)),
-        };
+        let found =
+            match timeout(patient(CONNECT_TIMEOUT), self.resolver.ip_address(&peer.address.host)).await {
+                Ok(found) => found.map_err(ConnectError::Tcp),
+                Err(_) => Err(ConnectError::Deadline(patient(CONNECT_TIMEOUT))),
+            };
         found.map_err(|e| peer.unreachable(Arc::new(e)))
     }
 
@@ -223,9 +234,9 @@ impl Peers {
             tls.flush().await.map_err(ConnectError::Preface)?;
             Ok(Box::new(tls) as BoxStream)
         };
-        let opened = timeout(OPEN_STREAM_TIMEOUT, open)
+        let opened = timeout(patient(OPEN_STREAM_TIMEOUT), open)
             .await
-            .unwrap_or(Err(ConnectError::Deadline(OPEN_STREAM_TIMEOUT)));
+            .unwrap_or(Err(ConnectError::Deadline(patient(OPEN_STREAM_TIMEOUT))));
         opened.map_err(|e| peer.unreachable(Arc::new(e)))
     }
 
@@ -242,9 +253,9 @@ impl Peers {
             tls.take(MAX_PREFACE as u64).read_to_end(&mut answer).await?;
             Ok(answer)
         };
-        let answer = timeout(OPEN_STREAM_TIMEOUT, read)
+        let answer = timeout(patient(OPEN_STREAM_TIMEOUT), read)
             .await
-            .unwrap_or(Err(ConnectError::Deadline(OPEN_STREAM_TIMEOUT)))
+            .unwrap_or(Err(ConnectError::Deadline(patient(OPEN_STREAM_TIMEOUT))))
             .map_err(|e| peer.unreachable(Arc::new(e)))?;
         serde_json::from_slice(&answer).map_err(|e| CallError::BadResponse {
             node: node.clone(),
@@ -271,7 +282,7 @@ impl Peers {
             let outcome = match timeout_at(until, attempt.wait_for(Option::is_some)).await {
                 Ok(Ok(outcome)) => outcome.clone(),
                 Ok(Err(_)) => Some(Err(Arc::new(ConnectError::Stopping))),
-                Err(_) => Some(Err(Arc::new(ConnectError::Deadline(CONNECT_TIMEOUT)))),
+                Err(_) => Some(Err(Arc::new(ConnectError::Deadline(patient(CONNECT_TIMEOUT))))),
             };
             match outcome {
                 Some(Ok(connection)) => return Ok(connection),
@@ -313,9 +324,9 @@ impl Peer {
         let runtime = peers.runtime.clone().unwrap_or_else(Handle::current);
         runtime.spawn(async move {
             let connect = PeerConnection::connect(&resolver, &identity, &peer.name, &peer.address);
-            let outcome = timeout(CONNECT_TIMEOUT, connect)
+            let outcome = timeout(patient(CONNECT_TIMEOUT), connect)
                 .await
-                .unwrap_or(Err(ConnectError::Deadline(CONNECT_TIMEOUT)));
+                .unwrap_or(Err(ConnectError::Deadline(patient(CONNECT_TIMEOUT))));
             let outcome = outcome.map_err(Arc::new);
             *peer.state() = match &outcome {
                 Ok(connection) => State::Up(connection.clone()),

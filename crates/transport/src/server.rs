@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use trine_platform::{
     BoxFuture, BoxStream, Listener, MoveToRuntime, PendingConnection, PendingConnections, RateLimitedLog,
-    RelaySlot, RelayThreads,
+    RelaySlot, RelayThreads, patient,
 };
 use trine_protocol::NodeName;
 
@@ -193,7 +193,7 @@ impl Shared {
             // lost its place costs no handshake, and the other nodes do not wait for it.
             biased;
             () = pending.evicted() => Err(HandshakeError::Evicted),
-            result = timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)) => {
+            result = timeout(patient(HANDSHAKE_TIMEOUT), self.handshake(stream)) => {
                 result.unwrap_or(Err(HandshakeError::TooSlow))
             }
         };
@@ -223,7 +223,7 @@ impl Shared {
                     tls.shutdown().await
                 };
                 // The peer asks again.
-                let _ = timeout(HANDSHAKE_TIMEOUT, greet).await;
+                let _ = timeout(patient(HANDSHAKE_TIMEOUT), greet).await;
             }
             Err(reason) => self.refuse(from, &reason),
         }

@@ -104,10 +104,11 @@ impl Account {
         if let Some((uid, gid)) = self.change_to() {
             command.uid(uid).gid(gid);
         }
+        let nice = trine_platform::ordinary_nice();
         // SAFETY: runs in the child between fork and exec, and only makes system calls.
         unsafe {
-            command.pre_exec(|| {
-                let _ = rustix::process::setpriority_process(None, 0);
+            command.pre_exec(move || {
+                let _ = rustix::process::setpriority_process(None, nice);
                 // This comes after the change of user, which would clear the signal.
                 Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?)
             });

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::timeout;
-use trine_platform::Clock;
+use trine_platform::{Clock, patient};
 use trine_protocol::Moment;
 
 use super::threads::Threads;
 use crate::{CopyState, Inspection, ProcessState};
 
-/// The time limit of an inspection.
+/// The time limit of an inspection, without load.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// An inspection that has not returned after this time is abandoned, and another one is started.
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ impl<S> InspectionRunner<S> {
     /// Waits for the result of an inspection, up to the time limit. `None`: the inspection takes longer. See
     /// [`last`](Self::last).
     pub async fn wait(mut receiver: watch::Receiver<Option<Inspection>>) -> Option<Inspection> {
-        match timeout(TIMEOUT, receiver.wait_for(Option::is_some)).await {
+        match timeout(patient(TIMEOUT), receiver.wait_for(Option::is_some)).await {
             Ok(Ok(found)) => found.clone(),
             _ => None,
         }
@@ -66,7 +66,7 @@ impl<S> InspectionRunner<S> {
         if let Some((since, running)) = &state.running
             && running.borrow().is_none()
             && running.has_changed().is_ok()
-            && now.since(*since) < ABANDON_AFTER
+            && now.since(*since) < patient(ABANDON_AFTER)
         {
             return running.clone();
         }

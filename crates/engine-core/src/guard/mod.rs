@@ -11,6 +11,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use trine_platform::patient;
 use trine_protocol::Moment;
 
 use crate::{EngineError, ProcessState};
@@ -74,6 +76,7 @@ struct Shared {
     state: watch::Sender<ProcessState>,
     connection: Mutex<Option<GuardConnection>>,
     last_exit: Mutex<Option<DatabaseExit>>,
+    is_killed: AtomicBool,
     /// Locked while processes that work in `folders` are looked up and killed, so that a new database is
     /// never among them.
     kill_lock: Mutex<()>,
@@ -112,6 +115,7 @@ impl GuardClient {
             state: watch::Sender::new(ProcessState::Stopped),
             connection: Mutex::new(None),
             last_exit: Mutex::new(None),
+            is_killed: AtomicBool::new(false),
             kill_lock: Mutex::new(()),
             spawn_lock: Arc::default(),
         };
@@ -137,6 +141,13 @@ impl GuardClient {
     /// The process numbers of the guard and of the database.
     pub fn pids(&self) -> Option<(u32, u32)> {
         self.shared.connection().as_ref().map(|l| (l.guard, l.database))
+    }
+
+    /// The signal that ended the last database, unless this client or the guard sent it.
+    pub fn exit_signal(&self) -> Option<i32> {
+        self.last_exit()
+            .filter(|exit| !exit.deadline && !self.shared.is_killed.load(Ordering::Relaxed))?
+            .signal
     }
 
     /// How the last database ended.
@@ -258,7 +269,7 @@ impl GuardClient {
                 let said = tail(&self.shared.log, 2000).await;
                 Err(failed(io::Error::other(said.lines().last().unwrap_or("it ended at once").to_owned())))
             }
-            () = sleep(SPAWN_TIMEOUT) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
+            () = sleep(patient(SPAWN_TIMEOUT)) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
         }
     }
 
@@ -273,7 +284,7 @@ impl GuardClient {
         // otherwise wake up each time the guard has read a deadline, because there is room to write again.
         let read = stream.into_std().and_then(|s| pipe::Receiver::from_owned_fd_unchecked(s.into()));
         let mut lines = BufReader::new(read.map_err(|_| ConnectFailure::NotRunning)?).lines();
-        let Ok(first) = timeout(HELLO_TIMEOUT, lines.next_line()).await else {
+        let Ok(first) = timeout(patient(HELLO_TIMEOUT), lines.next_line()).await else {
             return Err(ConnectFailure::Unresponsive(other));
         };
         let Ok(Some(first)) = first else { return Err(ConnectFailure::NotRunning) };
@@ -294,6 +305,7 @@ impl GuardClient {
         };
         *self.shared.connection() = Some(link);
         *self.shared.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.shared.is_killed.store(false, Ordering::Relaxed);
         self.shared.state.send_replace(ProcessState::Starting);
         tokio::spawn(Arc::clone(&self.shared).read_messages(lines, guard));
         Ok(guard)
@@ -311,6 +323,7 @@ impl GuardClient {
 
     /// Kills everything at once, even when the guard itself is frozen.
     pub fn kill(&self) {
+        self.shared.is_killed.fetch_or(self.pids().is_some(), Ordering::Relaxed);
         self.shared.send(GuardRequest::Kill);
         self.signal(Signal::KILL);
         let Some((guard, _)) = self.pids() else { return };

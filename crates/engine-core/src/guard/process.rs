@@ -351,13 +351,13 @@ fn spawn(spec: &LaunchSpec) -> io::Result<Pid> {
     if let Some((uid, gid)) = spec.account {
         command.uid(uid).gid(gid);
     }
-    let guard = std::process::id();
+    let (guard, nice) = (std::process::id(), trine_platform::ordinary_nice());
     // SAFETY: runs in the child between fork and exec, and only makes system calls; no lock, no allocation.
     unsafe {
         command.pre_exec(move || {
             rustix::process::setsid()?;
             // The guard has inherited the agent's priority. The database must not have it.
-            let _ = rustix::process::setpriority_process(None, 0);
+            let _ = rustix::process::setpriority_process(None, nice);
             // This comes after the change of user, which would clear the signal.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             let parent = rustix::process::getppid().map_or(0, |p| p.as_raw_nonzero().get().unsigned_abs());
