@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use trine_engine_core::guard::container::ContainerProcesses;
 use trine_engine_core::guard::messages::LaunchSpec;
+use trine_engine_core::guard::process_tree;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::guard::{DatabaseExit, GuardClient, GuardCommand, blocking, tail};
 use trine_engine_core::{EngineError, ProcessState};
 use trine_platform::bytes_added;
 use trine_protocol::Moment;
 
+use super::WrittenFiles;
 use super::checks::CheckError;
 use super::container::Containers;
 use super::container_spec::ContainerSpec;
@@ -101,6 +104,27 @@ impl Instance {
     #[must_use]
     pub fn spec(&self) -> &DatabaseSpec {
         &self.spec
+    }
+
+    /// The files that the running database has open for writing.
+    pub async fn written_files(&self) -> WrittenFiles {
+        let (spec, kind, first) = (Arc::clone(&self.spec), self.kind.clone(), self.pids());
+        blocking(move || {
+            let mut all: Vec<u32> = match &kind {
+                ProcessKind::Process => first.map(|(_, database)| database).into_iter().collect(),
+                ProcessKind::Container(containers, _) => {
+                    let cages = containers.recorded().into_iter();
+                    cages.flat_map(|cage| ContainerProcesses::new(cage).list()).collect()
+                }
+            };
+            let mut next = 0;
+            while let Some(&process) = all.get(next) {
+                all.extend(process_tree::children(process));
+                next += 1;
+            }
+            spec.written_files(&all)
+        })
+        .await
     }
 
     /// Looks for a guard that is still running. Returns true if there is one with its database. Returns false

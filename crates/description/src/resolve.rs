@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use trine_engine_core::EngineError;
 use trine_engine_core::common::account::Account;
+use trine_engine_core::{ContainerError, EngineError};
 use trine_platform::{HostAddress, HostPort};
 
 use super::container_spec::ContainerSpec;
@@ -103,6 +103,40 @@ impl DatabaseDescription {
             account,
             placeholders,
         })
+    }
+
+    /// Checks the description of a new cluster, without looking at this machine.
+    ///
+    /// # Errors
+    /// The database would not start, or nothing tells it where the volume is.
+    pub fn check_new(&self) -> Result<(), String> {
+        let container = &self.container;
+        if container.image.is_none() {
+            let text = "[database] never uses {data}, so the database would write outside the volume, and \
+                        nothing would be replicated: name {data} in args, env, files or workdir";
+            return if self.names_volume() { Ok(()) } else { Err(text.to_owned()) };
+        }
+        let has_port = container.port.is_some() || container.network.as_deref() == Some("host");
+        if has_port || self.listen != ListenTemplate::Tcp {
+            Ok(())
+        } else {
+            Err(ContainerError::NoPort.to_string())
+        }
+    }
+
+    /// Whether the description says where the database finds the volume.
+    #[must_use]
+    pub fn names_volume(&self) -> bool {
+        let texts = self.command.iter().chain(&self.args).chain(self.env.values()).chain(self.files.values());
+        let mut texts = texts.chain(&self.workdir);
+        self.container.data_path.is_some()
+            || texts.any(|text| text.contains(Placeholder::Data) || text.contains(Placeholder::Dir))
+    }
+
+    /// Whether the database runs in a container.
+    #[must_use]
+    pub fn has_image(&self) -> bool {
+        self.container.image.is_some()
     }
 
     /// Finds a program, such as the database's shell, in `database.path` or in PATH.

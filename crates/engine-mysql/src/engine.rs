@@ -215,7 +215,9 @@ impl Engine for MysqlEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
-        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await?;
+        self.inner.is_damaged.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn rebuild_from_backup(
@@ -225,7 +227,9 @@ impl Engine for MysqlEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let progress = progress.clone();
-        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await?;
+        self.inner.is_damaged.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
@@ -341,6 +345,23 @@ impl Engine for MysqlEngine {
     ) -> Result<(), EngineError> {
         let (change, password) = (change.clone(), password.to_owned());
         self.run(|this| async move { this.change_applications(&change, &password).await }).await
+    }
+
+    fn damage(&self) -> Option<String> {
+        let text = "InnoDB has read a page with a wrong checksum: the database's log names the file";
+        self.inner.is_damaged.load(Ordering::Relaxed).then(|| text.to_owned())
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        self.inner.guard.exit_signal()
+    }
+
+    fn is_replay_blocked(&self) -> bool {
+        self.inner.running().is_applier_blocked
+    }
+
+    async fn client_error(&self) -> Option<String> {
+        self.run(|this| async move { this.client_error().await }).await
     }
 
     async fn client_login_error(&self) -> Option<String> {

@@ -102,6 +102,8 @@ pub(super) struct Mysql {
     pub(super) log_mark: AtomicU64,
     /// Up to which length the database's log file was searched, in bytes.
     pub(super) log_checked: AtomicU64,
+    /// Whether the database has met a damaged page in this copy.
+    pub(super) is_damaged: std::sync::atomic::AtomicBool,
     /// Whether the cluster has a store, which needs the binary log.
     pub(super) has_store: AtomicBool,
 }
@@ -113,6 +115,10 @@ pub(super) struct RunningState {
     pub(super) leading: Option<(Epoch, u32)>,
     /// The number of the last transaction before that epoch.
     pub(super) from: u64,
+    /// Whether the applier stood still for a lock at the last inspection.
+    pub(super) is_applier_blocked: bool,
+    /// The number of the last transaction that was applied at that time.
+    pub(super) last_applied: u64,
     /// The sync rule that the agent wants.
     pub(super) sync: Option<SyncSetting>,
     /// Whether the primary has taken over this sync rule.
@@ -189,6 +195,7 @@ impl Mysql {
             diverged_log: Mutex::new(None),
             log_mark: AtomicU64::new(0),
             log_checked: AtomicU64::new(0),
+            is_damaged: false.into(),
             has_store: AtomicBool::new(false),
         })
     }

@@ -167,11 +167,18 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
         "log_min_messages" if ["fatal", "panic"].contains(&value.trim()) => {
             Err("the agent reads the log: the highest allowed value is error".into())
         }
+        "idle_session_timeout" | "transaction_timeout" if is_below_100_ms(value) => {
+            Err("it must be 0 or at least 100ms: the agent needs that long to exempt its own sessions".into())
+        }
         "max_slot_wal_keep_size" if value.trim().starts_with('-') => {
             Err("without a limit the log for an absent node fills the primary's disk".into())
         }
         _ => Ok(()),
     }
+}
+
+fn is_below_100_ms(value: &str) -> bool {
+    value.trim().trim_end_matches("ms").trim().parse::<f64>().is_ok_and(|ms| ms > 0.0 && ms < 100.0)
 }
 
 fn parse_bool(value: &str) -> Option<bool> {

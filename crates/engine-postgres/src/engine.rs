@@ -90,6 +90,9 @@ impl PostgresEngine {
             was_primary: AtomicBool::new(false),
             has_store: AtomicBool::new(false),
             is_damaged: AtomicBool::new(false),
+            early_receiver: tokio::sync::Mutex::default(),
+            is_replay_blocked: AtomicBool::new(false),
+            next_transaction: 0.into(),
             idle: Mutex::new(Vec::new()),
             cached_binaries: Mutex::new(None),
             inspections: InspectionRunner::default(),
@@ -227,6 +230,11 @@ impl Engine for PostgresEngine {
         self.threads.run(start).await
     }
 
+    async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.seal_before_replay().await }).await
+    }
+
     async fn seal(&self) -> Result<Sealed, EngineError> {
         let this = self.inner();
         self.threads.run(async move { this.seal().await }).await.map(Sealed::at)
@@ -256,6 +264,23 @@ impl Engine for PostgresEngine {
     async fn trim_log(&self, holders: Vec<LogHolder>) -> Option<LogRoom> {
         let this = self.inner();
         Some(self.threads.run(async move { this.trim_log(holders).await }).await)
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        self.inner.guard.exit_signal()
+    }
+
+    fn is_replay_blocked(&self) -> bool {
+        self.inner.is_replay_blocked.load(Ordering::Relaxed)
+    }
+
+    fn transaction_count(&self) -> Option<u64> {
+        Some(self.inner.next_transaction.load(Ordering::Relaxed))
+    }
+
+    async fn client_error(&self) -> Option<String> {
+        let this = self.inner();
+        self.threads.run(async move { this.client_error().await }).await
     }
 
     fn damage(&self) -> Option<String> {

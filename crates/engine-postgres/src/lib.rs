@@ -140,6 +140,10 @@ struct Postgres {
     has_store: AtomicBool,
     /// Whether the database has met a wrong checksum in this copy.
     is_damaged: AtomicBool,
+    early_receiver: tokio::sync::Mutex<Option<replication::early_receiver::EarlyReceiver>>,
+    /// As of the last inspection.
+    is_replay_blocked: AtomicBool,
+    next_transaction: std::sync::atomic::AtomicU64,
     /// The idle connections, each with the process number of the database that it belongs to. A connection is
     /// taken out while it is used, so that a connection with an unfinished operation is never used again.
     idle: Mutex<Vec<(u32, PgSession)>>,

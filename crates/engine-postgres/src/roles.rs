@@ -213,6 +213,21 @@ impl Postgres {
         login.err()?.refused_login().map(str::to_owned)
     }
 
+    pub(super) async fn client_error(&self) -> Option<String> {
+        let query = async {
+            let session =
+                PgSession::as_client(&self.paths.sockets, self.config.port, &self.credentials.get().app)
+                    .await?;
+            session.run("answer a client", "select count(*) from pg_catalog.pg_namespace").await
+        };
+        let Err(EngineError::Sql { source, .. }) = query.await else { return None };
+        // A wrong password, a conflict with the replay, no connection left, and a start or stop.
+        let passes = |code: &str| {
+            ["28P01", "40", "53", "57P01", "57P02", "57P03"].iter().any(|class| code.starts_with(class))
+        };
+        source.as_db_error().filter(|error| !passes(error.code().code())).map(|e| e.message().to_owned())
+    }
+
     /// Findings about the roles that users would want to know.
     pub(super) async fn role_findings(&self, session: &PgSession) -> Result<Vec<Finding>, EngineError> {
         let rows =

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
 use trine_engine_core::EngineError;
+use trine_platform::patient;
 
 use super::message_limit::MessageLimit;
 
@@ -40,6 +41,10 @@ pub(super) const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 \
 /// The first version with `transaction_timeout`. An older one refuses a connection with this option.
 pub(super) const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
+/// The time limits that [`OPTIONS`] can't lift, with their first versions.
+const NEWER_TIMEOUTS: [(u32, &str); 2] =
+    [(14, "idle_session_timeout"), (TRANSACTION_TIMEOUT_SINCE, "transaction_timeout")];
+
 /// How long connecting may take. A database that has not let the agent in by then counts as not answering.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -64,6 +69,12 @@ impl PgSession {
         Self::start(config(account, database).host_path(sockets).port(port).connect(NoTls)).await
     }
 
+    /// Connects as `app`, without the agent's options.
+    pub(super) async fn as_client(sockets: &Path, port: u16, password: &str) -> Result<Self, EngineError> {
+        let mut config = config(("app", password), "app");
+        Self::start(config.options("").host_path(sockets).port(port).connect(NoTls)).await
+    }
+
     /// Like [`Self::login`], for sessions that read what users control. A long message ends the session.
     pub(super) async fn login_with_message_limit(
         sockets: &Path,
@@ -81,7 +92,7 @@ impl PgSession {
     async fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         connect: impl Future<Output = Result<(Client, Connection<S, NoTlsStream>), tokio_postgres::Error>>,
     ) -> Result<Self, EngineError> {
-        let (client, mut connection) = timeout(CONNECT_TIMEOUT, connect)
+        let (client, mut connection) = timeout(patient(CONNECT_TIMEOUT), connect)
             .await
             .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
             .map_err(EngineError::sql("accept the agent's connection"))?;
@@ -100,9 +111,11 @@ impl PgSession {
             }
         });
         let session = Self { client, notices, task };
-        if major >= Some(TRANSACTION_TIMEOUT_SINCE) {
+        let known = NEWER_TIMEOUTS.iter().filter(|(since, _)| major >= Some(*since));
+        let lift: String = known.map(|(_, name)| format!("set {name} = 0;")).collect();
+        if !lift.is_empty() {
             let action = "accept the agent's connection";
-            let lifted = timeout(CONNECT_TIMEOUT, session.run(action, "set transaction_timeout = 0")).await;
+            let lifted = timeout(patient(CONNECT_TIMEOUT), session.run(action, &lift)).await;
             lifted.map_err(|_| EngineError::Timeout(action))??;
         }
         Ok(session)

@@ -55,6 +55,7 @@ impl VolumeEngine {
             hung_since: None,
             problem: None,
             end_reason: None,
+            written_files: trine_description::WrittenFiles::default(),
         };
         let inner = EngineState {
             instance: Instance::new(config.spec.clone(), config.guard.clone()),
@@ -325,7 +326,24 @@ impl Engine for VolumeEngine {
             "The targets of these links are not replicated. After a failover they are missing or different.",
             "move the targets into the data directory, and change the links.",
         );
-        Ok(found.into_iter().collect())
+        let outside = Finding::warning(
+            "the database writes files outside the volume",
+            self.inner
+                .open_state()
+                .written_files
+                .outside
+                .iter()
+                .map(|path| path.display().to_string())
+                .collect(),
+            "These files are not replicated. If they hold data, a failover loses it.",
+            "keep data in {data}, logs in {log}, and temporary files in {run}/tmp.",
+        );
+        Ok(found.into_iter().chain(outside).collect())
+    }
+
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        let files = self.run(|this| async move { this.instance.written_files().await }).await;
+        Ok(super::inspect::unreplicated_data(&files))
     }
 
     async fn versions(&self) -> Versions {

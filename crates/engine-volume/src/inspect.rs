@@ -27,6 +27,7 @@ impl EngineState {
             seen.process = ProcessState::Hung;
         }
         seen.unwell.clone_from(&open.problem);
+        seen.alarm = unreplicated_data(&open.written_files);
         if open.database.as_ref().is_some_and(|s| *s.status().borrow() == DatabaseStatus::Starting) {
             seen.not_ready = self.instance.not_ready();
         }
@@ -81,6 +82,16 @@ impl EngineState {
         }
         seen
     }
+}
+
+/// Says so if the database keeps its data outside the volume.
+pub(super) fn unreplicated_data(files: &trine_description::WrittenFiles) -> Option<String> {
+    let first = files.outside.first().filter(|_| !files.uses_volume)?;
+    Some(format!(
+        "the database writes {} and no file in its volume, so a failover loses all data: save these files, \
+         and lead the database to {{data}} (in an image: set database.data_path)",
+        first.display()
+    ))
 }
 
 /// The symbolic links that lead out of the volume, each as `name -> target`.

@@ -17,6 +17,9 @@ use super::state::EngineState;
 /// How long a primary that stops waits for its standbys to receive the end of its log.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The pause between two looks at the files that the database writes.
+const FILES_INTERVAL: Duration = Duration::from_secs(5);
+
 impl EngineState {
     pub(super) async fn promote(self: &Arc<Self>, epoch: Epoch) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
@@ -94,12 +97,20 @@ impl EngineState {
                 sleep(spec.health.check.every).await;
             }
         };
+        let watch_files = async {
+            loop {
+                let files = self.instance.written_files().await;
+                self.open_state().written_files = files;
+                sleep(FILES_INTERVAL).await;
+            }
+        };
         tokio::select! {
             () = ask => {}
+            () = watch_files => {}
             _ = up.wait_for(|u| *u != DatabaseStatus::Ready) => {}
         }
         let mut open = self.open_state();
-        (open.hung_since, open.problem) = (None, None);
+        (open.hung_since, open.problem, open.written_files) = Default::default();
     }
 
     pub(super) async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {

@@ -63,6 +63,8 @@ pub(super) struct OpenState {
     pub(super) hung_since: Option<Moment>,
     /// The problem that the last health check found, if any.
     pub(super) problem: Option<String>,
+    /// Where the database wrote at the last look.
+    pub(super) written_files: trine_description::WrittenFiles,
     /// Why the last database ended.
     pub(super) end_reason: Option<String>,
 }

@@ -104,6 +104,22 @@ impl Mysql {
         None
     }
 
+    pub(crate) async fn client_error(&self) -> Option<String> {
+        let query = async {
+            let password = &self.credentials.get().app;
+            let mut session = MysqlSession::open(&self.paths.socket(), self.info(), "app", password).await?;
+            session.run("answer a client", "select count(*) from information_schema.schemata").await
+        };
+        let is_password = |error: &EngineError| match error {
+            EngineError::MySql { source: Error::Server(said), .. } => said.code == 1045,
+            _ => false,
+        };
+        let error = query.await.err().filter(|e| !is_password(e) && !e.is_out_of_connections())?;
+        // After a failed `init_connect`, the database may only close the connection. The agent is exempt.
+        let is_of_client = matches!(error, EngineError::MySql { .. }) && self.new_session().await.is_ok();
+        is_of_client.then(|| std::error::Error::source(&error).map(ToString::to_string))?
+    }
+
     /// Why the database refuses the user `app` with the password that is configured on this node. `None`: no
     /// refusal is known.
     pub(crate) async fn client_login_error(&self) -> Option<String> {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use trine_engine_core::common::replay_monitor::{ReplayProblem, ReplayProgress};
 use trine_engine_core::guard::{blocking, tail};
 use trine_engine_core::{EngineError, Inspection, Role};
-use trine_platform::FreeSpace;
+use trine_platform::{FreeSpace, patient};
 use trine_protocol::Moment;
 
 use crate::dialect::Dialect;
@@ -59,7 +59,7 @@ impl Mysql {
         let this = Arc::clone(self);
         let (copy, identity) = blocking(move || (this.copy_state(), this.identity().ok().flatten())).await;
         let mut seen = Inspection { identity, ..Inspection::of(copy, *self.guard.state().borrow()) };
-        self.kill_if_disk_full().await;
+        self.read_new_log().await;
         if let Ok(database) = self.database_pid() {
             match self.query_state(database, &mut seen).await {
                 Ok(()) => {
@@ -83,17 +83,23 @@ impl Mysql {
         seen
     }
 
-    /// Ends a database that waits for disk space. When the disk is full, the database does not fail but
-    /// waits, up to a minute longer than the disk is full, and all commits wait with it. Once it is ended, a
-    /// node that has space can become the primary. The database starts again when there is space here.
-    async fn kill_if_disk_full(&self) {
+    /// Notes damage that the database has logged, and ends a database that waits for disk space. When the
+    /// disk is full, the database does not fail but waits, up to a minute longer than the disk is full, and
+    /// all commits wait with it. Once it is ended, a node that has space can become the primary. The database
+    /// starts again when there is space here.
+    async fn read_new_log(&self) {
         let length = self.log_length();
         let before = self.log_checked.swap(length, Ordering::Relaxed);
         let new = trine_platform::bytes_added(length, before).min(LOG_TAIL_BYTES);
-        if self.database_pid().is_err() || new == 0 {
+        if new == 0 {
             return;
         }
         let text = tail(&self.paths.log, new).await;
+        // MySQL ends at a damaged page.
+        self.is_damaged.fetch_or(text.lines().any(names_damaged_page), Ordering::Relaxed);
+        if self.database_pid().is_err() {
+            return;
+        }
         let log_folder = self.paths.log.parent().map(Path::to_owned);
         let folders: Vec<PathBuf> =
             [self.paths.data.clone(), self.paths.logs()].into_iter().chain(log_folder).collect();
@@ -127,7 +133,7 @@ impl Mysql {
             self.unacknowledged_since.lock().unwrap_or_else(PoisonError::into_inner);
         match *unacknowledged_since {
             Some((number, since)) if waits && number == last => {
-                if now.since(since) >= ACK_TIMEOUT {
+                if now.since(since) >= patient(ACK_TIMEOUT) {
                     tracing::warn!(
                         last,
                         "commits wait although a standby has them: the database is ended, so that another \
@@ -153,19 +159,20 @@ impl Mysql {
             let mut monitor = self.replay_monitor.lock().unwrap_or_else(PoisonError::into_inner);
             monitor.update(ReplayProgress { is_blocked, ..progress }, self.clock.now()).1
         };
-        if progress.received <= Some(progress.replayed) {
+        let before = std::mem::replace(&mut self.running().last_applied, progress.replayed);
+        let has_more = progress.received > Some(progress.replayed);
+        // The search for locks is slow on a busy database, so it is made only if the applier stands still.
+        let is_blocked =
+            has_more && before == progress.replayed && self.applier_waits_for_lock(session).await?;
+        self.running().is_applier_blocked = is_blocked;
+        if !has_more {
             update(false);
             return Ok(None);
         }
         if self.config.dialect == Dialect::MariaDb && progress.age.is_some_and(|age| !age.is_zero()) {
             self.interrupt_deadlocked_readers(session).await?;
         }
-        // The search for locks is slow on a busy database, so it is made only if a lock would be a problem.
-        let mut problem = update(true);
-        if problem.is_some() && !self.applier_waits_for_lock(session).await? {
-            problem = update(false);
-        }
-        Ok(problem.map(|problem| applier_alarm(problem).to_owned()))
+        Ok(update(is_blocked).map(|problem| applier_alarm(problem).to_owned()))
     }
 
     async fn query_state(&self, database: u32, seen: &mut Inspection) -> Result<(), EngineError> {
@@ -259,9 +266,30 @@ fn waits_for_space(log: &str, folders: &[PathBuf]) -> bool {
     log.contains(DISK_FULL_MESSAGE) && folders.iter().any(is_full)
 }
 
+/// Whether InnoDB itself says in this line that a page has a wrong checksum. Text from clients comes only
+/// after the severity of a warning or a note.
+fn names_damaged_page(line: &str) -> bool {
+    let Some((time, message)) = line.split_once(" [ERROR] ") else { return false };
+    let is_own = time.starts_with(|c: char| c.is_ascii_digit()) && !time.contains('[');
+    let of_mariadb = message.starts_with("InnoDB: Failed to read page") && message.contains("corrupted");
+    let of_mysql =
+        message.split_once(" [InnoDB] ").is_some_and(|(_, m)| m.starts_with("Database page corruption"));
+    is_own && (of_mariadb || of_mysql)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_innodb_names_a_damaged_page() {
+        let line =
+            "2026-01-01T00:00:00Z 9 [ERROR] [MY-011906] [InnoDB] Database page corruption on disk or a";
+        assert!(names_damaged_page(line));
+        assert!(!names_damaged_page(&format!(
+            "2026-01-01 0:00:00 9 [Warning] Access denied for user '{line}'"
+        )));
+    }
 
     #[test]
     fn a_message_about_a_full_disk_needs_a_full_disk() {

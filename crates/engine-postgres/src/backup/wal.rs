@@ -25,7 +25,7 @@ pub(crate) struct WalLayout {
 
 impl WalLayout {
     /// The offset of the first byte of the file that contains `offset`.
-    pub(super) fn segment_start(self, offset: u64) -> u64 {
+    pub(crate) fn segment_start(self, offset: u64) -> u64 {
         offset - offset % self.segment
     }
 
@@ -41,7 +41,7 @@ impl WalLayout {
         Some((number(8..16)? << 32) + number(16..24)? * self.segment)
     }
 
-    pub(super) fn file_of_timeline(self, timeline: u64, offset: u64) -> String {
+    pub(crate) fn file_of_timeline(self, timeline: u64, offset: u64) -> String {
         format!("{timeline:08X}{:08X}{:08X}", offset >> 32, (offset & 0xFFFF_FFFF) / self.segment)
     }
 

@@ -97,6 +97,8 @@ impl Postgres {
             let runs =
                 self.database_pid().is_ok() || self.guard.attach(vec![self.paths.data.clone()]).await?;
             if !runs {
+                self.end_early_receiver().await?;
+                self.forget_early_log()?;
                 self.log_mark.store(self.log_length(), Ordering::Relaxed);
                 *self.deadline() = None;
                 self.tuning().followed_at.take_if(|_| live.link.is_none());

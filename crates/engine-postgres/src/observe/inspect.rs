@@ -1,5 +1,6 @@
 //! Inspections that are never held up by a database that hangs.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ const STATE: &str = "select pg_is_in_recovery(), \
         extract(epoch from clock_timestamp() - pg_last_xact_replay_timestamp())::float8 end, \
     s.pid, case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end, \
     coalesce(s.wait_event_type in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false), \
-    exists (select from pg_subscription where subsynccommit = 'off') \
+    exists (select from pg_subscription where subsynccommit = 'off'), \
+    case when pg_is_in_recovery() then 0 else pg_snapshot_xmax(pg_current_snapshot())::text::bigint end \
     from (select 1) x left join pg_stat_wal_receiver r on true \
     left join pg_stat_activity s on s.backend_type = 'startup'";
 
@@ -138,7 +140,7 @@ impl Postgres {
         // The login has succeeded, whatever becomes of this.
         let asked = timeout(APP_LOGIN_TIMEOUT, session.client.query_typed(WRONG_CHECKSUMS, &[])).await;
         if asked.is_ok_and(|rows| rows.is_ok_and(|rows| !rows.is_empty())) {
-            self.is_damaged.store(true, std::sync::atomic::Ordering::Relaxed);
+            self.is_damaged.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -172,19 +174,21 @@ impl Postgres {
             // A promotion then need not ask.
             self.decoding(&prepared.session).await?;
             seen.role = Some(Role::Standby);
-            seen.streaming = state.get(7);
+            let is_early = self.receives_early();
+            seen.streaming = state.get(7) || is_early;
             (seen.received, seen.replayed) = (offset(2), offset(3));
             let age =
                 state.get::<_, Option<f64>>(9).and_then(|s| Duration::try_from_secs_f64(s.max(0.0)).ok());
             let is_paused = state.get::<_, bool>(11) && !self.stop_if_below_floor(&prepared.session).await;
             let replay = ReplayProgress {
                 is_streaming: seen.streaming,
-                received: seen.received,
+                received: if is_early { Some(u64::MAX) } else { seen.received },
                 replayed: seen.replayed.unwrap_or(0),
                 is_paused,
                 is_blocked: state.get(12),
                 age,
             };
+            self.is_replay_blocked.store(replay.is_paused || replay.is_blocked, Ordering::Relaxed);
             (seen.lag, seen.alarm) = self.update_replay(replay);
             let end = seen.received.max(seen.replayed);
             let mut epoch = None;
@@ -201,6 +205,7 @@ impl Postgres {
             seen.position = end.zip(epoch).map(|(offset, epoch)| Position { epoch: Epoch(epoch), offset });
         } else {
             seen.role = Some(Role::Primary);
+            self.next_transaction.store(offset(14).unwrap_or(0), Ordering::Relaxed);
             let file: Option<String> = state.get(4);
             seen.timeline = file.and_then(|f| u64::from_str_radix(f.get(..8)?, 16).ok());
             seen.position =

@@ -65,7 +65,9 @@ impl Postgres {
         let name = standby_names::name(&self.config.me, history.standby_names.as_deref());
         if !self.live().link.is_some_and(|l| l.upstream == *upstream && l.name == name) {
             // No log may arrive while the two histories are compared.
-            self.cut_replication().await?;
+            if self.cut_or_receive_early(session, upstream, history).await? {
+                return Ok(FollowOutcome::Streaming);
+            }
             let (end, own) = self.own_history(session).await?;
             if let Some(why) = self.diverged(&own, upstream, history)? {
                 return Ok(FollowOutcome::Diverged(why));

@@ -5,6 +5,7 @@ pub(super) mod archive;
 pub(super) mod cancelled_waits;
 pub(super) mod clone;
 pub(super) mod closed;
+pub(super) mod early_receiver;
 pub(super) mod follow;
 pub(super) mod log_start;
 pub(super) mod position;

@@ -9,8 +9,10 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use trine_engine_core::guard::{blocking, process_tree};
 use trine_engine_core::{CopyId, EngineError, EpochHistory, Role};
+use trine_platform::patient;
 use trine_protocol::{Epoch, Moment, Position};
 
+use super::early_receiver::MIN_BACKLOG;
 use crate::Postgres;
 use crate::session::PgSession;
 use crate::timeline::{self, TimelineHistory};
@@ -26,12 +28,12 @@ const READER_GRACE_TIME: Duration = Duration::from_millis(50);
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of a standby's replay, read in one statement.
-struct ReplayState {
+pub(super) struct ReplayState {
     /// Whether the startup process waits for more log: it has read everything that this node has.
-    waiting: bool,
+    pub(super) waiting: bool,
     pid: Option<u32>,
     received: Option<u64>,
-    replayed: u64,
+    pub(super) replayed: u64,
     paused: bool,
     /// Whether the startup process waits for a reader.
     blocked: bool,
@@ -63,7 +65,7 @@ const TERMINATE_READERS: &str = "with readers as materialized (select pid, usena
     from readers where pg_terminate_backend(pid)";
 
 impl Postgres {
-    async fn replay_state(&self, session: &PgSession) -> Result<ReplayState, EngineError> {
+    pub(super) async fn replay_state(&self, session: &PgSession) -> Result<ReplayState, EngineError> {
         let asked = session.client.query_one(REPLAY_STATE, &[]).await;
         let row = asked.map_err(EngineError::sql("report how far it has replayed"))?;
         if !row.get::<_, bool>(0) {
@@ -76,7 +78,7 @@ impl Postgres {
         Ok(ReplayState {
             waiting: row.get::<_, String>(2) == "RecoveryRetrieveRetryInterval",
             pid: row.get::<_, Option<i32>>(1).and_then(|p| u32::try_from(p).ok()),
-            received: row.get::<_, Option<i64>>(3).map(i64::cast_unsigned),
+            received: row.get::<_, Option<i64>>(3).map(i64::cast_unsigned).filter(|_| !self.has_early_log()),
             replayed: row.get::<_, i64>(4).cast_unsigned(),
             paused: row.get(5),
             blocked: row.get(6),
@@ -120,6 +122,7 @@ impl Postgres {
                     // The startup process has not been awake since the last check.
                     Some((_, before)) if before == sleeps && polls < WAKE_INTERVAL => {}
                     Some((at, _)) if at == now.replayed && rounds >= 2 => {
+                        self.forget_early_log()?;
                         return Ok(now.replayed.max(now.received.unwrap_or(0)));
                     }
                     other => {
@@ -150,7 +153,7 @@ impl Postgres {
         if now.since(hold.terminated.unwrap_or(hold.since)) < READER_GRACE_TIME {
             return Ok(hold);
         }
-        if waits > TERMINATE_TIMEOUT {
+        if waits > patient(TERMINATE_TIMEOUT) {
             tracing::error!("readers that block the replay do not end: the database is killed");
             self.guard.kill();
             return Err(EngineError::Timeout("end the readers that block its replay"));
@@ -177,6 +180,17 @@ impl Postgres {
     pub(crate) async fn log_end(&self, session: &PgSession) -> Result<u64, EngineError> {
         let now = self.replay_state(session).await?;
         Ok(now.replayed.max(now.received.unwrap_or(0)))
+    }
+
+    /// How far a standby that receives no log has received, if its replay is far behind that. The receiver
+    /// starts only when all older log is replayed, so the copy has acknowledged nothing further.
+    pub(crate) async fn unreplayed_end(&self, session: &PgSession) -> Result<Option<Position>, EngineError> {
+        let now = self.replay_state(session).await?;
+        let Some(offset) = now.received.filter(|received| *received > now.replayed + MIN_BACKLOG) else {
+            return Ok(None);
+        };
+        // The receiver may be on a newer timeline than the file that is replayed.
+        Ok(Some(Position { epoch: Epoch(self.timeline_history(None).await?.timeline_at(offset)), offset }))
     }
 
     /// The position of a standby that receives no log.

@@ -7,6 +7,7 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use trine_engine_core::EngineError;
 use trine_engine_core::guard::process_tree;
+use trine_platform::patient;
 use trine_protocol::Position;
 
 use super::position::wal_receivers;
@@ -32,6 +33,15 @@ impl Postgres {
         Ok(position)
     }
 
+    pub(crate) async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        let Some(session) = self.session_unless_closed().await? else { return Ok(None) };
+        self.cut_replication().await?;
+        let end = self.unreplayed_end(&session).await?;
+        self.return_session(session);
+        Ok(end)
+    }
+
     /// Stops the flow of the log into this copy, and makes sure that it can't start again.
     ///
     /// The WAL receiver connects with credentials that were made for this one upstream. These credentials are
@@ -39,6 +49,7 @@ impl Postgres {
     /// the connection. A receiver that had read the credentials before has the title of a WAL receiver by
     /// now. When no such process is left, no log arrives, and none will arrive.
     pub(crate) async fn cut_replication(&self) -> Result<(), EngineError> {
+        self.end_early_receiver().await?;
         let postmaster = self.database_pid()?;
         let sealed = LiveSettings { link: None, ..self.live() };
         self.remove_credentials(&sealed)?;
@@ -52,7 +63,7 @@ impl Postgres {
             if found.is_empty() {
                 return Ok(());
             }
-            if self.clock.now().since(began) > TERMINATE_TIMEOUT {
+            if self.clock.now().since(began) > patient(TERMINATE_TIMEOUT) {
                 tracing::error!(receivers = ?found, "can't end the WAL receiver: the database is killed");
                 self.guard.kill();
                 return Err(EngineError::Timeout("end its WAL receiver"));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_engine_core::{EngineError, SyncSetting};
+use trine_platform::patient;
 use trine_protocol::Epoch;
 
 use super::cancelled_waits::WARNING;
@@ -101,7 +102,7 @@ impl Postgres {
             }
             Ok(())
         };
-        timeout(RELOAD_TIMEOUT, taken_over).await.unwrap_or_else(|_| {
+        timeout(patient(RELOAD_TIMEOUT), taken_over).await.unwrap_or_else(|_| {
             Err(EngineError::NotConfirmed(format!("synchronous_standby_names = {names}")))
         })?;
         self.write_live(&LiveSettings { settled: true, ..live })
@@ -161,7 +162,7 @@ impl Postgres {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(RELOAD_TIMEOUT, proof)
+        timeout(patient(RELOAD_TIMEOUT), proof)
             .await
             .unwrap_or_else(|_| Err(EngineError::NotConfirmed("commits wait for standbys".into())))
     }
