@@ -273,6 +273,7 @@ async fn start_on(
         last_streaming: watch::channel(None).0,
         sealed_copy: Mutex::default(),
         paths: crate::node::PathTable::default(),
+        strain: crate::node::Strain::default(),
         reconciler: watch::channel(ReconcilerState::default()).0,
         cluster_view: watch::channel(ClusterView::default()).0,
         positions: Mutex::default(),
@@ -378,6 +379,9 @@ async fn start_on(
         task("clone", Box::pin(never_ends(run_clone_monitor(node.clone(), clone))));
     }
     let is_real = host_root.is_some();
+    if is_real {
+        task("crashes", Box::pin(crate::observe::run_crash_reports(node.clone())));
+    }
     if is_real && node.claim.is_none() {
         task("replacement", Box::pin(crate::replacement::run_replacements(node.clone())));
     }

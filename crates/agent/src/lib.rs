@@ -86,6 +86,7 @@ pub use incarnation::{
 pub use installed::InstalledPrograms;
 pub use node::StoreClaim;
 pub use preflight::preflight;
+pub use replacement::unusable_spares;
 pub use restart::RestartReason;
 pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{

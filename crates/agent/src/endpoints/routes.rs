@@ -230,7 +230,7 @@ fn reader_route(node: &Node, leaving: &[Target]) -> Route {
         if full_report.readable && !node.paths.has_lost(name) {
             let target = target(node, name);
             if exceeds_max_lag(node.config().endpoint.reader_max_lag, full_report.status.lag_seconds)
-                || state.handicap(name).is_some()
+                || is_avoided(&state, name)
                 || !node.paths.takes_sessions(name)
                 || leaving.contains(&target)
             {
@@ -264,8 +264,13 @@ pub(crate) fn is_relieved_of_readers(node: &Node, name: &trine_protocol::NodeNam
     let (state, route) = (node.state(), node.routes.reader.borrow());
     let Destination::To(targets) = &route.destination else { return false };
     let primary = state.primary().map(|primary| target(node, primary));
-    state.handicap(name).is_some()
+    is_avoided(&state, name)
         && targets.iter().any(|other| !route.spare.contains(other) && Some(other) != primary.as_ref())
+}
+
+/// Whether readers use this standby only if there is no other.
+fn is_avoided(state: &ClusterState, name: &NodeName) -> bool {
+    state.handicap(name).is_some() || trine_protocol::differing_copies(state).contains_key(name)
 }
 
 /// The route to this node's own database: as the primary if `writer` leads there, as a standby if readers may

@@ -214,7 +214,7 @@ impl Probe {
             match done {
                 Ok(flush) => self.record_time(node, flush.unwrap_or_else(|| began.elapsed())),
                 Err(error) if errors == MAX_ERRORS => {
-                    self.fail(node, &format!("has refused {errors} small writes in a row: {error}"));
+                    self.fail(node, &format!("has refused {errors} small writes in a row: {error}"), true);
                 }
                 Err(error) => {
                     tracing::warn!(folder = ?self.folder, %error, "a small write to the disk has failed")
@@ -238,13 +238,18 @@ impl Probe {
         loop {
             tokio::select! {
                 biased;
-                done = &mut write => return done,
+                done = &mut write => {
+                    node.strain.record_write(node.clock.now(), waited, true);
+                    return done;
+                }
                 // A pause of the whole machine counts only once.
                 () = sleep(PROBE_INTERVAL) => waited += PROBE_INTERVAL,
             }
             self.record_time(node, began.elapsed());
-            if waited >= HANG_TIMEOUT {
-                self.fail(node, &format!("has not finished a small write for {} s", waited.as_secs()));
+            node.strain.record_write(node.clock.now(), waited, false);
+            if waited >= node.patience().limit(HANG_TIMEOUT) {
+                let what = format!("has not finished a small write for {} s", waited.as_secs());
+                self.fail(node, &what, node.gives_up(waited, HANG_TIMEOUT));
             }
         }
     }
@@ -255,8 +260,8 @@ impl Probe {
         }
     }
 
-    /// Reports the failure, and fences this node if it is the primary.
-    fn fail(&self, node: &Arc<Node>, what: &str) {
+    /// Reports the failure, and fences this node if it is the primary and `gives_up`.
+    fn fail(&self, node: &Arc<Node>, what: &str, gives_up: bool) {
         let Some(part) = self.part else {
             // The database may still serve its other tables. So the controller decides whether another node
             // would do better.
@@ -281,7 +286,7 @@ impl Probe {
             tracing::error!(name, what, "a disk fails");
         }
         let leading = node.reconciler.borrow().leading;
-        if let Some(epoch) = leading {
+        if let Some(epoch) = leading.filter(|_| gives_up) {
             fence(node, epoch, FenceReason::Disk, &format!("its disk {what}: {name}"));
         }
     }

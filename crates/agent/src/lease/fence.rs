@@ -71,6 +71,7 @@ pub(crate) fn fence(node: &Arc<Node>, epoch: Epoch, reason: FenceReason, why: &s
     node.serving.end();
     node.fencing.kill();
     node.task_metrics.count_fence(reason);
+    node.strain.record_fence(node.clock.now());
     tracing::warn!(%epoch, why, "fenced: this node has stopped serving as a primary");
     let why = why.to_owned();
     node.update_reconciler(|r| {

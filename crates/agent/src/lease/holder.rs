@@ -1,6 +1,7 @@
 //! Holds the lease of a primary: asks the voters to renew it, and moves the deadline of the guard and of the
 //! endpoints.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
-use trine_protocol::{Epoch, Goal, Grant, Lease, Moment, NodeName};
+use trine_protocol::{
+    Epoch, EventKind, Evidence, Goal, Grant, Lease, LeaseChoice, Moment, NodeName, Patience, lease_for_holder,
+};
 
 use crate::node::{FenceReason, Node};
 
@@ -22,6 +25,31 @@ pub(crate) struct RenewRequest {
 
 /// The maximum number of renewals under way to one voter. It keeps requests to a slow voter from piling up.
 const MAX_PENDING_REQUESTS: usize = 4;
+
+/// The requests to one voter.
+#[derive(Default)]
+struct Requests {
+    pending: usize,
+    /// Whether the voter is known to wait for a grown lease after it has lost its disk. Older versions do
+    /// not.
+    may_grow: bool,
+    /// The grown length that the voter has granted, and so has on its disk.
+    granted: Duration,
+    is_growing: bool,
+}
+
+impl Requests {
+    /// The lengths to ask for now. A new length waits for the voter's disk, so the old one is renewed
+    /// meanwhile.
+    fn next(&mut self, usual: Duration, wanted: Duration) -> Vec<(Duration, bool)> {
+        self.granted = self.granted.min(wanted).max(usual);
+        let renews = self.pending < MAX_PENDING_REQUESTS;
+        let grows = self.may_grow && !self.is_growing && wanted > self.granted;
+        self.pending += usize::from(renews);
+        self.is_growing |= grows;
+        renews.then_some((self.granted, false)).into_iter().chain(grows.then_some((wanted, true))).collect()
+    }
+}
 
 /// Renews the lease whenever this node leads.
 pub(crate) async fn run_lease_renewal(node: Arc<Node>) {
@@ -51,13 +79,15 @@ fn has_given_up(node: &Node, epoch: Epoch) -> bool {
 
 async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
     let state = node.state();
-    let length = Duration::from_millis(state.settings.lease_ms);
-    let voters: Vec<NodeName> = state.voters().cloned().collect();
-    let mut lease = Lease::new(epoch, state.majority(), length);
+    let usual = Duration::from_millis(state.settings.lease_ms);
+    let mut voters: BTreeMap<NodeName, Requests> =
+        state.voters().map(|voter| (voter.clone(), Requests::default())).collect();
+    let mut lease = Lease::new(epoch, state.majority(), usual);
     let period = Duration::from_millis(state.settings.heartbeat_ms);
+    let (mut choice, mut longest) = (LeaseChoice::default(), usual);
+    let mut usual_lease = lease.clone();
     let mut beat = pin!(sleep_until(Instant::now()));
     let mut answers = FuturesUnordered::new();
-    let mut pending: std::collections::BTreeMap<NodeName, usize> = std::collections::BTreeMap::new();
     let mut states = node.consensus.state();
     node.lease.send_replace(None);
     // The deadline that the guard and the endpoints have. Most answers do not change it.
@@ -70,30 +100,45 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                 let now = node.clock.now();
                 let late = now.since(last).saturating_sub(period);
                 last = now;
-                if late > length / 4 {
+                if late > usual / 4 {
                     node.task_metrics.late_heartbeats.increment();
                     tracing::warn!(?late, "the heartbeat is late: the agent did not run for a while (busy \
                         machine or paused process)");
                 }
-                for voter in &voters {
-                    let count = pending.entry(voter.clone()).or_default();
-                    if *count < MAX_PENDING_REQUESTS {
-                        *count += 1;
+                let services = node.services();
+                let wanted = choice.length(&state.settings, Patience::after_failovers(&services));
+                if wanted > longest {
+                    announce_growth(node, wanted, std::mem::replace(&mut longest, wanted) == usual);
+                }
+                for (voter, requests) in &mut voters {
+                    requests.may_grow |= services.contains_key(voter);
+                    for (length, grows) in requests.next(usual, wanted) {
                         // All requests of one heartbeat have the same send time, so that only one of the
                         // answers moves the deadline.
-                        answers.push(request_renewal(node.clone(), voter.clone(), epoch, length, now));
+                        let answer = request_renewal(node.clone(), voter.clone(), epoch, length, now);
+                        answers.push(async move { (answer.await, length, grows) });
                     }
                 }
             }
-            Some((voter, sent, answer)) = answers.next() => {
-                if let Some(count) = pending.get_mut(&voter) {
-                    *count = count.saturating_sub(1);
-                }
+            Some(((voter, sent, answer), length, grows)) = answers.next() => {
+                let requests = voters.entry(voter.clone()).or_default();
+                requests.pending = requests.pending.saturating_sub(usize::from(!grows));
+                requests.is_growing &= !grows;
                 if answer.is_some() {
                     node.task_metrics.record_renewal(&voter, node.clock.now().since(sent));
                 }
                 match answer {
-                    Some(Grant::Granted) => lease.granted(&voter, sent),
+                    Some(Grant::Granted) => {
+                        requests.granted = requests.granted.max(length);
+                        lease.granted_for(&voter, sent, length);
+                        // The grants of a majority, whatever their lengths, show how late the renewals are.
+                        let before = usual_lease.until();
+                        usual_lease.granted(&voter, sent);
+                        if let Some(before) = before.filter(|before| Some(*before) != usual_lease.until()) {
+                            let (now, due) = (node.clock.now(), before + period);
+                            choice.record(now, (now + lease_for_holder(usual)).since(due));
+                        }
+                    }
                     Some(Grant::Refused { promised }) => {
                         tracing::info!(%voter, %promised, %epoch, "the lease is refused: a newer epoch is \
                             promised");
@@ -138,6 +183,19 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
             node.lease.send_replace(None);
             return;
         }
+    }
+}
+
+/// Tells people that a failover takes longer for now. One event for an epoch is enough.
+fn announce_growth(node: &Arc<Node>, lease: Duration, is_first: bool) {
+    tracing::warn!(?lease, "renewals are late: the lease grows until they are in time again");
+    if is_first {
+        let text = format!(
+            "{} can't renew its lease in time, because of load or the network. While this lasts, the lease \
+             is longer, and so is a failover",
+            node.me()
+        );
+        node.spawn_record_event(EventKind::Notification, text, Evidence::new());
     }
 }
 

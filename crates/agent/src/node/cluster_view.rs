@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
+use trine_platform::patient;
 use trine_protocol::{
     ClusterState, Moment, NextStep, NodeName, NodeProblem, NodeReport, ProbedDisks, ReplacementReports,
     RolloutReport, ServiceReport, next_step,
@@ -66,12 +67,12 @@ impl ClusterView {
 
     /// Whether this node has heard from the controller a short time ago.
     pub(crate) fn is_current(&self, now: Moment) -> bool {
-        self.at.is_some_and(|at| now.since(at) < Self::MAX_SILENCE)
+        self.at.is_some_and(|at| now.since(at) < patient(Self::MAX_SILENCE))
     }
 
     /// Whether the reports of this view still count.
     pub(crate) fn is_recent(&self, now: Moment) -> bool {
-        self.at.is_some_and(|at| now.since(at) < MAX_REPORT_AGE)
+        self.at.is_some_and(|at| now.since(at) < patient(MAX_REPORT_AGE))
     }
 
     /// The next step of the rollout, according to these reports.

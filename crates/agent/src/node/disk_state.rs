@@ -21,6 +21,8 @@ pub(crate) struct DiskState {
     pub(crate) notices: watch::Sender<BTreeMap<NodeName, (String, Moment)>>,
     /// Set while the disk for temporary files is full: a text for people.
     pub(crate) full_temp: watch::Sender<Option<String>>,
+    /// Starts a check of the free space.
+    pub(crate) check_now: tokio::sync::Notify,
 }
 
 impl DiskState {

@@ -54,6 +54,9 @@ duty! {
     fn exit_reason() -> Option<String>;
     fn request_progress();
     fn damage() -> Option<String>;
+    fn exit_signal() -> Option<i32>;
+    fn is_replay_blocked() -> bool;
+    fn transaction_count() -> Option<u64>;
     fn outside_folders() -> BTreeSet<std::path::PathBuf>;
     fn writer_probe() -> Option<Arc<dyn WriterProbe>>;
     async fn inspect() -> Inspection;
@@ -68,6 +71,7 @@ duty! {
     async fn altered_settings() -> Result<BTreeMap<String, String>, EngineError>;
     async fn versions() -> Versions;
     async fn client_login_error() -> Option<String>;
+    async fn client_error() -> Option<String>;
 }
 
 duty! {
@@ -104,6 +108,7 @@ duty! {
     async fn identity() -> Result<Option<CopyId>, EngineError>;
     async fn bootstrap() -> Result<CopyId, EngineError>;
     async fn start() -> Result<(), EngineError>;
+    async fn seal_before_replay() -> Result<Option<trine_protocol::Position>, EngineError>;
     async fn seal() -> Result<Sealed, EngineError>;
     async fn promote(epoch: Epoch, members: &BTreeSet<NodeName>, sealed: Sealed) -> Result<(), EngineError>;
     async fn set_sync(setting: &SyncSetting) -> Result<(), EngineError>;

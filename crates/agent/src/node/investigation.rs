@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trine_platform::patient;
 use trine_protocol::{Moment, NodeName, ProbedDisk, ReplacedPart};
 
 /// After this time without the end of a small write, the disk counts as hung. The agent begins such a write
@@ -38,8 +39,8 @@ impl Investigation {
         }
         let last = self.last_write.lock().unwrap_or_else(PoisonError::into_inner);
         let DiskWrite { ended, result } = last.as_ref()?;
-        if now.since(*ended) > MAX_WRITE_AGE {
-            let seconds = MAX_WRITE_AGE.as_secs();
+        if now.since(*ended) > patient(MAX_WRITE_AGE) {
+            let seconds = patient(MAX_WRITE_AGE).as_secs();
             return Some(Err(format!("no small write has ended for more than {seconds} s")));
         }
         Some(result.clone().map_err(|why| format!("a small write has failed: {why}")))

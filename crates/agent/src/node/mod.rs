@@ -24,6 +24,7 @@ mod route_table;
 mod serving;
 mod store_claim;
 mod store_state;
+mod strain;
 mod survivor_state;
 mod task_metrics;
 mod ticks;
@@ -81,6 +82,7 @@ pub(crate) use store_state::{
     Audit, BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping,
     StoreState, StoreTask,
 };
+pub(crate) use strain::Strain;
 pub(crate) use survivor_state::{SurvivorState, SurvivorTask};
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
@@ -143,6 +145,7 @@ pub(crate) struct Node {
     pub(crate) sealed_copy: Mutex<Option<(Epoch, Sealed)>>,
     /// Which of the other nodes this node can reach.
     pub(crate) paths: PathTable,
+    pub(crate) strain: Strain,
     /// The state of the reconciler.
     pub(crate) reconciler: watch::Sender<ReconcilerState>,
     /// The latest reports of all nodes, from the controller.
@@ -207,6 +210,8 @@ pub(crate) struct Node {
 pub(crate) struct ReconcilerState {
     /// The sealed epoch, and the position of the data once it may be read.
     pub(crate) sealed: Option<(Epoch, Option<Position>)>,
+    /// The sealed epoch, and how far the node has received, while the seal waits for a long replay.
+    pub(crate) received: Option<(Epoch, Position)>,
     /// When the seal of this epoch began.
     pub(crate) seal_began: Option<Moment>,
     /// Whether somebody had reset the log of the copy when its position was read.

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use trine_platform::patient;
 use trine_protocol::{Moment, NodeName};
 
 /// The time from the first to the latest failure in a row after which a path counts as closed.
@@ -41,7 +42,7 @@ impl Failures {
     }
 
     fn lasting_error(&self) -> Option<String> {
-        (self.latest.since(self.first) >= CLOSED_AFTER).then(|| self.error.clone())
+        (self.latest.since(self.first) >= patient(CLOSED_AFTER)).then(|| self.error.clone())
     }
 }
 
@@ -75,6 +76,7 @@ pub(crate) struct PathVerdicts {
 #[derive(Debug, Default)]
 pub(crate) struct PathTable {
     peers: Mutex<BTreeMap<NodeName, Peer>>,
+    announced: Mutex<BTreeMap<NodeName, String>>,
     verdicts: watch::Sender<PathVerdicts>,
     /// The lost nodes that do not call this node either. Each forwarded session waits for this.
     silent: watch::Sender<BTreeSet<NodeName>>,
@@ -93,7 +95,12 @@ impl PathTable {
         let mut peers = self.peers();
         let result = peers.entry(to.clone()).or_default().results.entry(kind).or_default();
         *result = error.map(|error| Failures::after(result.take(), now, error));
-        self.judge(&peers, LOST_AFTER.max(Duration::from_millis(suspect_ms)));
+        self.judge(&peers, patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)));
+    }
+
+    /// The addresses at which nodes say they are, although the cluster knows others.
+    pub(crate) fn announced(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
+        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn record_heard(&self, from: &NodeName, now: Moment) {

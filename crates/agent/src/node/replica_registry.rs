@@ -37,6 +37,8 @@ pub(crate) struct ReplicaRegistry {
     pub(crate) problems: watch::Sender<Vec<NodeProblem>>,
     /// How busy this machine is, if the autoscaling tracks this.
     pub(crate) cpu_percent: watch::Sender<Option<f64>>,
+    /// When this node last saw the pause of a major upgrade.
+    pub(crate) converted_at: watch::Sender<Option<Moment>>,
 }
 
 /// One replica's process.
@@ -106,6 +108,7 @@ impl ReplicaRegistry {
         Self {
             network,
             registered: Mutex::default(),
+            converted_at: watch::Sender::new(None),
             autoscaler: config.autoscaling.as_ref().map(|config| Mutex::new(Autoscaler::new(config.policy))),
             changed: Notify::new(),
             problems: watch::Sender::default(),

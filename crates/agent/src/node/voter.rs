@@ -7,19 +7,19 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::{Blocking, Clock, Disk, DiskError};
-use trine_protocol::{Epoch, Grant, Moment, NodeName, Voter};
+use trine_protocol::{ClusterSettings, Epoch, Grant, Moment, NodeName, Voter, lease_for_voter};
 
 use crate::errors::AgentError;
 
 /// The name of the state file with the promise.
 const PROMISE_FILE: &str = "promise.json";
 
-/// The part of the vote that must survive a restart. Its values only grow.
+/// The part of the vote that must survive a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct PromiseRecord {
     epoch: Epoch,
-    /// The longest lease that this voter has granted, in milliseconds. 0: it has granted none, or the file is
-    /// from an earlier version, which did not write this value.
+    /// No lease of this voter that may still run is longer, in milliseconds. 0: it has granted none, or the
+    /// file is from an earlier version, which did not write this value.
     #[serde(default)]
     lease_ms: u64,
 }
@@ -196,15 +196,35 @@ impl LocalVoter {
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         // A voter that does not know its promise must not write the file: after a restart, it would seem to
         // know.
-        if self.knows_promise() && self.longest_ms.load(Ordering::Relaxed) < lease_ms {
+        let grant = loop {
+            {
+                let mut voter = self.voter();
+                if !voter.knows_promise() || self.longest_ms.load(Ordering::Relaxed) >= lease_ms {
+                    break voter.renew(epoch, self.clock.now(), lease);
+                }
+            }
             self.save(PromiseRecord { epoch: Epoch::ZERO, lease_ms }).await?;
-        }
-        let now = self.clock.now();
-        let grant = self.voter().renew(epoch, now, lease);
+        };
         if grant == Grant::Granted {
             *self.holder.lock().unwrap_or_else(PoisonError::into_inner) = Some((epoch, primary.clone()));
         }
         Ok(grant)
+    }
+
+    /// Lets a restart wait for only `usual_ms` again, once no longer lease runs.
+    pub(crate) async fn forget_long_leases(&self, usual_ms: u64) -> Result<(), DiskError> {
+        let mut file = self.file.clone().lock_owned().await;
+        {
+            // Under this lock, no long lease is granted between the check and the new limit.
+            let (voter, usual) = (self.voter(), lease_for_voter(Duration::from_millis(usual_ms)));
+            let is_needed = voter.lease_left(self.clock.now()) > usual || !voter.knows_promise();
+            if is_needed || file.record.lease_ms <= usual_ms {
+                return Ok(());
+            }
+            self.longest_ms.fetch_min(usual_ms, Ordering::Relaxed);
+        }
+        (file.record.lease_ms, file.is_written) = (usual_ms, false);
+        self.blocking.run(move || file.save(PromiseRecord::default())).await
     }
 
     /// Whether the last lease that this voter has granted is that of `primary` for `epoch`.
@@ -231,10 +251,11 @@ impl LocalVoter {
         self.voter().lease_left(now)
     }
 
-    /// The time since this voter last renewed a lease, or learned of a new primary.
-    pub(crate) fn silence(&self) -> Duration {
+    /// The time since this voter last renewed a lease, or learned of a new primary. What a lease has grown
+    /// beyond these settings does not count.
+    pub(crate) fn silence(&self, settings: &ClusterSettings) -> Duration {
         let now = self.clock.now();
-        self.voter().silence(now)
+        self.voter().silence_beyond(now, Duration::from_millis(settings.lease_ms))
     }
 
     fn voter(&self) -> MutexGuard<'_, Voter> {

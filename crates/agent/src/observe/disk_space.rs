@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use trine_config::Config;
 use trine_platform::{Disk, DiskRole, FreeSpace};
-use trine_protocol::{EventKind, Evidence};
+use trine_protocol::{CopyState, EventKind, Evidence};
 
+use super::ballast;
 use crate::node::Node;
 
 /// The time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time in which another node checks its disks and reports.
+const REPORT_DELAY: Duration = Duration::from_millis(150);
 
 /// With less free space than this, a database may fail at any moment. A volume refuses its database more
 /// space at 96 MiB or 256 files.
@@ -26,13 +30,26 @@ const MIN_FREE_TEMP: u64 = 4 << 20;
 /// Checks the free space again and again.
 pub(crate) async fn run_disk_space_monitor(node: Arc<Node>, disk: Arc<dyn Disk>) {
     loop {
-        node.ticks.wait(CHECK_INTERVAL).await;
+        tokio::select! {
+            () = node.ticks.wait(CHECK_INTERVAL) => {}
+            () = node.disks.check_now.notified() => {}
+        }
         let (config, there) = (node.config(), disk.clone());
         let before = node.low_disk_space.borrow().is_some();
-        let check = move || (shortage(&config, &*there, before), full_temp(&config));
+        let has_copy =
+            node.disks.started_with.is_some() && node.inspection.borrow().copy == CopyState::Complete;
+        let check = move || {
+            if has_copy {
+                ballast::keep(&config);
+            }
+            (shortage(&config, &*there, before), full_temp(&config))
+        };
         let (shortage, temp) = disk.blocking().run(check).await;
         node.disks.full_temp.send_replace(temp);
         let short = shortage.is_some();
+        if short && !before && node.serving.epoch().is_some() {
+            warn_standbys(&node).await;
+        }
         node.low_disk_space.send_replace(shortage.clone());
         if short != before {
             node.report_now.notify_one();
@@ -45,18 +62,29 @@ pub(crate) async fn run_disk_space_monitor(node: Arc<Node>, disk: Arc<dyn Disk>)
     }
 }
 
+/// Disks fill together. The standbys must report theirs first, or the primary would hand over to a full one.
+async fn warn_standbys(node: &Node) {
+    let config = node.config();
+    let warn = |member| node.peers.call::<_, ()>(member, "disk/check", &(), REPORT_DELAY);
+    futures::future::join_all(config.other_members().map(|member| warn(&member.name))).await;
+    tokio::time::sleep(REPORT_DELAY).await;
+}
+
 /// Describes the lack of space on the disks that commits need. Names the disk if it is one of its own.
 fn shortage(config: &Config, state: &dyn Disk, before: bool) -> Option<String> {
     let mut folders = vec![config.dir.clone(), config.data_home(), config.copy_dir(), config.state_dir()];
     folders.extend(config.disk(DiskRole::Log));
     let least = state.free_space(&folders).filter(|room| is_low(*room, before))?;
     let mut rooms = folders.iter().filter_map(|folder| Some((folder, FreeSpace::at(folder).ok()?)));
-    Some(match rooms.find(|(_, room)| is_low(*room, before)) {
+    let text = match rooms.find(|(_, room)| is_low(*room, before)) {
         Some((folder, room)) if *folder != config.dir => {
             format!("{} at {}", describe(room), folder.display())
         }
         _ => describe(least),
-    })
+    };
+    let ballast = ballast::path(config);
+    let helps = FreeSpace::at(&config.data_home()).is_ok_and(|room| is_low(room, before)) && ballast.exists();
+    Some(if helps { format!("{text}. For room to clean up, delete {}", ballast.display()) } else { text })
 }
 
 /// This moves no primary: the query that has filled the disk would fill that of the next one, too.

@@ -1,7 +1,9 @@
 //! Slows the commits while no standby applies the log fast enough. A standby must apply all of its log
 //! before it leads, so its backlog would be the pause of a failover.
+//!
+//! The delay is for each commit. So there is none while the backlog is the work of a few large statements.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use trine_engine_core::Inspection;
@@ -14,6 +16,10 @@ use crate::node::Node;
 const STEPS: u32 = 10;
 /// The shortest time over which a standby's speed is measured.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
+/// With more log than this for each transaction, in bytes, the log is that of large statements.
+const LARGE_TRANSACTION: u64 = 128 << 10;
+/// A standby that applies this many times as fast as the primary writes catches up without help.
+const CATCHES_UP: u64 = 4;
 /// The next inspection tries again.
 const ENGINE_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -22,6 +28,10 @@ struct Sample {
     /// The end of the log that a successor must apply.
     end: u64,
     applied: BTreeMap<NodeName, u64>,
+    /// The standbys that wait for a reader or a person.
+    blocked: BTreeSet<NodeName>,
+    /// The primary's count of transactions, if the offsets count bytes.
+    transactions: Option<u64>,
 }
 
 /// The recent progress of a primary's standbys, oldest first.
@@ -38,6 +48,13 @@ impl FlowControl {
             at: node.clock.now(),
             end: seen.standbys.values().filter_map(|standby| standby.flushed).max().unwrap_or(0),
             applied: successors.filter_map(|(name, s)| Some((name.clone(), s.replayed?))).collect(),
+            blocked: node
+                .services()
+                .into_iter()
+                .filter(|(_, s)| s.is_replay_blocked)
+                .map(|(n, _)| n)
+                .collect(),
+            transactions: node.engine.transaction_count(),
         };
         let delay = self.update(sample, node.config().sync.max_backlog);
         // An inspection without an answer says nothing of the standbys.
@@ -65,12 +82,20 @@ impl FlowControl {
         // Only a busy standby shows its speed. A short time shows little, so it also bounds the estimate.
         let busy = known().rev().take_while(|(old, applied)| old.end > *applied);
         let Some((first, before)) = busy.last() else { return Duration::ZERO };
-        // A reader may block the only standby, and slower commits would not help.
-        if now.applied.len() == 1 && known().next_back().is_some_and(|(_, last)| last == applied) {
+        let (written, done) = (now.end.saturating_sub(first.end), applied.saturating_sub(before));
+        let transactions =
+            now.transactions.zip(first.transactions).map(|(now, then)| now.saturating_sub(then));
+        let is_large = transactions.is_some_and(|count| written > count.saturating_mul(LARGE_TRANSACTION));
+        // A standby that stands still works on one statement, and that time says nothing about its speed. Or
+        // it is blocked, and the commits pile up: a reader of the only standby may do that.
+        let offsets = || known().filter(|(old, _)| old.at >= first.at).map(|(_, offset)| offset);
+        let stood_still = offsets().zip(offsets().skip(1).chain([applied])).any(|(from, to)| from == to);
+        let piles_up = now.blocked.contains(name) && now.applied.len() > 1;
+        if is_large || (stood_still && !piles_up) || done > written.saturating_mul(CATCHES_UP) {
             return Duration::ZERO;
         }
         let left = u128::from(now.end.saturating_sub(applied)) * now.at.since(first.at).as_millis();
-        let ms = left.checked_div(applied.saturating_sub(before).into()).and_then(|ms| ms.try_into().ok());
+        let ms = left.checked_div(done.into()).and_then(|ms| ms.try_into().ok());
         ms.map_or(Duration::MAX, Duration::from_millis).min(now.at.since(first.at))
     }
 }
@@ -80,7 +105,8 @@ mod tests {
     use super::*;
 
     /// 32 clients commit in 16 ms each for two minutes, and the standbys apply `speeds` commits a second.
-    /// Returns the longest delay in ms, and the best standby's largest backlog in commits.
+    /// One with the speed 0 is blocked. Returns the longest delay in ms, and the best standby's largest
+    /// backlog in commits.
     fn run(speeds: &[u64], limit_ms: u64) -> (u64, u64) {
         let (mut control, mut applied) = (FlowControl::default(), vec![0; speeds.len()]);
         let (mut end, mut delay, mut worst) = (0, 0, (0, 0));
@@ -90,12 +116,41 @@ mod tests {
             let sample = Sample {
                 at: Moment::from_nanos(half_second * 500_000_000),
                 end,
-                applied: ["n2", "n3"].iter().map(|n| n.parse().unwrap()).zip(applied.clone()).collect(),
+                applied: names().zip(applied.clone()).collect(),
+                blocked: names().zip(speeds).filter(|(_, speed)| **speed == 0).map(|(n, _)| n).collect(),
+                transactions: None,
             };
             delay = control.update(sample, Duration::from_millis(limit_ms)).as_millis().try_into().unwrap();
             worst = (worst.0.max(delay), worst.1.max(end - applied.iter().max().unwrap()));
         }
         worst
+    }
+
+    fn names() -> impl Iterator<Item = NodeName> {
+        ["n2", "n3"].into_iter().map(|n| n.parse().unwrap())
+    }
+
+    /// The longest delay in a minute. `offsets` gives the end of the log and what is applied after so many
+    /// half seconds. The primary makes 100 commits a second.
+    fn longest_delay(counts_bytes: bool, offsets: impl Fn(u64) -> (u64, u64)) -> Duration {
+        let mut control = FlowControl::default();
+        let sample = |half_second: u64| Sample {
+            at: Moment::from_nanos(half_second * 500_000_000),
+            end: offsets(half_second).0,
+            applied: names().map(|name| (name, offsets(half_second).1)).collect(),
+            blocked: BTreeSet::new(),
+            transactions: counts_bytes.then_some(half_second * 50),
+        };
+        (0..120).map(|n| control.update(sample(n), Duration::from_secs(1))).max().unwrap()
+    }
+
+    #[test]
+    fn one_large_statement_slows_nobody() {
+        let repeats_for_30_s = |n: u64| (50 * n, (n.saturating_sub(60) * 250).min(50 * n));
+        assert_eq!(longest_delay(false, repeats_for_30_s), Duration::ZERO);
+        let loads_for_20_s = |n: u64| ((n.min(40) << 25) + (n << 13), (n << 24).min((40 << 25) + (n << 13)));
+        assert_eq!(longest_delay(true, loads_for_20_s), Duration::ZERO);
+        assert!(longest_delay(true, |n| (n << 15, n << 14)) > Duration::ZERO, "small commits are slowed");
     }
 
     #[test]

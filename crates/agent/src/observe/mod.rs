@@ -1,7 +1,9 @@
 //! Observes this node, and reports to the controller and to people.
 
 mod availability;
+mod ballast;
 mod clone_progress;
+mod crashes;
 mod disk_presence;
 mod disk_space;
 mod events;
@@ -19,6 +21,7 @@ mod view_history;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
 pub(crate) use clone_progress::{clone_finding, run_clone_monitor};
+pub(crate) use crashes::run_crash_reports;
 pub(crate) use disk_presence::{known_disks, layout_findings, require_disks, watch_disks};
 pub(crate) use disk_space::{lack_of_space, run_disk_space_monitor};
 pub(crate) use events::{EventsRequest, events_after, events_for_peer, run_event_writer};

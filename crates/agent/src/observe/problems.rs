@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
-use trine_platform::{shorten, strip_os_error_codes};
+use trine_platform::{patient, shorten, strip_os_error_codes};
 use trine_protocol::{CopyState, NodeName, NodeProblem, ProblemKind, SlowPart};
 
 use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
@@ -17,6 +17,9 @@ const MAX_PROBE_FAILURES: Duration = Duration::from_secs(15);
 
 /// A seal that takes longer than this is explained to people.
 const SLOW_SEAL: Duration = Duration::from_secs(2);
+
+/// After this time without work, a replay is not worth waiting for.
+const MAX_STANDSTILL: Duration = Duration::from_secs(60);
 
 /// A database that has not answered for this time hangs, and is not just busy.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
@@ -57,11 +60,22 @@ fn waiting_answers(node: &Node) -> Option<String> {
 
 /// Whether the node still applies its log, and nothing says that it will fail.
 pub(super) fn is_applying(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> bool {
+    waits_for_replay(node, seen, reconciler) && !stands_still(node, seen, reconciler)
+}
+
+/// Whether the replay for a seal has stopped. A database that starts shows its progress only by its work.
+fn stands_still(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> bool {
+    let moved = reconciler.seal_began.unwrap_or_default().max(node.strain.last_work());
+    let is_idle = node.clock.now().since(moved) > MAX_STANDSTILL;
+    is_idle && (seen.process == ProcessState::Starting || seen.alarm.is_some())
+}
+
+fn waits_for_replay(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> bool {
     let state = node.state();
     let is_sealing = reconciler.sealed == Some((state.epoch, None))
         && state.leadership().is_none()
         && reconciler.seal_began.is_some_and(|began| node.clock.now().since(began) >= SLOW_SEAL);
-    let works = seen.process != ProcessState::Stopped && seen.silent < MAX_SILENCE;
+    let works = seen.process != ProcessState::Stopped && seen.silent < patient(MAX_SILENCE);
     seen.copy == CopyState::Complete
         && (seen.applying.is_some() || (is_sealing && works && reconciler.problem.is_none()))
 }
@@ -90,7 +104,12 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         .filter_map(|text| text.borrow().clone());
     let space = space.reduce(|low, held| format!("{low}; {held}"));
     let applying =
-        is_applying(node, seen, reconciler).then(|| apply_progress(node.engine.offset_unit(), seen));
+        waits_for_replay(node, seen, reconciler).then(|| match stands_still(node, seen, reconciler) {
+            true => {
+                "its database does not get on with its log, and does no work: see log/database.log".to_owned()
+            }
+            false => apply_progress(node.engine.offset_unit(), seen),
+        });
     let disk = node.investigation.check_disk(node.clock.now()).and_then(Result::err);
     let disk = disk.map(|why| format!("its disk fails: {why}")).or_else(|| damage(node));
     // The only alarms of a standby are about its replay.
@@ -257,7 +276,8 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     if let Some(compared) = node.verification.borrow().as_ref().filter(|_| reconciler.leading.is_some()) {
         all.extend(compared.problems.iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
     }
-    let is_long = |failures: &&ProbeFailures| node.clock.now().since(failures.since) > MAX_PROBE_FAILURES;
+    let is_long =
+        |failures: &&ProbeFailures| node.clock.now().since(failures.since) > patient(MAX_PROBE_FAILURES);
     if let Some(ProbeFailures { error, .. }) = node.availability.failures.borrow().as_ref().filter(is_long) {
         let text = format!(
             "the writer endpoint has served none of {}'s probes for more than {} s: {}",

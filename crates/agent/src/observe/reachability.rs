@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use trine_platform::{BoxStream, error_chain};
+use trine_platform::{BoxStream, error_chain, patient};
 use trine_protocol::{ClusterState, DatabaseState, Moment, NodeName};
 
 use super::reporter::database_state;
@@ -98,7 +98,7 @@ async fn reach_log(node: &Node, to: &NodeName) -> io::Result<()> {
 }
 
 async fn in_time(attempt: impl Future<Output = io::Result<()>>) -> io::Result<()> {
-    timeout(CHECK_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(patient(CHECK_TIMEOUT), attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 fn record(node: &Node, to: &NodeName, kind: PathKind, result: io::Result<()>) {
@@ -142,7 +142,7 @@ pub(crate) async fn answer_probe(mut stream: BoxStream) {
         stream.write_all(&bytes).await?;
         stream.shutdown().await
     };
-    let _ = timeout(CHECK_TIMEOUT, echo).await;
+    let _ = timeout(patient(CHECK_TIMEOUT), echo).await;
 }
 
 /// While something is wrong, asks the other voters what they see.
@@ -189,7 +189,7 @@ async fn compare_outlooks(node: &Node) {
         // After an election, another node may be the first to hear from the new controller.
         left_out = count(left_out, is_blind && outlooks.values().any(|outlook| outlook.is_controlled));
         let is_alone = !state.members.is_empty() && outlooks.len() < state.majority();
-        let is_isolated = silence() >= MAX_SILENCE && (is_alone || left_out > SURE_AFTER);
+        let is_isolated = silence() >= patient(MAX_SILENCE) && (is_alone || left_out > SURE_AFTER);
         let lacks_primary = primary.is_some_and(|primary| {
             let now = node.clock.now();
             let (_, since) = primary_closed.get_or_insert_with(|| (primary.clone(), now));
@@ -206,7 +206,7 @@ async fn ask_voters(node: &Node, state: &ClusterState) -> BTreeMap<NodeName, Out
         if voter == node.me() {
             return Some((voter.clone(), own_outlook(node)));
         }
-        let outlook = match node.peers.call(voter, "node/outlook", &(), DOUBT_INTERVAL).await {
+        let outlook = match node.peers.call(voter, "node/outlook", &(), patient(DOUBT_INTERVAL)).await {
             Ok(outlook) => outlook,
             // An older version refuses the call.
             Err(error) => error.refusal().map(|_| Outlook::default())?,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
-use trine_platform::{shorten, strip_os_error_codes};
+use trine_platform::{patient, shorten, strip_os_error_codes};
 use trine_protocol::{
     CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
     ServiceReport,
@@ -66,6 +66,7 @@ pub(crate) async fn run_inspector(node: Arc<Node>) {
         if let Some(epoch) = leading
             && seen.process == ProcessState::Hung
             && seen.silent > HANG_TIMEOUT
+            && node.gives_up(seen.silent, HANG_TIMEOUT)
         {
             let silent = seen.silent.as_secs_f64();
             let why = seen.unwell.map_or_else(String::new, |why| format!(": {why}"));
@@ -110,7 +111,8 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
                 store_cluster_view(&node, &mut views, cluster_view);
             }
             Some(leader) => {
-                let call = node.peers.call(&leader, "controller/report", &full_report, RESPONSE_TIMEOUT);
+                let call =
+                    node.peers.call(&leader, "controller/report", &full_report, patient(RESPONSE_TIMEOUT));
                 let response: Result<ClusterView, _> = tokio::select! {
                     response = call => response,
                     // A lost leader never answers, and a failover waits for the report to the next one.
@@ -150,7 +152,7 @@ fn next_report_at(node: &Node) -> Instant {
     let mut next = node.ticks.next(if is_steady(node) { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL });
     // The moment from which the primary has been silent for too long.
     let suspect = Duration::from_millis(state.settings.suspect_ms);
-    let left = suspect.checked_sub(node.voter.silence()).filter(|left| !left.is_zero());
+    let left = suspect.checked_sub(node.voter.silence(&state.settings)).filter(|left| !left.is_zero());
     next = left.map_or(next, |left| next.min(Instant::now() + left));
     // The moment at which all leases that this voter has granted are over. An election waits for it.
     let left = node.voter.lease_left();
@@ -183,7 +185,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     let report = NodeReport {
         promised: node.voter.promised(),
         seen: led,
-        silence: node.voter.silence(),
+        silence: node.voter.silence(&state.settings),
         seal: reconciler.sealed.map(|(epoch, position)| Seal {
             epoch,
             lease_left: node.voter.lease_left(),
@@ -234,7 +236,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
 
 fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
     use trine_protocol::ProblemKind::{Disk, DiskSpace, NotReady, ReplayStuck, Unwell};
-    let (paths, mut service) = (node.paths.verdicts(), ServiceReport::default());
+    let (paths, mut service) = (node.paths.verdicts(), node.strain.report(node.clock.now()));
     service.no_sessions = paths.no_sessions.into_keys().collect();
     service.no_log = paths.no_log.into_keys().collect();
     service.fault = node
@@ -242,6 +244,8 @@ fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
         .disk_failure()
         .map(|why| format!("its disk fails: {}", strip_os_error_codes(&why)))
         .or_else(|| damage(node));
+    service.received = node.reconciler.borrow().received;
+    service.is_replay_blocked = node.engine.is_replay_blocked();
     service.is_unwell =
         problems.iter().any(|p| matches!(p.kind, Disk | DiskSpace | NotReady | ReplayStuck | Unwell));
     // A volume's log has writes that wait for no standby. It takes the way of the sessions, which is probed.
@@ -306,13 +310,16 @@ fn may_serve_reads(
         // A busy database may answer the agent late, or have no connection left for it. If its readers were
         // sent away each time, all of their sessions would end.
         ProcessState::Hung => {
-            matches!(database, DatabaseState::Following { .. }) && seen.silent < READABLE_WITHOUT_STREAM
+            matches!(database, DatabaseState::Following { .. })
+                && seen.silent < patient(READABLE_WITHOUT_STREAM)
         }
         ProcessState::Starting | ProcessState::Stopped => false,
     };
     let fit = match (database, streamed) {
         (DatabaseState::Following { streaming: true, .. }, _) => true,
-        (DatabaseState::Following { streaming: false, .. }, Some(ago)) => ago < READABLE_WITHOUT_STREAM,
+        (DatabaseState::Following { streaming: false, .. }, Some(ago)) => {
+            ago < patient(READABLE_WITHOUT_STREAM)
+        }
         (DatabaseState::Sealed, streamed) => streamed.is_some(),
         _ => false,
     };

@@ -89,3 +89,19 @@ async fn doctor_names_the_problems_that_the_agent_knows() {
     assert_eq!(found.places, ["no start", "commits wait", "no answer"]);
     assert_eq!(super::problem_finding(&t.node, &[found]), None, "nothing is said twice");
 }
+
+#[tokio::test(start_paused = true)]
+async fn nobody_is_told_to_wait_for_a_start_that_does_no_work() {
+    let t = TestNode::new("n1").await;
+    t.consensus.edit(|state| state.epoch_state = trine_protocol::EpochState::default());
+    t.engine.change(|seen| seen.process = ProcessState::Starting);
+    t.node.inspect().await;
+    let (epoch, now) = (t.node.state().epoch, t.node.clock.now());
+    t.node.update_reconciler(|r| (r.sealed, r.seal_began) = (Some((epoch, None)), Some(now)));
+    let says = |text| super::own_report(&t.node).status.problem.unwrap().contains(text);
+    sleep(Duration::from_secs(70)).await;
+    assert!(says("does no work") && !super::own_report(&t.node).is_applying);
+    let work = trine_protocol::NodeWork { cores: 1.0, ..Default::default() };
+    t.node.strain.record_work(t.node.clock.now(), work, 1.0);
+    assert!(says("wait") && super::own_report(&t.node).is_applying);
+}

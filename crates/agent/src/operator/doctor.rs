@@ -100,8 +100,35 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     found.extend(claim_finding(node));
     found.extend(clone_finding(node));
     found.extend(crate::observe::slow_finding(node));
+    found.extend(priority_finding());
+    found.extend(Finding::warning(
+        "a client with the defaults can't work on this node",
+        timeout(DISK_TIMEOUT, node.engine.client_error()).await.ok().flatten().into_iter().collect(),
+        "The agent's own sessions override the defaults, so the node seems healthy.",
+        "correct the setting with `trine set`, or in the role app.",
+    ));
+    found.extend(Finding::warning(
+        "a spare could not replace a disk",
+        timeout(DISK_TIMEOUT, crate::unusable_spares(&node.config())).await.unwrap_or_default(),
+        "The replacement would stop when a disk has failed.",
+        "mount an empty disk there, or correct replace.spares.",
+    ));
     found.extend(problem_finding(node, &found));
     NodeFindings { version: VERSION.to_owned(), versions: versions.unwrap_or_default(), found, problem }
+}
+
+fn priority_finding() -> Option<Finding> {
+    let nice = trine_platform::ordinary_nice();
+    Finding::note(
+        "the agent can't give its heartbeat a higher priority",
+        (nice > 0)
+            .then(|| format!("the database runs with the nice value {nice} instead"))
+            .into_iter()
+            .collect(),
+        "The database yields to other programs in its control group. Under load the lease may grow to 8 s, \
+         and a failover takes as long.",
+        "set LimitRTPRIO=2 in the unit, or give the container the capability SYS_NICE.",
+    )
 }
 
 /// Examines all nodes.

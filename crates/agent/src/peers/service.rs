@@ -202,6 +202,16 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "drill/end-database" => response_body(&end_own_database(node).await),
         "upgrade/versions" => response_body(&crate::upgrade::own_versions(node, parse(&body)?).await),
         "drill/rows" => response_body(&crate::operator::own_drill_rows(node, parse(&body)?).await),
+        "disk/check" => {
+            node.disks.check_now.notify_one();
+            response_body(&())
+        }
+        "node/address" => {
+            node.paths
+                .announced()
+                .insert(from.clone(), trine_platform::shorten(&parse::<String>(&body)?, 300));
+            response_body(&())
+        }
         "disk/used" => response_body(&crate::replacement::used_bytes(&node.config(), parse(&body)?).await),
         "drill/list" => response_body(&node.drills.all()),
         "events/after" => {

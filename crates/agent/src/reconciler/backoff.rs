@@ -36,6 +36,7 @@ pub(super) struct RetryContext {
     request: Option<u64>,
     /// A database that has not started with some settings may start with others.
     settings: DatabaseSettings,
+    is_disk_full: bool,
 }
 
 impl RetryContext {
@@ -45,6 +46,7 @@ impl RetryContext {
         let settings = DatabaseSettings { parameters: engine.parameters.clone(), hba: engine.hba.clone() };
         Self {
             settings,
+            is_disk_full: node.low_disk_space.borrow().is_some(),
             primary: state.primary().cloned(),
             request: state.request.as_ref().map(|(number, _)| *number),
         }
@@ -89,6 +91,7 @@ mod tests {
             primary: primary.parse().ok(),
             request,
             settings: DatabaseSettings::default(),
+            is_disk_full: false,
         };
         let mut backoff = Backoff::default();
         let mut copies = |times: u32, retry_context: &RetryContext| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, ProcessState, Role, Upstream};
 use trine_protocol::{CopyState, Epoch, EventKind, Evidence, NodeName, Repair};
+use trine_transport::CallError;
 
 use super::rebuild::{rebuild, require_rebuild};
 use super::seal::let_others_open;
@@ -58,12 +59,14 @@ pub(super) async fn follow(
         .upstream(primary)
         .await
         .map_err(|source| ReconcileError::Address { node: primary.clone(), source })?;
-    let log: Result<Option<HistoryResponse>, _> =
-        node.peers.call(primary, "engine/history", &epoch, HISTORY_TIMEOUT).await;
-    let HistoryResponse { history, rewind_ready } = match log {
+    let HistoryResponse { history, rewind_ready } = match ask_history(node, primary, epoch).await {
         Ok(Some(log)) => log,
         // The other node is not promoted yet.
         Ok(None) => return Ok(Outcome::RetrySoon),
+        // A busy primary whose log arrives is no problem of this node.
+        Err(CallError::TimedOut { .. }) if repair.is_none() && is_streaming(node, epoch) => {
+            return Ok(Outcome::Reached(None));
+        }
         Err(source) => return Err(ReconcileError::History { node: primary.clone(), source }),
     };
     // A database that still starts because of an earlier goal does not count as up: `start` waits for it.
@@ -132,6 +135,28 @@ pub(super) async fn follow(
             node.update_reconciler(|r| r.needs = Some(Repair::Rewind));
             Ok(Outcome::Reached(None))
         }
+    }
+}
+
+fn is_streaming(node: &Node, epoch: Epoch) -> bool {
+    node.reconciler.borrow().following == Some(epoch) && node.inspection.borrow().streaming
+}
+
+/// Gives a primary that answers too late twice the time, again and again.
+async fn ask_history(
+    node: &Node,
+    primary: &NodeName,
+    epoch: Epoch,
+) -> Result<Option<HistoryResponse>, CallError> {
+    let mut patience = node.patience();
+    loop {
+        let answer =
+            node.peers.call(primary, "engine/history", &epoch, patience.limit(HISTORY_TIMEOUT)).await;
+        let more = patience.after_retries(1);
+        if !matches!(answer, Err(CallError::TimedOut { .. })) || more == patience {
+            return answer;
+        }
+        patience = more;
     }
 }
 

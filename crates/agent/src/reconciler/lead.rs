@@ -2,6 +2,7 @@
 //! switchover.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,7 +138,13 @@ pub(super) async fn promote(
     let last_loss = state.guarded_until.map_or(Some(epoch), |_| state.last_loss);
     // The only node that may lead comes back through a caretaker, and never through a request.
     let sealed = sealed.planned(is_asked || !state.has_successor()).after_loss(last_loss);
-    let promoted = timeout(PROMOTE_TIMEOUT, engine.promote(epoch, &members, sealed)).await;
+    let (mut promotion, began) = (pin!(engine.promote(epoch, &members, sealed)), Instant::now());
+    let promoted = loop {
+        match timeout(PROMOTE_TIMEOUT / 10, &mut promotion).await {
+            Err(_) if !node.gives_up(began.elapsed(), PROMOTE_TIMEOUT) => {}
+            ended => break ended,
+        }
+    };
     let why = match promoted {
         Ok(Ok(())) => {
             take_over_differences(node);
@@ -146,7 +153,7 @@ pub(super) async fn promote(
             return true;
         }
         Ok(Err(error)) => error.chain(),
-        Err(_) => format!("the promotion took longer than {PROMOTE_TIMEOUT:?}"),
+        Err(_) => format!("the promotion took longer than {} s", began.elapsed().as_secs()),
     };
     fence(node, epoch, FenceReason::Database, &why);
     false

@@ -72,6 +72,10 @@ pub(super) async fn seal(
     }
     let_others_open(node).await;
     engine.start().await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
+    if seen.received > seen.replayed {
+        let received = engine.seal_before_replay().await.map_err(engine_error("can't seal the database"))?;
+        node.update_reconciler(|r| r.received = received.map(|position| (epoch, position)));
+    }
     let sealed = engine.seal().await.map_err(engine_error("can't seal the database"))?;
     let (position, log_reset) = (sealed.position(), sealed.is_log_reset());
     node.set_sealed_copy(Some((epoch, sealed)));

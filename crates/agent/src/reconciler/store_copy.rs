@@ -38,6 +38,8 @@ const RATE_WINDOW: Duration = Duration::from_secs(30);
 const MIN_BYTES_PER_S: u64 = 10 << 20;
 /// The replay may take this long, and as long as the base backup would take at [`MIN_BYTES_PER_S`].
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for a log whose transactions are only counted. One of them may repeat a statement of minutes.
+const UNKNOWN_REPLAY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A clone is faster than the replay of a log that is larger than the data. A log up to this size, in bytes,
 /// is short in any case.
 const SHORT_LOG_BYTES: u64 = 256 << 20;
@@ -149,10 +151,11 @@ async fn make_copy(
     if !continues_with(point.position, &log.history, &history) {
         return Err(StoreCopyError::Behind);
     }
+    let usual = if log.transactions.is_some() { UNKNOWN_REPLAY_TIMEOUT } else { REPLAY_TIMEOUT };
     let fetched =
         FetchedBackup { folder: folder.path.clone(), log, identity: history.identity, keep_old_as: None };
     let replay = engine.rebuild_from_backup(fetched, cut_off, &node.progress);
-    let limit = REPLAY_TIMEOUT + Duration::from_secs(backup.size / MIN_BYTES_PER_S);
+    let limit = node.patience().limit(usual) + Duration::from_secs(backup.size / MIN_BYTES_PER_S);
     timeout(limit, replay).await.map_err(|_| StoreCopyError::SlowReplay)??;
     Ok(backup.id)
 }

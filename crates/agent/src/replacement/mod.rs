@@ -16,6 +16,7 @@ use trine_platform::ConfiguredProgram;
 use trine_protocol::{ApplyOutcome, Change, FeatureLevel, Replacement, ReplacementStep};
 
 use crate::node::Node;
+pub use spare::unusable_spares;
 pub(crate) use spare::used_bytes;
 
 /// The pause between two looks.

@@ -15,6 +15,36 @@ use crate::lease::check_writable;
 /// How long a disk may take to answer.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The free space that a new volume has beyond the copy. With less, it would count as nearly full.
+pub(super) const HEADROOM: u64 = 128 << 20;
+
+/// Tries each of `replace.spares` that is not in use as a replacement of the data disk, and says what is
+/// wrong.
+pub async fn unusable_spares(config: &Config) -> Vec<String> {
+    let mut refusals = Vec::new();
+    if config.replace.spares.is_empty() {
+        return refusals;
+    }
+    let bytes = used_bytes(config, ReplacedPart::Data).await.unwrap_or(0).saturating_add(HEADROOM);
+    let (own, old) = (config.clone(), config.data_home());
+    let look = move || {
+        let real = |path: &Path| fs::canonicalize(path).ok();
+        let disks = [Some(own.copy_dir()), own.disk(DiskRole::Log)];
+        let used: Vec<PathBuf> = disks.iter().flatten().filter_map(|disk| real(disk)).collect();
+        let is_used =
+            |spare: &PathBuf| real(spare).is_some_and(|spare| used.iter().any(|d| d.starts_with(&spare)));
+        let unused: Vec<PathBuf> =
+            own.replace.spares.iter().filter(|spare| !is_used(spare)).cloned().collect();
+        (unused, FileSystem::of(&own.data_home()))
+    };
+    let (unused, old_file_system) = on_thread(look).await.unwrap_or_default();
+    let demands = Demands { bytes, old, old_file_system };
+    for spare in unused {
+        refusals.extend(demands.check(&spare).await.err());
+    }
+    refusals
+}
+
 /// What a new volume has to be.
 #[derive(Clone)]
 pub(super) struct Demands {

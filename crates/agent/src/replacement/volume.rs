@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use trine_platform::{DiskRole, error_chain};
 use trine_protocol::{ProbedDisk, ReplacedPart, Replacement, ReplacementStep, check_other_copies};
 
-use super::spare::{DISK_TIMEOUT, Demands, on_thread};
+use super::spare::{DISK_TIMEOUT, Demands, HEADROOM, on_thread};
 use super::{INTERVAL, run_program, take};
 use crate::disks::{DiskFault, NodeDisk};
 use crate::file_system::FileSystem;
@@ -15,9 +15,6 @@ use crate::lease::probe_volume;
 use crate::node::Node;
 use crate::reconciler::LEAVES_VOLUME;
 use crate::restart::RestartReason;
-
-/// The free space that a new volume has beyond the copy. With less, it would count as nearly full.
-const HEADROOM: u64 = 128 << 20;
 
 /// Never returns.
 pub(super) async fn run(node: &Node) {

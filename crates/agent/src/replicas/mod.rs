@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_api::{AutoscalingStatus, ReplicaStatus};
+use trine_api::{AutoscalingStatus, ReplicaState, ReplicaStatus, UpgradeStage};
 use trine_platform::RelayThreads;
 use trine_protocol::{NodeProblem, ProblemKind};
 
-use crate::node::{ClusterView, Node};
+use crate::node::{ClusterView, Node, Registration, upgrade_order};
 
 pub(crate) use registration::answer_report;
 
@@ -51,7 +51,23 @@ pub(crate) async fn run_replicas(node: Arc<Node>, threads: RelayThreads) {
 /// The replicas that report to this node, by name.
 pub(crate) fn replica_statuses(node: &Node) -> Vec<ReplicaStatus> {
     let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
-    node.replicas.registered().values().map(|registration| registration.status(now, max_lag)).collect()
+    let state = node.state();
+    if upgrade_order(&state).is_some_and(|order| order.stage == UpgradeStage::Converting) {
+        node.replicas.converted_at.send_replace(Some(now));
+    }
+    let since_upgrade =
+        node.replicas.converted_at.borrow().filter(|_| state.is_open()).map(|at| now.since(at));
+    let status = |registration: &Registration| {
+        let mut status = registration.status(now, max_lag);
+        // Its log has ended, and with it the changes of passwords and rights.
+        let is_older = |age: f64| since_upgrade.is_some_and(|since| age > since.as_secs_f64());
+        if status.state == ReplicaState::Serving && status.staleness_seconds.is_some_and(is_older) {
+            (status.state, status.weight) = (ReplicaState::Stale, 0.0);
+            status.problem = Some("its data is from before the major upgrade".to_owned());
+        }
+        status
+    };
+    node.replicas.registered().values().map(status).collect()
 }
 
 /// The state of the autoscaling. `None`: it is not configured.

@@ -55,6 +55,8 @@ struct Loader {
     trial: Option<RevisionTrial>,
     /// The revision with which the installed program would not start, and why.
     refusal: Option<(u64, String)>,
+    /// The untried revision that has changed the database's settings while clients could work.
+    proves_with_client: Option<u64>,
 }
 
 /// Never returns.
@@ -66,8 +68,17 @@ pub(crate) async fn run_loader(
 ) {
     let (mut states, started_with) = (node.consensus.state(), node.config());
     let trial = RevisionTrial::read(&*disk);
-    let mut loader =
-        Loader { node: node.clone(), engine, disk, started_with, stored, used_turn: 0, trial, refusal: None };
+    let mut loader = Loader {
+        node: node.clone(),
+        engine,
+        disk,
+        started_with,
+        stored,
+        used_turn: 0,
+        trial,
+        refusal: None,
+        proves_with_client: None,
+    };
     loop {
         let state = states.borrow_and_update().clone();
         let wanted = state.specification_for(node.me());
@@ -88,6 +99,10 @@ pub(crate) async fn run_loader(
     }
 }
 
+fn database_settings(config: &Config) -> DatabaseSettings {
+    DatabaseSettings { parameters: config.engine.parameters.clone(), hba: config.engine.hba.clone() }
+}
+
 impl Loader {
     /// `None`: nothing can be said yet.
     async fn look(&mut self, state: &ClusterState, wanted: NodeSpecification) -> Option<RolloutReport> {
@@ -96,6 +111,14 @@ impl Loader {
         let loaded = match self.begin_trial(state, wanted.revision).await {
             Ok(()) => self.load(wanted).await,
             Err(error) => Err(error),
+        };
+        let loaded = match loaded {
+            Ok(None) => self.try_client(state, report.revision).await.map(|()| None),
+            // The values may keep the agent out, too.
+            Err(failed @ LoadError::Failed(_)) => {
+                self.try_client(state, report.revision).await.and(Err(failed))
+            }
+            other => other,
         };
         match self.start_failure(state).map_or(loaded, Err) {
             Ok(None) => {
@@ -145,6 +168,11 @@ impl Loader {
         {
             let config = self.started_with.with_specification(&wanted);
             let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;
+            let [old, new] = [&*self.node.config(), &config].map(database_settings);
+            let is_first_try = self.proves_with_client != Some(wanted.revision);
+            if old != new && is_first_try && self.node.engine.client_error().await.is_none() {
+                self.proves_with_client = Some(wanted.revision);
+            }
             // An agent could not even start with some of the values that its engine rejects.
             if let Err(rejected @ LoadError::Rejected(_)) = self.reconfigure(&config).await {
                 return Err(rejected);
@@ -170,6 +198,26 @@ impl Loader {
         failure.or(refusal).map_or(Ok(()), |why| Err(LoadError::Rejected(why)))
     }
 
+    /// Rejects untried values with which a client can no longer work. The agent's own sessions override many
+    /// defaults, and prove nothing.
+    async fn try_client(&self, state: &ClusterState, revision: u64) -> Result<(), LoadError> {
+        let (wanted, engine) = (&state.specification, &self.node.engine);
+        let is_rollback = wanted.history.back().is_some_and(|newest| newest.rollback_to.is_some());
+        if self.proves_with_client != Some(revision)
+            || !wanted.ahead.contains_key(self.node.me())
+            || is_rollback
+        {
+            return Ok(());
+        }
+        // One failure proves nothing.
+        if engine.client_error().await.is_none() {
+            return Ok(());
+        }
+        sleep(INTERVAL).await;
+        let rejected = |why| Err(LoadError::Rejected(format!("a client with the defaults now fails: {why}")));
+        engine.client_error().await.map_or(Ok(()), rejected)
+    }
+
     /// Returns only if the agent stays.
     async fn restart_agent(&mut self, state: &ClusterState, revision: u64) {
         if self.node.upgrades.has_program
@@ -183,9 +231,7 @@ impl Loader {
     }
 
     async fn reconfigure(&self, config: &Config) -> Result<Option<PendingRestart>, LoadError> {
-        let settings =
-            DatabaseSettings { parameters: config.engine.parameters.clone(), hba: config.engine.hba.clone() };
-        self.engine.reconfigure(&settings).await.map_err(|error| match error {
+        self.engine.reconfigure(&database_settings(config)).await.map_err(|error| match error {
             EngineError::Config { .. } => LoadError::Rejected(error.chain()),
             _ => LoadError::Failed(error.chain()),
         })

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use trine_consensus::Consensus;
 use trine_engine_core::EngineError;
 use trine_platform::HostPort;
-use trine_protocol::{MemberStep, NodeSpecification, RolloutStep, lease_for_voter};
+use trine_protocol::{MemberStep, NodeSpecification, RolloutStep, lease_for_voter, longest_lease};
 use trine_transport::Peers;
 
 use crate::node::Node;
@@ -50,7 +50,8 @@ pub(crate) async fn run_members(node: Arc<Node>, stored: NodeSpecification) {
         }
     };
     let from_others = search(&*node.consensus, &node.peers, &learn);
-    tokio::join!(from_state, from_others, follow_in_database(&node, known.subscribe()));
+    let moved = super::moved::find_moved_members(&node, known.subscribe());
+    tokio::join!(from_state, from_others, moved, follow_in_database(&node, known.subscribe()));
 }
 
 /// Sets whom this node calls and answers.
@@ -116,7 +117,7 @@ async fn admit_new_machine(node: &Node, known: &NodeSpecification) {
     let Some(name) = known.machines.vacant.first().filter(|_| state.primary() == Some(node.me())) else {
         return;
     };
-    sleep(lease_for_voter(Duration::from_millis(state.settings.lease_ms))).await;
+    sleep(lease_for_voter(longest_lease(&state.settings))).await;
     let state = node.state();
     if state.specification.machines == known.machines {
         let _ = node.propose(state.new_step(RolloutStep::Members(MemberStep::Admit(name.clone())))).await;

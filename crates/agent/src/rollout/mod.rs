@@ -2,6 +2,7 @@
 
 mod loader;
 mod members;
+mod moved;
 mod runner;
 mod trial;
 

@@ -6,8 +6,11 @@ mod probes;
 mod work_meter;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::node::Node;
+
+const PATIENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Never returns. A simulated machine has no processes to measure.
 pub(crate) async fn run_slowness(node: Arc<Node>, is_real: bool) {
@@ -16,5 +19,18 @@ pub(crate) async fn run_slowness(node: Arc<Node>, is_real: bool) {
             probes::measure_work(&node).await;
         }
     };
-    tokio::join!(probes::measure_links(&node), work, judge::run_judge(&node));
+    tokio::join!(probes::measure_links(&node), work, judge::run_judge(&node), keep_patience(&node, is_real));
+}
+
+/// Gives the node's patience to the code that does not know the node.
+async fn keep_patience(node: &Node, is_real: bool) {
+    loop {
+        node.ticks.wait(PATIENCE_INTERVAL).await;
+        if is_real {
+            trine_platform::set_patience(node.patience());
+        }
+        if let Err(error) = node.voter.forget_long_leases(node.state().settings.lease_ms).await {
+            tracing::debug!(%error, "after a restart, this voter will wait for a long lease");
+        }
+    }
 }

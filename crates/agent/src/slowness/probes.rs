@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, sleep_until};
-use trine_platform::Blocking;
+use trine_platform::{Blocking, patient};
 use trine_protocol::NodeName;
 
 use super::work_meter::Usage;
@@ -34,7 +34,7 @@ async fn measure_link(node: &Node, to: &NodeName) {
     let first = node.clock.now();
     for _ in 0..=EXTRA_CALLS {
         let began = node.clock.now();
-        let answer: Result<(), _> = node.peers.call(to, "node/ping", &(), CALL_INTERVAL).await;
+        let answer: Result<(), _> = node.peers.call(to, "node/ping", &(), patient(CALL_INTERVAL)).await;
         // An older version refuses the call, which takes as long.
         let is_answered = answer.err().is_none_or(|error| error.refusal().is_some());
         let now = node.clock.now();
@@ -58,6 +58,7 @@ pub(super) async fn measure_work(node: &Node) {
         if let Some((before, at)) = &last {
             let (work, stretch) = usage.since(before, now.since(*at));
             node.latencies.record_work(work, stretch);
+            node.strain.record_work(now, work, stretch);
         }
         last = Some((usage, now));
     }

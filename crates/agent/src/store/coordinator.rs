@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use trine_platform::patient;
 use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
 use trine_store::{LogHistory, Mark, Marks};
 
@@ -74,7 +75,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
     if order.marks == Marks::default() {
         // This agent has started since the old primary's last order. Another one may have watched its end.
-        let ask = |to| node.peers.call::<_, Marks>(to, "store/marks", &order.history, CALL_TIMEOUT);
+        let ask = |to| node.peers.call::<_, Marks>(to, "store/marks", &order.history, patient(CALL_TIMEOUT));
         let config = node.config();
         let calls: Vec<_> = config.other_members().map(|member| ask(&member.name)).collect();
         join_all(calls).await.iter().flatten().for_each(|marks| order.marks.extend(marks));
@@ -239,7 +240,7 @@ async fn send_to_all(node: &Node, order: &ShipOrder) -> Answers {
         if to == node.me() {
             return (to.clone(), accept_order(node, to, order.clone()).await);
         }
-        let limit = if *to == order.shipper { ANSWER_WITHIN + CALL_TIMEOUT } else { CALL_TIMEOUT };
+        let limit = patient(CALL_TIMEOUT) + if *to == order.shipper { ANSWER_WITHIN } else { Duration::ZERO };
         let answer = node.peers.call(to, "store/ship", order, limit).await;
         (to.clone(), answer.unwrap_or_else(|error| Err(error.to_string())))
     };
@@ -369,7 +370,10 @@ fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option
     let Some(started_ms) = order.last_backup_ms else {
         let limit = if order.backup_on.is_some() { every } else { MAX_TIME_WITHOUT_BACKUP };
         let text = "the newest log in the store has no base backup, so it can't be restored";
-        return (clock.now().since(had_backup) > limit).then(|| text.to_owned());
+        // A new cluster has nothing to lose yet. One that was upgraded has.
+        let upgrade = crate::node::upgrade_order(&cx.node.state());
+        let is_upgraded = upgrade.is_some_and(|order| order.stage == trine_api::UpgradeStage::Finishing);
+        return (is_upgraded || clock.now().since(had_backup) > limit).then(|| text.to_owned());
     };
     let is_overdue = Duration::from_millis(clock.wall_ms().saturating_sub(started_ms)) > every * 2;
     if is_overdue {

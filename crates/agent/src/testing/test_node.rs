@@ -96,6 +96,7 @@ impl TestNode {
             last_streaming: watch::Sender::default(),
             sealed_copy: Mutex::default(),
             paths: crate::node::PathTable::default(),
+            strain: crate::node::Strain::default(),
             reconciler: watch::Sender::new(ReconcilerState::default()),
             cluster_view: watch::Sender::new(ClusterView::default()),
             positions: Mutex::default(),

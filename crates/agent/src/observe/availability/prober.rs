@@ -15,7 +15,7 @@ use trine_availability::{ProbeOutcome, ProbeRecord};
 use trine_config::{ClientTls, MemberConfig};
 use trine_endpoint::{Destination, Permit};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
-use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
+use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain, patient};
 use trine_protocol::{ClusterState, NodeName};
 
 use crate::node::{Node, ProbeFailures};
@@ -80,7 +80,7 @@ impl Prober {
         let began_ms = self.node.clock.wall_ms();
         let (connected, first_error) = (AtomicBool::new(false), OnceLock::new());
         let asked = self.first_answer(&connected, &first_error);
-        let answer = timeout(PROBE_TIMEOUT, asked).await.ok().flatten();
+        let answer = timeout(patient(PROBE_TIMEOUT), asked).await.ok().flatten();
         let lasted = self.node.clock.now().since(began);
         let kind = match &answer {
             Some((_, ProbeAnswer::Written)) => Some("commit"),

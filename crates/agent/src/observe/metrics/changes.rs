@@ -37,7 +37,9 @@ pub(super) async fn count_changes(node: &Node) {
     while states.changed().await.is_ok() {
         let state = states.borrow_and_update().clone();
         counted.update(&state, &node.metrics);
-        if let Some((kind, duration)) = failovers.update(&state, node.voter.silence(), node.clock.now()) {
+        if let Some((kind, duration)) =
+            failovers.update(&state, node.voter.silence(&state.settings), node.clock.now())
+        {
             node.metrics.failovers.with([kind]).increment();
             node.metrics.failover_seconds.with([kind]).observe(duration);
         }

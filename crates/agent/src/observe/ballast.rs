@@ -1,0 +1,47 @@
+//! Keeps a file that only takes space. A database needs room even to delete rows, so a person removes this
+//! file when all disks are full.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+use trine_config::Config;
+use trine_platform::FreeSpace;
+
+const MIN_BYTES: u64 = 64 << 20;
+const MAX_BYTES: u64 = 1 << 30;
+
+/// The ballast takes this part of the free space, within the two limits.
+const SHARE: u64 = 50;
+
+/// The space that must stay free beside a new ballast, in bytes. So it does not return during a cleanup.
+const MIN_LEFT: u64 = 512 << 20;
+
+pub(super) fn path(config: &Config) -> PathBuf {
+    config.data_home().join("ballast")
+}
+
+/// Creates the ballast if it is missing and the disk has room. Blocks.
+pub(super) fn keep(config: &Config) {
+    let path = path(config);
+    // Without a copy, the folder may be the place of a disk that is not mounted.
+    if path.exists() || !config.copy_dir().exists() {
+        return;
+    }
+    // The nodes of a local cluster share one disk.
+    let most = if config.me.address.is_loopback() { MIN_BYTES } else { MAX_BYTES };
+    if let Err(error) = create(&path, &config.data_home(), most) {
+        tracing::debug!(%error, "can't create the ballast");
+    }
+}
+
+fn create(path: &Path, folder: &Path, most: u64) -> io::Result<()> {
+    let free = FreeSpace::at(folder)?.free;
+    let bytes = (free / SHARE).clamp(MIN_BYTES, most);
+    if free < bytes + MIN_LEFT {
+        return Ok(());
+    }
+    let reserved = fallocate(File::create_new(path)?, FallocateFlags::empty(), 0, bytes);
+    reserved.map_err(io::Error::from).inspect_err(|_| drop(fs::remove_file(path)))
+}
