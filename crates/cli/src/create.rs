@@ -87,6 +87,12 @@ impl ClusterPlan {
         Ok(Self { cluster: wanted.cluster.to_owned(), cluster_id, secrets: new_secrets(), nodes })
     }
 
+    /// Refuses a description with which a cluster without data would not work.
+    pub(crate) fn check_description(&self) -> CliResult {
+        let volume = self.configs().find_map(|config| config.volume.as_ref());
+        volume.map_or(Ok(()), |volume| volume.database.check_new()).map_err(Failure::wrong_use)
+    }
+
     /// The configuration of every node.
     pub(crate) fn configs(&self) -> impl Iterator<Item = &Config> {
         self.nodes.iter().map(|n| &n.config)

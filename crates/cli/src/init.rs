@@ -18,6 +18,7 @@ pub(crate) fn init(args: &InitArgs) -> CliResult {
     let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
     let plan = ClusterPlan::new(&wanted, dir_of)?;
     plan.check_unused(&out)?;
+    plan.check_description()?;
     plan.configs().take(1).try_for_each(crate::check::check_planned)?;
     plan.write(&out)?;
     print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));

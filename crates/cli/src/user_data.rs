@@ -199,5 +199,19 @@ fn check_settings(args: &UserDataArgs, mut overrides: Table) -> CliResult {
     require(args.node.as_deref().is_none_or(is_member), "--node must be the name of a --member")?;
     let (cluster, engine, file) = (&*args.cluster, &*args.engine, args.config.as_deref());
     let wanted = ClusterSpec { cluster, engine, nodes: &nodes, overrides: &overrides, file };
-    ClusterPlan::new(&wanted, |_| OWN_DIR.into()).map(drop)
+    let plan = ClusterPlan::new(&wanted, |_| OWN_DIR.into())?;
+    plan.check_description()?;
+    let Some(volume) = plan.configs().find_map(|config| config.volume.as_ref()) else { return Ok(()) };
+    let database = &volume.database;
+    if database.has_image() {
+        let text =
+            "set database.data_path to the folder in which the image keeps its data: only that is replicated";
+        return require(database.names_volume(), text);
+    }
+    if volume.preset.is_none() && args.packages.is_empty() && args.prepare.is_none() {
+        print::note(
+            "warning: nothing installs database.command: add --install, unless the machine's image has it",
+        );
+    }
+    require(database.user().is_some(), "a database does not run as root: set database.user")
 }

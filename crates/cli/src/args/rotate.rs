@@ -33,6 +33,9 @@ pub(crate) enum RotateCommand {
         /// Stop when the nodes trust both CAs, so that clients can get the new ca.pem
         #[arg(long)]
         prepare: bool,
+        /// The old CA's key is lost: create the new CA in the new folder --ca-dir, and print the next steps
+        #[arg(long, requires = "ca_dir", conflicts_with = "prepare")]
+        lost_key: bool,
         #[command(flatten)]
         issuer: IssuerArgs,
     },

@@ -72,10 +72,10 @@ pub(crate) struct UserDataArgs {
     package_sha256: Option<String>,
     /// A package in place of the default (the database, or Docker); may be repeated
     #[arg(long = "install", value_name = "NAME", help_heading = "Software")]
-    packages: Vec<String>,
+    pub(crate) packages: Vec<String>,
     /// Commands for bash that run first, for example to add a repository
     #[arg(long, value_name = "TEXT", help_heading = "Software")]
-    prepare: Option<String>,
+    pub(crate) prepare: Option<String>,
     /// Log in to the image's registry as this user
     #[arg(long, value_name = "NAME", help_heading = "Software")]
     registry_user: Option<String>,

@@ -55,7 +55,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let (summary, old) = (display::summary(&job), args.delta.as_slice());
     if let Some(dir) = &args.dir {
         let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
-        let (set, values) = inherit::with_original(&job, &set, true).await?;
+        let (set, values) = inherit::with_original(&job, &set, Some(dir)).await?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,

@@ -43,6 +43,10 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
                 report.ok(config.clone().with_stored_specification());
                 parameters::check(&config, &text, &mut report).await;
                 machine::check(&config, &mut report).await;
+                for why in trine_agent::unusable_spares(&config).await {
+                    let failure = Failure::failed(format!("replace.spares: {why}"));
+                    report.warn(failure.hint("mount an empty disk there before a disk fails"));
+                }
             }
         }
     }

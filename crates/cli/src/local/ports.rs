@@ -40,7 +40,11 @@ pub(crate) fn problems(config: &Config, set: &str) -> Vec<Failure> {
         let Some(error) = TcpListener::bind(at).err().or_else(udp) else { continue };
         all.push(match error.kind() {
             io::ErrorKind::AddrInUse => {
-                let (holder, own) = (find_listener(at), own_processes(&config.dir));
+                let (own, holder) = (own_processes(&config.dir), find_listener(at));
+                // The database of a killed agent may have ended just now.
+                if TcpListener::bind(at).err().or_else(udp).is_none() {
+                    continue;
+                }
                 // A container's runtime may hold the port for a volume's database.
                 let is_unclear =
                     holder.is_none() || (name == "database" && config.engine.kind == EngineKind::Volume);

@@ -194,6 +194,7 @@ async fn create_cluster(
         access::check(config, dir)?;
         ports::check(config)?;
     }
+    plan.check_description()?;
     let mut record = ClusterRecord {
         cluster: name,
         cluster_id: plan.cluster_id.clone(),

@@ -9,7 +9,7 @@
 //! | none | new | new |
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use trine_config::{load_store_keys, typed};
@@ -19,7 +19,7 @@ use trine_store::Store;
 use trine_transport::Authority;
 use trine_transport::pem::{is_key_of, sections};
 
-use crate::create::io_failure;
+use crate::create::{create_file, io_failure};
 use crate::failure::{CliResult, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,16 @@ impl CaFiles {
         }
         let (certificates, keys) = (read(&path.join("ca.pem"))?, read(&path.join("ca.key"))?);
         Ok(Self { home: Home::Folder { path: path.to_owned(), _lock: lock }, certificates, keys })
+    }
+
+    /// Creates the folder of a CA that succeeds one whose key is lost. Its next phase is the reissue.
+    pub(super) fn create_successor(path: &Path, old_ca: &str, cluster_id: &str) -> CliResult {
+        let new =
+            Authority::create(cluster_id).map_err(|e| Failure::with_cause("can't create the CA", &e))?;
+        let (certificate, key) = new.to_pem();
+        fs::DirBuilder::new().mode(0o700).create(path).map_err(|e| io_failure("create", path, &e))?;
+        create_file(&path.join("ca.pem"), &(sections(old_ca).concat() + &certificate), 0o644)?;
+        create_file(&path.join("ca.key"), &key.repeat(2), 0o600)
     }
 
     pub(super) async fn in_store(config: &trine_config::Config) -> CliResult<Self> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use trine_api::{CertificateRotation, Client, NodeTlsFiles, Rotated};
 use trine_protocol::NodeName;
 use trine_transport::pem::issued_ms;
+use trine_transport::pem::sections;
 
 use super::ca_files::{CaFiles, Phase};
 use crate::args::{ClusterArgs, IssuerArgs};
@@ -68,6 +69,32 @@ pub(super) async fn rotate_ca(only_prepares: bool, args: &IssuerArgs) -> CliResu
     let next = if only_prepares { " Then run this again without --prepare." } else { "" };
     done.effects.push(format!("{FOR_CLIENTS}.{next}"));
     show(&done, args);
+    Ok(())
+}
+
+/// Begins the replacement of a CA whose key is lost. A token alone must not bring in a CA, so a person copies
+/// the file to the nodes.
+pub(super) async fn replace_lost_ca(args: &IssuerArgs) -> CliResult {
+    let folder = args.ca_dir.as_ref().ok_or_else(|| Failure::wrong_use("name a new folder with --ca-dir"))?;
+    let client = connect::to_cluster(&args.options.target)?.client;
+    let (cluster_id, views) = (client.status().await?.cluster_id, client.certificates().await?.nodes);
+    let old = views.into_values().flatten().map(|view| view.ca).find(|ca| sections(ca).len() == 1);
+    let old = old.ok_or_else(|| {
+        Failure::not_safe("the nodes trust two CAs already")
+            .hint("run `trine rotate ca` with the newer one's folder")
+    })?;
+    if !args.options.dry_run {
+        CaFiles::create_successor(folder, &old, &cluster_id)?;
+    }
+    let folder = folder.display();
+    let effects = vec![
+        format!("The new CA is in {folder}. Next:"),
+        format!(
+            "  copy {folder}/ca.pem over tls/ca.pem on each node, and over the copies of clients and replicas"
+        ),
+        format!("  some seconds later: trine rotate ca --ca-dir {folder}"),
+    ];
+    show(&Rotated { effects, ..Rotated::default() }, args);
     Ok(())
 }
 

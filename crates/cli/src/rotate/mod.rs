@@ -17,6 +17,7 @@ pub(crate) async fn rotate(command: &RotateCommand) -> CliResult {
         RotateCommand::Password { new, .. } => secret::rotate(SecretKind::SuperuserPassword, new).await,
         RotateCommand::Token(new) => secret::rotate(SecretKind::ApiToken, new).await,
         RotateCommand::Certificate { nodes, issuer } => certificates::rotate_nodes(nodes, issuer).await,
-        RotateCommand::Ca { prepare, issuer } => certificates::rotate_ca(*prepare, issuer).await,
+        RotateCommand::Ca { lost_key: true, issuer, .. } => certificates::replace_lost_ca(issuer).await,
+        RotateCommand::Ca { prepare, issuer, .. } => certificates::rotate_ca(*prepare, issuer).await,
     }
 }

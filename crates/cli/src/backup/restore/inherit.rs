@@ -21,6 +21,16 @@ const LOG_FILES: [&str; 4] =
 /// The beginnings of the keys with which a new cluster would pass for the original, or start machines.
 const OF_ORIGINAL: [&str; 5] = ["alarms.", "api.", "autoscaling.", "dns.", "notify"];
 
+/// What runs by itself: the engine or library, the parameter, its values for off and on, and a name.
+const JOBS: [(&str, &str, &str, &str, &str); 6] = [
+    ("mariadb", "event_scheduler", "OFF", "ON", "scheduled events"),
+    ("mysql", "event_scheduler", "OFF", "ON", "scheduled events"),
+    ("postgres", "max_logical_replication_workers", "0", "4", "subscriptions"),
+    ("pg_cron", "cron.launch_active_jobs", "off", "on", "the jobs of pg_cron"),
+    ("timescaledb", "timescaledb.max_background_workers", "0", "16", "the jobs of TimescaleDB"),
+    ("pg_partman_bgw", "pg_partman_bgw.dbname", "", "app", "the jobs of pg_partman"),
+];
+
 /// The values that the specification of a new cluster begins with. It has its own members and tokens.
 pub(super) struct InheritedValues(Values);
 
@@ -62,24 +72,51 @@ impl InheritedValues {
     }
 }
 
-/// Puts the settings of the original's files before those of `--set`. `is_local`: the new cluster may share
-/// this machine with the original.
+/// Puts the settings of the original's files before those of `--set`. `local`: the folder of a new
+/// cluster that may share this machine with the original.
 pub(super) async fn with_original(
     job: &RestoreJob,
     set: &[String],
-    is_local: bool,
+    local: Option<&Path>,
 ) -> CliResult<(Vec<String>, InheritedValues)> {
-    let mut old = read(job).await?;
+    let (mut old, is_local) = (read(job).await?, local.is_some());
+    let jobs = local.map(|dir| job_switches(&job.store.descriptor().engine, &old, dir)).unwrap_or_default();
     let mut values = InheritedValues::take(&mut old, is_local);
     let mut kept = keep(old, is_local);
     let is_set = |key: &str| {
         set.iter().filter_map(|own| own.split_once('=')).any(|(own, _)| own.trim().replace('"', "") == key)
     };
-    values.0.retain(|key, _| !is_set(key));
-    kept.retain(|(key, _)| !is_set(key));
+    let is_replaced = |key: &str| is_set(key) || jobs.iter().any(|(switch, ..)| switch == key);
+    values.0.retain(|key, _| !is_replaced(key));
+    kept.retain(|(key, _)| !is_replaced(key));
     kept.iter().for_each(|(key, _)| note_kept(key));
+    for (key, off, note) in jobs.iter().filter(|(key, ..)| !is_set(key)) {
+        print::note(note);
+        kept.push((key.clone(), (*off).into()));
+    }
     let setting = |(key, value): (String, Value)| format!("\"{}\"={value}", key.replace('.', "\".\""));
     Ok((kept.into_iter().map(setting).chain(set.iter().cloned()).collect(), values))
+}
+
+/// The keys and values that keep a copy from changing its data by itself, and what to tell the person. A job
+/// could delete what is to be rescued, and a subscription would take changes away from the original.
+fn job_switches(engine: &str, old: &PrimarySettings, dir: &Path) -> Vec<(String, &'static str, String)> {
+    let specified = |name: &str| old.specification.as_ref()?.values.get(&format!("engine.parameters.{name}"));
+    let value = |name: &str| old.altered.get(name).or(specified(name)).or(old.parameters.get(name));
+    let libraries = value("shared_preload_libraries").map_or("", String::as_str);
+    let applies = |of: &str| of == engine || libraries.contains(of);
+    let switch = |&(_, name, off, on, what): &(&str, &str, &'static str, &str, &str)| {
+        let key = format!("engine.parameters.{name}");
+        let on = value(name).map_or(on, |value| value.trim_matches('"'));
+        let note = match old.altered.contains_key(name) && engine == "postgres" {
+            true => format!("! runs         {what}: {name} was set with ALTER SYSTEM, which is in the data"),
+            false => {
+                format!("! holds        {what}; to run them: trine set --dir {} {key}={on}", dir.display())
+            }
+        };
+        (key, off, note)
+    };
+    JOBS.iter().filter(|(of, ..)| applies(of)).map(switch).collect()
 }
 
 /// Names the settings of the original's files that a person's own `trine.toml` lacks.

@@ -26,7 +26,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     let out = std::path::absolute(out).map_err(|e| io_failure("use", out, &e))?;
     let old = job.store.descriptor().clone();
     let set = volume::new_settings(&old, &args.set, args.password_file.as_deref())?;
-    let (set, values) = inherit::with_original(&job, &set, false).await?;
+    let (set, values) = inherit::with_original(&job, &set, None).await?;
     let password = args.password_file.as_deref().map(volume::read_password).transpose()?;
     let overrides = settings::overrides(None, &set)?;
     let wanted = ClusterSpec {
@@ -108,6 +108,9 @@ fn next_steps(plan: &ClusterPlan, seed: &Config, out: &Path) -> Vec<String> {
         ));
     }
     lines.extend(create::last_steps(plan, out));
+    if seed.volume.is_none() {
+        lines.push("! the new cluster runs the old one's events, jobs and subscriptions".to_owned());
+    }
     if seed.store.is_none() {
         lines.push("! the new cluster has no backups before you set store.url".to_owned());
     }
