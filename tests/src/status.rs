@@ -45,6 +45,9 @@ pub struct Sync {
 pub struct NodeOutput {
     /// The node's name.
     pub name: String,
+    /// The node's IP address or host name.
+    #[serde(default)]
+    pub address: String,
     /// `primary`, `standby` or `none`.
     #[serde(default)]
     pub role: String,

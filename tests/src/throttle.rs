@@ -1,4 +1,4 @@
-//! Slows the disks or the processor of a node down, with a control group of version 1 or 2.
+//! Limits the disks, the processor or the memory of a node, with a control group of version 1 or 2.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,6 +19,7 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// The controllers, by their names in version 1.
 const DISK: &str = "blkio";
 const PROCESSOR: &str = "cpu";
+const MEMORY: &str = "memory";
 
 impl Cluster {
     /// Limits the writes of a node's processes to each ext4 of the cluster.
@@ -55,6 +56,17 @@ impl Cluster {
         let file = if is_version_2() { "cpu.max" } else { "cpu.cfs_quota_us" };
         throttle.set(file, &(percent_of_a_core * 1000).to_string())?;
         throttle.hold(self.node(node), |_| true)
+    }
+
+    /// Limits the memory that a node's database takes from now on.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn limit_memory(&self, node: &str, bytes: u64) -> Result<Throttle> {
+        let throttle = Throttle::create(MEMORY)?;
+        throttle
+            .set(if is_version_2() { "memory.max" } else { "memory.limit_in_bytes" }, &bytes.to_string())?;
+        throttle.hold(self.node(node), |p| !is_agent(p) && !p.title.contains(" guard "))
     }
 }
 
@@ -125,13 +137,15 @@ impl Throttle {
         Ok(self)
     }
 
-    /// The number of writes that have met the limit, or of the periods in which processor time ran out.
+    /// The number of writes that have met the limit, or how often processor time or memory ran out.
     ///
     /// # Errors
     /// The group's counters can't be read.
     pub fn hits(&self) -> Result<u64> {
         let (file, key) = match self.controller {
             PROCESSOR => ("cpu.stat", "nr_throttled "),
+            MEMORY if is_version_2() => ("memory.events", "max "),
+            MEMORY => ("memory.failcnt", ""),
             _ if is_version_2() => ("io.stat", "wios="),
             _ => ("blkio.throttle.io_serviced", "Write "),
         };
@@ -203,7 +217,7 @@ fn remove(controller: &str, group: &Path) {
 
 /// Removes the groups that killed test runs have left.
 pub fn remove_stale() {
-    for controller in [DISK, PROCESSOR] {
+    for controller in [DISK, PROCESSOR, MEMORY] {
         for group in fs::read_dir(parent(controller)).into_iter().flatten().flatten() {
             if is_stale(&group.file_name().to_string_lossy()) {
                 remove(controller, &group.path());

@@ -8,6 +8,7 @@
 //! [`engine`] lists the databases, [`session`] says how each of them is asked, and [`verify`] runs the
 //! database's own check of its data. If the cluster has a store, the run ends with [`restores`].
 
+mod applications;
 mod changes;
 pub mod chart;
 pub mod commands;

@@ -54,7 +54,10 @@ struct Arguments {
     /// Change no settings or secrets during the faults
     #[arg(long)]
     no_changes: bool,
-    /// Steps with slow, failing or missing disks, bad links or a starved processor
+    /// Run no clients with savepoints, long and prepared transactions, DDL, bulk loads and storms of logins
+    #[arg(long)]
+    no_applications: bool,
+    /// Steps with slow, failing or missing disks, bad links, or too little processor time or memory
     #[arg(long, value_enum, default_value = "some")]
     hardware: HardwareShare,
     /// Steps with silent machines, links that half work, or power cuts that drop unflushed writes
@@ -97,6 +100,11 @@ fn main() -> ExitCode {
         hardware: arguments.hardware,
         outages: arguments.outages,
         has_changes: !arguments.no_changes,
+        has_applications: !arguments.no_applications
+            && matches!(
+                arguments.engine,
+                TestedEngine::Postgres | TestedEngine::Mariadb | TestedEngine::Mysql
+            ),
     };
     // A failed scenario panics. The panic has already printed its message.
     let outcome = catch_unwind(AssertUnwindSafe(|| torture(&arguments, limits)));

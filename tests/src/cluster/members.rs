@@ -33,6 +33,34 @@ impl Cluster {
         names.iter().try_for_each(|name| self.forget(name))
     }
 
+    /// Kills all nodes, gives each another address, and starts them, as the manual says.
+    ///
+    /// # Errors
+    /// A step fails.
+    pub fn move_to_new_addresses(&mut self) -> Result<()> {
+        self.kill_nodes(&self.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>())?;
+        (31..).zip(&mut self.nodes).for_each(|(number, node)| node.address = format!("10.77.0.{number}"));
+        for node in &self.nodes {
+            self.switch().change_address(&node.name, &node.address)?;
+            self.edit_config(&node.name, |config| {
+                config.insert("listen".to_owned(), node.address.as_str().into());
+                let members = config["members"].as_array_mut().into_iter().flatten();
+                members
+                    .zip(&self.nodes)
+                    .for_each(|(member, new)| member["address"] = new.address.as_str().into());
+            })?;
+            let out = self.dir.join(format!("{}-tls", node.name));
+            let mut cert = self.command();
+            cert.args(["cert", "--node", &node.name, "--address", &node.address]);
+            run(cert.arg("--ca").arg(self.dir.join("ca")).arg("--out").arg(&out))?;
+            for file in fs::read_dir(out)? {
+                let file = file?;
+                fs::copy(file.path(), node.dir.join("tls").join(file.file_name()))?;
+            }
+        }
+        self.nodes.iter().try_for_each(|node| self.start_node(&node.name))
+    }
+
     fn bring_in(&mut self, name: &str, change: &[&str]) -> Result<()> {
         let numbers = self.nodes.iter().filter_map(|n| n.address.rsplit('.').next()?.parse::<u8>().ok());
         let network = if self.topology == Topology::Local { "127.0.0" } else { "10.77.0" };

@@ -74,7 +74,7 @@ impl TestedEngine {
         let options = Options { disks: disks.to_vec(), ..Options::network() };
         match self {
             // Allows a backup tool to read the log.
-            Self::Postgres => Ok(options.set(&format!(
+            Self::Postgres => Ok(options.set(super::applications::PREPARED_TRANSACTIONS).set(&format!(
                 "engine.hba=[\"local replication {} scram-sha-256\"]",
                 super::user_faults::LOG_ROLE
             ))),

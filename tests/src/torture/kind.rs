@@ -126,6 +126,8 @@ pub enum FaultKind {
     DiskReadOnly,
     /// The node gets little processor time.
     Starved,
+    /// The node's database gets almost no more memory, so the kernel kills its processes.
+    MemoryShort,
     /// The node's packets are dropped, and then its processes are killed. So no reset tells anybody.
     NodeSilent,
     /// Some packets of the agents' port, the database's port or both don't pass, in one direction.
@@ -179,13 +181,14 @@ pub const MAJORITY_FAULTS: [FaultKind; 3] = [FaultKind::AllCut, FaultKind::TwoLo
 pub const SHIPPER_FAULTS: [FaultKind; 3] = [FaultKind::CopyWiped, FaultKind::NodeFrozen, FaultKind::NodeLost];
 
 /// Faults of hardware, in the order in which they come. Each has a step of its own.
-pub const HARDWARE_FAULTS: [FaultKind; 6] = [
+pub const HARDWARE_FAULTS: [FaultKind; 7] = [
     FaultKind::DiskFails,
     FaultKind::DiskThrottled,
     FaultKind::DiskMissing,
     FaultKind::LinksBad,
     FaultKind::DiskReadOnly,
     FaultKind::Starved,
+    FaultKind::MemoryShort,
 ];
 
 /// Outages as real machines and networks have them, in the order in which they come. Each has a step of its
@@ -264,6 +267,7 @@ impl FaultKind {
             Self::LinksBad => "links slow and lossy",
             Self::DiskReadOnly => "disk read-only",
             Self::Starved => "processor starved",
+            Self::MemoryShort => "memory short",
             Self::NodeSilent => "node silent",
             Self::LinkHalfWorks => "link half works",
             Self::PowerCut => "power cut",

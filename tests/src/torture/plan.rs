@@ -353,11 +353,11 @@ mod tests {
     #[test]
     fn hardware_adds_each_of_its_faults_in_both_roles() {
         let plan = TorturePlan::new(1, TestedEngine::Postgres);
-        let steps = plan.clone().with_hardware(HardwareShare::Some).take(72);
+        let steps = plan.clone().with_hardware(HardwareShare::Some).take(84);
         let (added, others): (Vec<_>, Vec<_>) = steps.partition(|step| step.hardware_fault().is_some());
-        assert!(plan.take(60).eq(others));
+        assert!(plan.take(70).eq(others));
         let added: std::collections::BTreeSet<_> = added.iter().map(|s| (s.faults[0].kind, s.on)).collect();
-        assert_eq!(added.len(), 12);
+        assert_eq!(added.len(), 14);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use super::applications::Applications;
 use super::commands;
 use super::engine::TestedEngine;
 use super::faults::{self, AffectedNodes, Damage};
@@ -35,6 +36,8 @@ pub struct RunLimits<'a> {
     pub restores: Option<Restores<'a>>,
     /// Whether settings and secrets change during the faults.
     pub has_changes: bool,
+    /// Whether there are also clients like applications. Only for a database with its own replication.
+    pub has_applications: bool,
     /// The faults of hardware. The cluster needs [`HardwareShare::options`].
     pub hardware: HardwareShare,
     /// The silent machines, links that half work, and power cuts.
@@ -69,6 +72,7 @@ fn run_steps(
     }
     let start = now_ns();
     let workload = Workload::start(cluster, record.engine)?;
+    let applications = limits.has_applications.then(|| Applications::start(cluster)).transpose()?;
     if limits.restores.is_some() {
         wait_restorable(cluster)?;
     }
@@ -85,6 +89,8 @@ fn run_steps(
         }
         let mut result = StepResult { number, hurried, ..StepResult::default() };
         let outcome = run_step(cluster, store, &workload, &step, start, &mut result);
+        let served = applications.as_ref().filter(|_| step.until_healthy);
+        let outcome = outcome.and_then(|()| served.map_or(Ok(()), Applications::wait_served));
         let again = if outcome.is_ok() { "writes again" } else { "NOT BACK" };
         say(&format!(
             "{number:>4} {:>6.0} s  {} for {:.1} s; {}; {}",
@@ -117,6 +123,7 @@ fn run_steps(
     if let Err(e) = changes.and_then(|()| cluster.wait_healthy()) {
         record.wrong.push(format!("{e:#}"));
     }
+    record.wrong.extend(applications.and_then(|all| all.stop(cluster).err()).map(|e| format!("{e:#}")));
     let history = workload.stop()?;
     record.seconds = seconds(now_ns() - start);
     let counts = history.counts();

@@ -139,6 +139,19 @@ fn postgres() -> Result<()> {
     lives_on_its_own(&parent, "select sum(id * n) from hot", changes)
 }
 
+#[test]
+fn a_copy_runs_no_events_until_it_is_told_to() -> Result<()> {
+    let _lock = lock_machine()?;
+    let options = Options::local().with(TestDatabase::Mariadb).set("engine.parameters.event_scheduler='ON'");
+    let mut parent = Parent::up("clone-events", options, &["create table carts (id int)"])?;
+    parent.options.set.clear();
+    let clone = parent.clone_with("clone", &[])?;
+    let scheduler = || run(&clone, "select @@event_scheduler");
+    ensure!(scheduler()? == "OFF");
+    clone.trine_ok(&["set", "engine.parameters.event_scheduler=ON", "--yes"])?;
+    wait_until("the scheduler", SOON, || Ok(scheduler()? == "ON"))
+}
+
 fn mysql_family(options: Options) -> Result<()> {
     let _lock = lock_machine()?;
     let fill = "insert into hot \

@@ -1,12 +1,15 @@
-//! A copy in which PostgreSQL has met a wrong checksum does not lead, and is made anew.
+//! A copy in which the database has met a wrong checksum does not lead, and is made anew.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use anyhow::ensure;
+use rustix::process::Signal;
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
 use trine_tests::scenario::wait_event;
-use trine_tests::{Options, scenario};
+use trine_tests::{Options, on_both, scenario, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -39,5 +42,33 @@ fn a_damaged_primary_is_left_gets_no_readers_and_is_rebuilt() {
         cluster.wait_healthy()?;
         ensure!(cluster.sql(&primary, "app")?.value("select count(*) from large")? == "200000");
         Ok(())
+    });
+}
+
+on_both!(soak: a_damaged_copy_of_innodb_is_rebuilt);
+
+fn a_damaged_copy_of_innodb_is_rebuilt(database: TestDatabase) {
+    scenario_on(database, "damaged", Options::local(), |s| {
+        let (cluster, standby) = (&s.cluster, s.cluster.wait_healthy()?.standbys().remove(0));
+        let primary = NodeSession::of(cluster, &cluster.primary()?)?;
+        primary.rows("create table app.large (id serial, pad text)")?;
+        primary.rows(&format!(
+            "insert into app.large (pad) values {}",
+            ["(repeat('x', 3000))"; 200].join(",")
+        ))?;
+        let read = || NodeSession::of(cluster, &standby)?.value("select sum(length(pad)) from app.large");
+        wait_until("the rows", SOON, || Ok(read()? == "600000"))?;
+        // Without a clean stop, the recovery would write the page again.
+        cluster.signal(cluster.agent(&standby)?, Signal::TERM)?;
+        wait_until("the stop", SOON, || Ok(cluster.node(&standby).processes().is_empty()))?;
+        let file =
+            OpenOptions::new().write(true).open(cluster.node(&standby).data().join("app/large.ibd"))?;
+        file.write_all_at(&[0xA5; 16], 20 * 16384 + 4000)?;
+        cluster.start_node(&standby)?;
+        wait_until("the damage to be found", SOON, || {
+            let _ = read();
+            Ok(cluster.events()?.iter().any(|event| event.to_string().contains("wrong checksum")))
+        })?;
+        wait_until("a good copy", 4 * SOON, || Ok(read()? == "600000"))
     });
 }

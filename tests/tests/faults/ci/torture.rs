@@ -89,7 +89,8 @@ fn outages_lose_nothing_and_no_client() {
 fn changes_that_meet_faults_lose_nothing_and_arrive() {
     let engine = TestedEngine::Postgres;
     let body = |s: &trine_tests::Scenario| {
-        let limits = RunLimits { faults: Some(8), has_changes: true, ..RunLimits::default() };
+        let limits =
+            RunLimits { faults: Some(8), has_changes: true, has_applications: true, ..RunLimits::default() };
         let record = run(&s.cluster, engine, 1, limits, |line| println!("{line}"));
         anyhow::ensure!(record.wrong.is_empty(), "{}", record.wrong.join("\n"));
         trine_tests::scenario::wait_event(&s.cluster, &["restarts for"], Duration::from_secs(5)).map(drop)
