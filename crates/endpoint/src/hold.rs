@@ -195,6 +195,12 @@ impl WaitingClient<'_> {
         let (began, left) = (Instant::now(), *self.turn_wait_left);
         let queues = shared.login_queues.borrow().clone();
         let entered = queues.enter(self.from, shared.limits().login_eviction_age());
+        // The patience grows only after a storm of logins has begun.
+        let late = async {
+            while began.elapsed() < trine_platform::patient(left) {
+                tokio::time::sleep_until(began + trine_platform::patient(left)).await;
+            }
+        };
         let outcome = tokio::select! {
             biased;
             () = shared.stop.wait() => Err(HoldError::Stopped),
@@ -202,7 +208,7 @@ impl WaitingClient<'_> {
             turn = entered => turn.map(Some).map_err(|_| HoldError::Stopped),
             () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => Err(HoldError::ClientGone),
             changed = routes.changed() => changed.map(|()| None).map_err(|_| HoldError::Stopped),
-            () = tokio::time::sleep(left) => Err(HoldError::TooManyLogins),
+            () = late => Err(HoldError::TooManyLogins),
         };
         *self.turn_wait_left = left.saturating_sub(began.elapsed());
         outcome

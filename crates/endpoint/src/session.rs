@@ -158,7 +158,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
     let mut routes = shared.routes.clone();
     let deadline = shared.clock.now() + shared.hold_timeout();
     let (mut failed, mut failure) = (0, None);
-    let mut turn_wait_left = patient(shared.limits().login_timeout);
+    let mut turn_wait_left = shared.limits().login_timeout;
     loop {
         let mut waiting = WaitingClient {
             shared,

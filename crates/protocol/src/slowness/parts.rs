@@ -96,9 +96,10 @@ impl Habits {
         // Every probe needs a processor, and large results fill a link without touching a disk.
         let is_crowded = c.peers().any(|(_, peer)| stretch(c.own) >= CROWDED * stretch(peer));
         let may_compute = is_crowded || part == SlowPart::Network;
-        // Under a quota, such a node may get less done than before. Its clients would overrun the next one,
-        // too.
-        let is_overrun = demand(c.own) >= OVERRUN.max(FACTOR * self.demand.percentile(50).unwrap_or(0.0));
+        // Under a quota, such a node gets no more done than before. Its clients would overrun the next one,
+        // too. A node that gets far less done is broken.
+        let is_overrun = demand(c.own) >= OVERRUN.max(FACTOR * self.demand.percentile(10).unwrap_or(0.0))
+            && FACTOR * c.own.work.cores >= self.cores.percentile(90).unwrap_or(0.0);
         is_overrun
             || (may_compute && explains(&self.cores, |work| work.cores))
             || explains(&self.disk_bytes, |work| work.disk_bytes)

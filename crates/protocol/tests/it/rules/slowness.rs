@@ -267,7 +267,7 @@ fn bad_links_that_share_a_node_are_one_trouble() {
 fn a_primary_that_its_clients_overrun_under_a_quota_is_not_slow() {
     let had_trouble = |slowdown| {
         let mut run = Run::of(SlowPart::Processor);
-        run.pass(20, |_, _| WELL);
+        run.pass(20, |_, _| truth(1.0, 0.4));
         run.pass(150, only(1, truth(slowdown, 0.125)));
         run.had_trouble
     };
