@@ -3,11 +3,34 @@
 use std::fmt;
 use std::io;
 use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use redb::{BackendError, StorageBackend};
 
-/// Any storage in a box.
-pub(crate) struct BoxedBackend(pub(crate) Box<dyn StorageBackend>);
+/// How often a write is tried on a full disk, and the pause before each further attempt. An error ends the
+/// agent, and with it a volume's mount.
+const ATTEMPTS: (u32, Duration) = (300, Duration::from_millis(200));
+
+/// Any storage in a box, and whether its writes wait for space.
+pub(crate) struct BoxedBackend(pub(crate) Box<dyn StorageBackend>, pub(crate) Arc<AtomicBool>);
+
+impl BoxedBackend {
+    fn with_space(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        for _ in 1..ATTEMPTS.0 {
+            match write() {
+                Err(error)
+                    if error.kind() == io::ErrorKind::StorageFull && self.1.load(Ordering::Relaxed) =>
+                {
+                    std::thread::sleep(ATTEMPTS.1);
+                }
+                done => return done,
+            }
+        }
+        write()
+    }
+}
 
 impl fmt::Debug for BoxedBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,7 +48,7 @@ impl StorageBackend for BoxedBackend {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.with_space(|| self.0.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -33,7 +56,7 @@ impl StorageBackend for BoxedBackend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+        self.with_space(|| self.0.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {
@@ -62,5 +85,23 @@ impl StorageBackend for BoxedBackend {
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.0.query_lock_range(start, end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_write_waits_for_space_once_the_log_is_open() {
+        for is_open in [false, true] {
+            let backend =
+                BoxedBackend(Box::new(redb::backends::InMemoryBackend::new()), Arc::new(is_open.into()));
+            let is_full = Cell::new(true);
+            let write = || if is_full.take() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
+            assert_eq!(backend.with_space(write).is_ok(), is_open);
+        }
     }
 }

@@ -200,7 +200,8 @@ impl RaftStore {
     ) -> Result<(Self, Owner, LoadedState), DbError> {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(!fresh);
-        let db = builder.create_with_backend(BoxedBackend(backend))?;
+        let waits = Arc::new(std::sync::atomic::AtomicBool::new(false));
+        let db = builder.create_with_backend(BoxedBackend(backend, Arc::clone(&waits)))?;
         let store = Self { db: RwLock::new(Some(db)), blocking, held: Arc::default() };
         let mut owner: Option<Owner> = None;
         if !fresh {
@@ -212,6 +213,8 @@ impl RaftStore {
             Some(owner) => owner,
             None => store.create(cluster, node)?,
         };
+        // A start reports a full disk at once, and a simulation has no thread that could wait.
+        waits.store(matches!(store.blocking, Blocking::Threads), std::sync::atomic::Ordering::Relaxed);
         let id = owner.id;
         let loaded = store.read(|meta, log| {
             let data = meta.get(SNAPSHOT)?.map(|v| v.value().to_vec());

@@ -81,6 +81,13 @@ pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> 
         Op::Repair { ino, offset, data } if tree.size(*ino).is_some() => {
             storage.write(CopyFile::Object(*ino), *offset, data)?;
         }
+        Op::Reserve { ino, offset, len, growth, .. } => {
+            // A copy without this space has the same content, and must not fill its disk with a part of it.
+            if storage.disk_space().is_ok_and(|space| space.fits_reserve(len.div_ceil(2), true)) {
+                let _ = storage.reserve(CopyFile::Object(*ino), *offset, *len, *growth);
+            }
+            return Ok(false);
+        }
         _ => return Ok(false),
     }
     Ok(true)
@@ -245,8 +252,11 @@ impl Shared {
 
     /// Hands over a new checkpoint to be written, if one is due and the previous one is finished.
     fn checkpoint_if_due(&self, ready: &SyncSender<CheckpointData>) -> Result<(), VolumeError> {
-        let mut files = self.applied_state();
-        if files.at.lsn < self.checkpoint_lsn.load(Ordering::Acquire) + self.tuning.checkpoint_interval {
+        let is_low = self.state().disk_space.is_low();
+        let (mut files, last) = (self.applied_state(), self.checkpoint_lsn.load(Ordering::Acquire));
+        // Only a checkpoint frees a file of the log.
+        let frees_log = files.at.lsn / self.tuning.segment_size > last / self.tuning.segment_size;
+        if files.at.lsn < last + self.tuning.checkpoint_interval && !(is_low && frees_log) {
             return Ok(());
         }
         let pending = self.prepare_checkpoint(&files)?;

@@ -3,7 +3,7 @@
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::{Ino, Op, Tree};
+use crate::{FileTime, Ino, Op, Tree};
 
 /// The storage of a mounted volume: the log on this node and its copies, or a substitute in a test.
 ///
@@ -38,6 +38,20 @@ pub trait MountBackend: Send + Sync + 'static {
     fn pace(&self, len: usize, done: impl FnOnce(Result<(), Errno>) + Send + 'static) {
         let _ = len;
         done(Ok(()));
+    }
+
+    /// Makes a write that the kernel has accepted already, and then calls `done` like [`MountBackend::pace`].
+    /// The kernel does not send this data again, so a refusal leaves a hole in the file.
+    fn write_back(
+        &self,
+        (ino, offset, at): (Ino, u64, FileTime),
+        data: &[u8],
+        done: impl FnOnce(Result<(), Errno>) + Send + 'static,
+    ) {
+        match self.change(|_| Ok((Op::Write { ino, offset, data: data.into(), at }, ()))) {
+            Ok(()) => self.pace(data.len(), done),
+            Err(error) => done(Err(error)),
+        }
     }
 
     /// Returns the disk space that `statfs` reports.
@@ -75,6 +89,13 @@ impl DiskSpace {
         // The data is written twice: to the log and to the file's content.
         let needs = RESERVED_BYTES.saturating_add(bytes.saturating_mul(2));
         self.free >= needs && (!new_file || self.files >= RESERVED_FILES)
+    }
+
+    /// Like [`DiskSpace::fits`], for what may use a part of the reserve. A standby still takes log then.
+    pub(crate) fn fits_reserve(self, bytes: u64, new_file: bool) -> bool {
+        let (free, files) = (RESERVED_BYTES / 12 * 5, RESERVED_FILES / 8 * 3);
+        Self { free: self.free.saturating_add(free), files: self.files.saturating_add(files), ..self }
+            .fits(bytes, new_file)
     }
 
     /// The part of the space that the database may use.

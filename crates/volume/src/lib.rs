@@ -36,6 +36,7 @@ mod unapplied;
 mod verify;
 mod view;
 mod volume;
+mod waiting_writes;
 
 pub use backend::{DiskSpace, MountBackend, VolumeSize};
 pub use backup::{LogReplay, SnapshotChunk, VolumeSnapshot};

@@ -1,13 +1,14 @@
 //! The primary's copy, as the storage of a mount.
 
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 
 use rustix::io::Errno;
 use trine_platform::{BootClock, Clock as _};
 
 use crate::state::State;
 use crate::storage::CopyFile;
-use crate::{DiskSpace, Ino, MountBackend, Op, Tree, Volume, VolumeError};
+use crate::{DiskSpace, FileTime, Growth, Ino, MountBackend, Op, Tree, Volume, VolumeError};
 
 /// Log that nobody waits for is sent to the standbys once there are this many bytes of it. To wake their
 /// streams costs more than a small write.
@@ -24,16 +25,28 @@ const BULK_BACKLOG: u64 = 4 << 20;
 /// The same for other writes. It is larger, so that the writes of a commit pass while bulk data waits.
 const BACKLOG: u64 = 32 << 20;
 
-impl MountBackend for Volume {
-    fn with_tree<T>(&self, read: impl FnOnce(&Tree) -> T) -> T {
-        let state = self.shared.state();
-        match &state.primary {
-            Some(primary) => read(&primary.tree),
-            None => read(&Tree::default()),
-        }
-    }
+/// Every file system allows files of this size.
+const ALWAYS_ALLOWED_SIZE: u64 = 1 << 31;
 
-    fn change<'a, T>(&self, make: impl FnOnce(&Tree) -> Result<(Op<'a>, T), Errno>) -> Result<T, Errno> {
+/// The size of the largest file on ext4. A standby or a restore may use ext4 where the primary does not, and
+/// could never get past an entry that it can't apply.
+const MAX_PORTABLE_SIZE: u64 = (1 << 44) - 4096;
+
+/// The disk space that a change may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Space {
+    /// The reserve only for the log of an overwrite, which is soon free again.
+    Ordinary,
+    Reserve,
+}
+
+impl Volume {
+    /// [`MountBackend::change`], with the space that the change may use.
+    pub(crate) fn change_in<'a, T>(
+        &self,
+        space: Space,
+        make: impl FnOnce(&Tree) -> Result<(Op<'a>, T), Errno>,
+    ) -> Result<T, Errno> {
         let shared = &self.shared;
         let behind = shared.settings.retain / 2;
         let full =
@@ -48,16 +61,27 @@ impl MountBackend for Volume {
         // The state is never locked while this thread waits for the disk. A disk that hangs must not block
         // others that read the state or close the volume.
         let one = shared.lock_writes();
-        let (op, answer) = {
-            let state = shared.state();
-            let primary = state.primary.as_ref().filter(|_| !state.progress.closed).ok_or(Errno::IO)?;
-            let (op, answer) = make(&primary.tree)?;
-            let size = bytes_needed(&op);
-            if size > 0 && !state.has_disk_space(size, needs_file(&op, &primary.tree)) {
-                return Err(Errno::NOSPC);
-            }
-            (op, answer)
-        };
+        let state = shared.state();
+        let primary = state.primary.as_ref().filter(|_| !state.progress.closed).ok_or(Errno::IO)?;
+        let (op, answer) = make(&primary.tree)?;
+        let (size, new_file) = (bytes_needed(&op), needs_file(&op, &primary.tree));
+        let fits = size == 0 || state.has_disk_space(size, new_file);
+        // Reserved space is not in the log.
+        let logged = if matches!(op, Op::Reserve { .. }) { 0 } else { size };
+        let fits_reserve = fits || state.is_true_of_needed_disks(|disk| disk.fits_reserve(logged, new_file));
+        let range = written_range(&op);
+        let old_size = range.and_then(|(ino, ..)| primary.tree.size(ino)).unwrap_or(0);
+        drop(state);
+        let end = range.map_or(0, |(_, offset, len)| offset.saturating_add(len));
+        let is_portable = end <= MAX_PORTABLE_SIZE || old_size > MAX_PORTABLE_SIZE;
+        if end > old_size.max(ALWAYS_ALLOWED_SIZE) && !(is_portable && shared.storage.allows_size(end)) {
+            return Err(Errno::FBIG);
+        }
+        let is_allocated =
+            |(ino, offset, len)| shared.storage.is_allocated(CopyFile::Object(ino), offset, len);
+        if !(fits || fits_reserve && (space == Space::Reserve || range.is_some_and(is_allocated))) {
+            return Err(Errno::NOSPC);
+        }
         // Every refusal comes before the first change, so that the tree and the log never differ.
         let written = match shared.journal.stage(&op) {
             Ok(staged) => {
@@ -83,12 +107,40 @@ impl MountBackend for Volume {
         };
         let mut state = shared.state();
         // The data is written twice: to the log and to the file's content.
-        state.disk_space.free = state.disk_space.free.saturating_sub(2 * bytes_needed(&op));
+        state.disk_space.free = state.disk_space.free.saturating_sub(2 * if fits { size } else { logged });
         state.progress.end = mark.lsn;
         if mark.lsn >= state.published_end + SEND_THRESHOLD || state.progress.wanted >= mark.lsn {
             shared.publish(&mut state);
         }
         Ok(answer)
+    }
+}
+
+impl MountBackend for Volume {
+    fn with_tree<T>(&self, read: impl FnOnce(&Tree) -> T) -> T {
+        let state = self.shared.state();
+        match &state.primary {
+            Some(primary) => read(&primary.tree),
+            None => read(&Tree::default()),
+        }
+    }
+
+    fn change<'a, T>(&self, make: impl FnOnce(&Tree) -> Result<(Op<'a>, T), Errno>) -> Result<T, Errno> {
+        self.change_in(Space::Ordinary, make)
+    }
+
+    fn write_back(
+        &self,
+        (ino, offset, at): (Ino, u64, FileTime),
+        data: &[u8],
+        done: impl FnOnce(Result<(), Errno>) + Send + 'static,
+    ) {
+        self.shared.writes.fetch_add(1, Ordering::Relaxed);
+        match self.change(|_| Ok((Op::Write { ino, offset, data: data.into(), at }, ()))) {
+            Ok(()) => self.pace(data.len(), done),
+            Err(Errno::NOSPC) => self.wait_for_space((ino, offset, at), data, Box::new(done)),
+            Err(error) => done(Err(error)),
+        }
     }
 
     fn read(&self, ino: Ino, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
@@ -118,6 +170,7 @@ impl MountBackend for Volume {
 
     fn sync(&self, done: Box<dyn FnOnce(Result<(), Errno>) + Send>) {
         let shared = &self.shared;
+        shared.syncs.fetch_add(1, Ordering::Relaxed);
         let mut state = shared.state();
         let end = state.progress.end;
         if state.progress.closed || state.primary.is_none() {
@@ -148,6 +201,18 @@ impl MountBackend for Volume {
     }
 }
 
+/// The file, the offset and the length of the range that must exist for an operation.
+fn written_range(op: &Op<'_>) -> Option<(Ino, u64, u64)> {
+    match *op {
+        Op::Write { ino, offset, ref data, .. } => Some((ino, offset, data.len() as u64)),
+        Op::Reserve { ino, offset, len, .. } | Op::Clear { ino, offset, len, growth: Growth::Grows, .. } => {
+            Some((ino, offset, len))
+        }
+        Op::Resize { ino, size, .. } => Some((ino, size, 0)),
+        _ => None,
+    }
+}
+
 /// Whether an operation creates a file on the disk, or leads to a new file soon.
 pub(crate) fn needs_file(op: &Op<'_>, tree: &Tree) -> bool {
     match op {
@@ -163,7 +228,8 @@ pub(crate) fn bytes_needed(op: &Op<'_>) -> u64 {
     match op {
         Op::Write { data, .. } => data.len() as u64,
         Op::Make { .. } | Op::Link { .. } | Op::SetXattr { .. } => 4096,
-        Op::Reserve { len, .. } => *len,
+        // Callers count each byte twice, but this space is not in the log.
+        Op::Reserve { len, .. } => len.div_ceil(2),
         _ => 0,
     }
 }

@@ -13,6 +13,7 @@ use crate::journal::Journal;
 use crate::state::{LogProgress, State, SyncCallback};
 use crate::storage::Storage;
 use crate::tuning::Tuning;
+use crate::waiting_writes::WaitingWrites;
 use crate::{VolumeError, VolumeSettings};
 
 #[derive(Debug)]
@@ -39,6 +40,10 @@ pub(crate) struct Shared {
     /// Notified when more log is applied. Reads and writes can wait for this.
     pub(crate) applied: Condvar,
     pub(crate) applied_state: Mutex<AppliedState>,
+    pub(crate) waiting_writes: WaitingWrites,
+    /// How many writes and syncs the mount has asked for.
+    pub(crate) writes: AtomicU64,
+    pub(crate) syncs: AtomicU64,
     /// The LSN of the checkpoint on the disk.
     pub(crate) checkpoint_lsn: AtomicU64,
     pub(crate) progress: watch::Sender<LogProgress>,

@@ -309,9 +309,12 @@ impl State {
     /// Whether the database may write `bytes` more. There must be space on this node, and on as many standbys
     /// as must have a commit. The disks of further standbys can be full.
     pub(crate) fn has_disk_space(&self, bytes: u64, new_file: bool) -> bool {
+        self.is_true_of_needed_disks(|space| space.fits(bytes, new_file))
+    }
+
+    pub(crate) fn is_true_of_needed_disks(&self, fits: impl Fn(DiskSpace) -> bool) -> bool {
         let (acks, others) = self.standby_disk_space();
-        let fit = others.iter().filter(|r| r.fits(bytes, new_file)).count();
-        self.own_disk_space().fits(bytes, new_file) && fit >= acks.min(others.len())
+        fits(self.own_disk_space()) && others.iter().filter(|r| fits(**r)).count() >= acks.min(others.len())
     }
 
     /// The space that is reported to the database.

@@ -5,13 +5,15 @@ use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, SeekFrom, seek};
+use rustix::io::Errno;
 
-use crate::{DiskSpace, Ino};
+use crate::checkpoint::CHECKPOINT;
+use crate::{DiskSpace, Growth, Ino};
 
 /// The file that becomes the next segment.
 pub(crate) const NEXT: CopyFile = CopyFile::Control("journal.next");
@@ -93,6 +95,33 @@ pub trait Storage: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// The error of the operating system.
     fn clear(&self, part: CopyFile, offset: u64, length: u64) -> io::Result<()>;
+
+    /// Takes the space for a range in advance. Creates the file if it is missing.
+    ///
+    /// # Errors
+    /// The error of the operating system. No content has changed.
+    fn reserve(&self, part: CopyFile, offset: u64, length: u64, growth: Growth) -> io::Result<()> {
+        let _ = (part, offset, length, growth);
+        Ok(())
+    }
+
+    /// Whether a range is known to have its space on the disk already.
+    fn is_allocated(&self, part: CopyFile, offset: u64, length: u64) -> bool {
+        let _ = (part, offset, length);
+        false
+    }
+
+    /// Returns the first offset from `offset` on that may be outside a hole. `None`: only zeros follow.
+    fn next_data(&self, part: CopyFile, offset: u64) -> Option<u64> {
+        let _ = part;
+        Some(offset)
+    }
+
+    /// Whether the file system allows a file of this size.
+    fn allows_size(&self, size: u64) -> bool {
+        let _ = size;
+        true
+    }
 
     /// Makes the file's content and length durable. A missing file is not an error.
     ///
@@ -262,10 +291,38 @@ impl Storage for DirectoryStorage {
     }
 
     fn shorten(&self, part: CopyFile, length: u64) -> io::Result<()> {
-        match self.open_existing(part)? {
-            Some(file) if file.metadata()?.len() > length => file.set_len(length),
-            _ => Ok(()),
+        let Some(file) = self.open_existing(part)? else { return Ok(()) };
+        // An equal length frees what was reserved beyond the end.
+        if file.metadata()?.len() >= length { file.set_len(length) } else { Ok(()) }
+    }
+
+    fn reserve(&self, part: CopyFile, offset: u64, length: u64, growth: Growth) -> io::Result<()> {
+        let flags = if growth == Growth::Keeps { FallocateFlags::KEEP_SIZE } else { FallocateFlags::empty() };
+        Ok(rustix::fs::fallocate(&*self.open_or_create(part)?, flags, offset, length)?)
+    }
+
+    fn is_allocated(&self, part: CopyFile, offset: u64, length: u64) -> bool {
+        let (Ok(Some(file)), end) = (self.open_existing(part), offset.saturating_add(length)) else {
+            return false;
+        };
+        // Space that is only reserved looks like a hole, but counts among the blocks.
+        seek(&*file, SeekFrom::Hole(offset)).is_ok_and(|hole| hole >= end)
+            || file.metadata().is_ok_and(|found| found.blocks() * 512 >= end.max(found.len()))
+    }
+
+    fn next_data(&self, part: CopyFile, offset: u64) -> Option<u64> {
+        match self.open_existing(part).transpose()?.map(|file| seek(&*file, SeekFrom::Data(offset))) {
+            Ok(Ok(found)) => Some(found),
+            Ok(Err(Errno::NXIO)) => None,
+            // The read reports the error.
+            _ => Some(offset),
         }
+    }
+
+    fn allows_size(&self, size: u64) -> bool {
+        // The kernel refuses to seek beyond the largest size.
+        let file = File::open(self.file_path(CopyFile::Control(CHECKPOINT)));
+        !file.is_ok_and(|file| seek(&file, SeekFrom::Start(size)) == Err(Errno::INVAL))
     }
 
     fn clear(&self, part: CopyFile, offset: u64, length: u64) -> io::Result<()> {
@@ -277,7 +334,7 @@ impl Storage for DirectoryStorage {
         let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         match rustix::fs::fallocate(&*file, punch, offset, end - offset) {
             Ok(()) => Ok(()),
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => write_zeros(&file, offset, end),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(&file, offset, end),
             Err(e) => Err(e.into()),
         }
     }

@@ -4,6 +4,8 @@
 //! applied the same operations, so a difference can only be damage. The log itself needs no comparison,
 //! because each entry's checksum covers the previous entry's checksum.
 
+use std::ops::Range;
+
 use trine_protocol::NodeName;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,10 +14,13 @@ use crate::entry::LogMark;
 use crate::op::Region;
 use crate::shared::Shared;
 use crate::storage::CopyFile;
-use crate::{MountBackend as _, Op, Tree, Volume, VolumeError};
+use crate::{Ino, MountBackend as _, Op, Tree, Volume, VolumeError};
 
 /// The largest part of a file that is compared in one step, in bytes. No log is applied during this step.
 pub const MAX_REGION_SIZE: u64 = 1 << 20;
+
+/// How many regions of stored zeros a copy reads within a hole of the primary.
+const MAX_ZERO_REGIONS: usize = 16;
 
 /// The largest number of results that a standby keeps until a primary takes them.
 const MAX_PENDING_DIGESTS: usize = 1024;
@@ -39,7 +44,11 @@ impl Shared {
                 self.storage.forget(part, offset, there);
                 match self.storage.read(part, offset, &mut content) {
                     // Parts that were never written are zeros.
-                    Ok(_) => CopyDigest::Hash(xxh3_64(&content)),
+                    Ok(_) => {
+                        let end = tree.size(ino).unwrap_or(0).min(offset.saturating_add(len));
+                        let stray = self.first_content(part, offset.saturating_add(there)..end);
+                        CopyDigest::Hash(xxh3_64(&content) ^ stray.unwrap_or(0))
+                    }
                     Err(error) => {
                         tracing::warn!(
                             %error,
@@ -53,6 +62,21 @@ impl Shared {
                 }
             }
         }
+    }
+
+    /// Looks for content in a range that is a hole on the primary. Returns the offset of a part that has
+    /// some. Gives up where this copy has stored many zeros.
+    fn first_content(&self, part: CopyFile, mut range: Range<u64>) -> Option<u64> {
+        for _ in 0..MAX_ZERO_REGIONS {
+            let found = (!range.is_empty()).then(|| self.storage.next_data(part, range.start))??;
+            let at = (found - found % MAX_REGION_SIZE).max(range.start);
+            let mut content = vec![0; usize::try_from(range.end.checked_sub(at)?.min(MAX_REGION_SIZE)).ok()?];
+            if self.storage.read(part, at, &mut content).is_err() || content.iter().any(|byte| *byte != 0) {
+                return Some(at);
+            }
+            range.start = at + MAX_REGION_SIZE;
+        }
+        None
     }
 
     /// Passes results on: to the comparisons of this copy if it is the primary's, or else to the primary,
@@ -83,6 +107,19 @@ impl Shared {
 }
 
 impl Volume {
+    /// Divides a file of this size into regions. Only a hole is longer than [`MAX_REGION_SIZE`]. Blocks.
+    #[must_use]
+    pub fn regions(&self, ino: Ino, size: u64) -> Vec<Region> {
+        let (mut regions, mut offset) = (Vec::new(), 0);
+        while offset < size {
+            let data = self.storage().next_data(CopyFile::Object(ino), offset).unwrap_or(size);
+            let end = (data - data % MAX_REGION_SIZE).max(offset + MAX_REGION_SIZE).min(size);
+            regions.push(Region::Content { ino, offset, len: end - offset });
+            offset = end;
+        }
+        regions
+    }
+
     /// Asks every copy, through the log, to hash a region. Calls `callback` with the results. If the volume
     /// is closed first, `callback` is dropped without a call.
     ///

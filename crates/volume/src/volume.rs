@@ -21,6 +21,7 @@ use crate::storage::{CopyFile, Folder, Storage};
 use crate::sync_timer::SyncTimer;
 use crate::tuning::Tuning;
 use crate::unapplied::Unapplied;
+use crate::waiting_writes::WaitingWrites;
 use crate::{DiskSpace, Ino, Lineage, Op, SyncTimes, Tree, VolumeError, VolumeSettings, VolumeSize};
 
 /// An open copy of a volume: its log, and the files that result from the log.
@@ -166,6 +167,9 @@ impl Volume {
             maintainer: Condvar::new(),
             applied: Condvar::new(),
             applied_state: Mutex::new(files),
+            waiting_writes: WaitingWrites::default(),
+            writes: AtomicU64::new(0),
+            syncs: AtomicU64::new(0),
             checkpoint_lsn: AtomicU64::new(at.lsn),
             progress: watch::channel(progress).0,
             stream_progress: watch::channel(progress).0,
@@ -305,6 +309,12 @@ impl Volume {
     #[must_use]
     pub fn take_sync_times(&self) -> Option<SyncTimes> {
         self.shared.state().sync_timer.take(BootClock.now())
+    }
+
+    /// How many writes from the kernel's cache, and how many syncs, this open copy was asked for.
+    #[must_use]
+    pub fn writes_and_syncs(&self) -> (u64, u64) {
+        (self.shared.writes.load(Ordering::Relaxed), self.shared.syncs.load(Ordering::Relaxed))
     }
 
     /// Begins to write the log in a new epoch. When this returns, the epoch's first entry is on this node's

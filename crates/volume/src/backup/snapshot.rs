@@ -145,12 +145,17 @@ impl VolumeSnapshot {
         // The folder of a closed copy may be removed or replaced, and a missing object reads as zeros.
         self.volume.check_open()?;
         self.offset += read as u64;
+        let is_zeros = bytes.iter().all(|byte| *byte == 0);
+        if is_zeros {
+            let data = storage.next_data(file, self.offset).unwrap_or(u64::MAX);
+            self.offset = self.offset.max(data - data % self.chunk_size as u64);
+        }
         // The rest of a short object was zeros at the start, or an operation in the log has removed it.
         if read < bytes.len() || self.offset >= size {
             self.objects.pop_front();
             self.offset = 0;
         }
-        bytes.truncate(if bytes.iter().any(|byte| *byte != 0) { read } else { 0 });
+        bytes.truncate(if is_zeros { 0 } else { read });
         Ok(SnapshotChunk { file, offset, bytes })
     }
 }

@@ -16,7 +16,7 @@ use fuser::{
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use crate::{FileKind, Ino, MountBackend};
+use crate::{FileKind, Ino, MountBackend, Tree};
 
 use super::attr::{attr, attribute_ttl, errno, file_time, file_time_or_now, missing_file, name_ttl, now};
 use super::content::AttributeChange;
@@ -238,6 +238,9 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
             Ok(()) => reply.written(written),
             Err(error) => reply.error(errno(error)),
         };
+        if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) && caller.is_none() {
+            return self.backend.write_back((ino(number), offset, now()), data, answer);
+        }
         match self.write_content(ino(number), offset, data, caller) {
             Ok(()) if must_sync(write_flags, flags) => self.backend.sync(Box::new(answer)),
             Ok(()) => self.backend.pace(data.len(), answer),
@@ -327,8 +330,9 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let space = self.backend.usable_space();
         let (total, free) = (space.total / u64::from(BLOCK_SIZE), space.free / u64::from(BLOCK_SIZE));
-        // The zeros say that there is no fixed number of files.
-        reply.statfs(total, free, free, 0, 0, BLOCK_SIZE, 255, BLOCK_SIZE);
+        // Where the disk has no fixed number of files, each file still needs a block.
+        let (used, files) = (self.backend.with_tree(Tree::len) as u64, space.files.min(total));
+        reply.statfs(total, free, free, used + files, files, BLOCK_SIZE, 255, BLOCK_SIZE);
     }
 
     fn setxattr(

@@ -5,6 +5,7 @@
 mod backup;
 mod check;
 mod copying;
+mod full_disk;
 mod model;
 mod power_loss;
 mod primary;

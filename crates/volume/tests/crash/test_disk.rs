@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
 
-use trine_volume::{CopyFile, DirectoryStorage, DiskSpace, Folder, Storage};
+use trine_volume::{CopyFile, DirectoryStorage, DiskSpace, Folder, Growth, Storage};
 
 /// The space that a volume keeps in reserve, plus 4 MiB.
 const TIGHT: u64 = (96 << 20) + (4 << 20);
@@ -78,6 +78,12 @@ impl Storage for TestDisk {
     fn clear(&self, part: CopyFile, offset: u64, length: u64) -> io::Result<()> {
         self.pass(0);
         self.disk.clear(part, offset, length)
+    }
+    fn reserve(&self, part: CopyFile, offset: u64, length: u64, growth: Growth) -> io::Result<()> {
+        self.disk.reserve(part, offset, length, growth)
+    }
+    fn is_allocated(&self, part: CopyFile, offset: u64, length: u64) -> bool {
+        self.disk.is_allocated(part, offset, length)
     }
     fn sync(&self, _part: CopyFile) -> io::Result<()> {
         self.pass(0);

@@ -193,3 +193,17 @@ async fn a_copy_says_nothing_of_what_it_may_have_gone_beyond() {
     assert_eq!(findings.verdict(), RegionVerdict::Equal);
     ab.cut().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hole_is_one_region_in_which_stray_content_is_found() {
+    let Three { a, b, file, .. } = &three().await;
+    a.write(*file, 100_000 * MIB, b"x").unwrap();
+    compare(&a.volume, part(*file, 0)).await;
+    let regions = a.volume.regions(*file, 100_000 * MIB + 1);
+    assert_eq!(regions.len(), 5);
+    assert_eq!(compare(&a.volume, regions[3]).await.verdict(), RegionVerdict::Equal);
+    let object = b.folder.path().join(format!("objects/{:012x}", file.0));
+    OpenOptions::new().write(true).open(object).unwrap().write_all_at(b"y", 777 * MIB).unwrap();
+    let odd = RegionVerdict::Minority { own: false, others: [b.name.clone()].into() };
+    assert_eq!(compare(&a.volume, regions[3]).await.verdict(), odd);
+}
