@@ -5,6 +5,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
 use super::DatabaseSpec;
 
 /// The folders and the endings of files that hold no data.
@@ -19,6 +21,8 @@ pub struct WrittenFiles {
     pub uses_volume: bool,
     /// The others, as the database names them, without logs and temporary files.
     pub outside: BTreeSet<PathBuf>,
+    /// The time of the last write to one of those in the volume, logs apart: seconds and nanoseconds.
+    pub last_write: Option<(i64, u32)>,
 }
 
 impl DatabaseSpec {
@@ -38,6 +42,10 @@ impl DatabaseSpec {
                 };
                 if path.starts_with(real.as_ref().unwrap_or(data)) {
                     found.uses_volume = true;
+                    // The kernel has the time, and must not ask the volume.
+                    let known = statx(CWD, entry.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::MTIME).ok();
+                    let time = known.filter(|_| !is_scratch_name(&path)).map(|known| known.stx_mtime);
+                    found.last_write = found.last_write.max(time.map(|time| (time.tv_sec, time.tv_nsec)));
                 } else if !self.is_scratch(&path) && entry.path().is_file() {
                     found.outside.insert(path);
                 }
@@ -49,14 +57,18 @@ impl DatabaseSpec {
     fn is_scratch(&self, path: &Path) -> bool {
         let own = &self.placeholders;
         let is_in_system = SCRATCH_FOLDERS.iter().any(|folder| path.starts_with(folder));
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let (stem, ending) = name.rsplit_once(['.', '_']).unwrap_or_default();
-        // LevelDB and its heirs give their write-ahead log a name such as 000003.log.
-        let is_numbered = stem.bytes().all(|byte| byte.is_ascii_digit());
         (is_in_system && !path.starts_with(&own.dir))
             || path.starts_with(&own.log)
             || path.starts_with(own.run.join("tmp"))
-            || (SCRATCH_ENDINGS.contains(&ending) && !is_numbered)
+            || is_scratch_name(path)
             || path.to_string_lossy().ends_with(" (deleted)")
     }
+}
+
+fn is_scratch_name(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let (stem, ending) = name.rsplit_once(['.', '_']).unwrap_or_default();
+    // LevelDB and its heirs give their write-ahead log a name such as 000003.log.
+    let is_numbered = stem.bytes().all(|byte| byte.is_ascii_digit());
+    SCRATCH_ENDINGS.contains(&ending) && !is_numbered
 }

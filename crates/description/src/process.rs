@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use trine_engine_core::common::host_name;
 use trine_engine_core::guard::container::ContainerProcesses;
 use trine_engine_core::guard::messages::LaunchSpec;
 use trine_engine_core::guard::process_tree;
@@ -98,6 +99,19 @@ impl Instance {
         };
         let (log, not_ready) = (logs.join("database.log"), Arc::new(watch::channel(None).0));
         Self { spec, guard, run, kind, log, log_start: Arc::default(), deadline: Arc::default(), not_ready }
+    }
+
+    /// The same instance, whose database sees this host name unless its description sets another one.
+    #[must_use]
+    pub fn with_host_name(&self, name: Option<String>) -> Self {
+        let Some(name) = name.filter(|_| self.spec.host_name().is_none()) else { return self.clone() };
+        let mut spec = DatabaseSpec::clone(&self.spec);
+        spec.env.push((host_name::VARIABLE.to_owned(), name));
+        let (spec, mut kind) = (Arc::new(spec), self.kind.clone());
+        if let ProcessKind::Container(containers, _) = &mut kind {
+            *containers = Containers::new(Arc::clone(&spec), &self.run);
+        }
+        Self { spec, kind, ..self.clone() }
     }
 
     /// The description of the database.

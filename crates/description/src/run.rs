@@ -10,7 +10,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout, timeout_at};
 use trine_engine_core::EngineError;
+use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_file, remove_tree, sync_all};
+use trine_engine_core::common::host_name;
 use trine_engine_core::common::tool::says_disk_full;
 use trine_engine_core::guard::{blocking, process_tree};
 
@@ -56,7 +58,8 @@ impl DatabaseSpec {
         command.args(&program.args).env_clear().envs(self.env.iter().cloned());
         command.current_dir(&self.placeholders.run).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        self.account.configure_command(&mut command);
+        host_name::configure(command.as_std_mut(), &self.env, self.agent_run(), self.account.change_to());
+        Account::from_ids(None).configure_command(&mut command);
         let mut child = command.spawn().map_err(RunError::Start)?;
         let group = ProcessGroup(child.id().and_then(process_tree::pid));
         let (mut out, mut err) = (Vec::new(), Vec::new());

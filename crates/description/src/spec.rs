@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_file, remove_tree};
-use trine_engine_core::common::{safe_fs, temp_folder};
+use trine_engine_core::common::{host_name, safe_fs, temp_folder};
 use trine_engine_core::guard::GuardCommand;
 use trine_engine_core::guard::messages::LaunchSpec;
 use trine_platform::BoxStream;
@@ -257,7 +257,31 @@ impl DatabaseSpec {
             self.account.write(path, text.as_bytes())?;
         }
         self.make_temp_folder()?;
+        host_name::prepare(&self.env, self.agent_run())
+            .map_err(EngineError::io("write in", self.agent_run()))?;
         self.remove.iter().try_for_each(|path| remove_file(path))
+    }
+
+    /// The agent's folder above `{run}`.
+    pub(super) fn agent_run(&self) -> &Path {
+        self.placeholders.run.parent().unwrap_or(&self.placeholders.dir)
+    }
+
+    /// The host name that the database is to see. `None`: that of its machine or container.
+    #[must_use]
+    pub fn host_name(&self) -> Option<&str> {
+        self.env.iter().find(|(key, _)| key == host_name::VARIABLE).map(|(_, name)| name.as_str())
+    }
+
+    /// Whether a preset starts the database with its own arguments and files, with which it syncs each
+    /// commit.
+    #[must_use]
+    pub fn runs_as_preset(&self) -> bool {
+        let preset = self.description.preset.and_then(super::preset);
+        let own = &*self.description;
+        preset
+            .and_then(super::PartialDescription::complete)
+            .is_some_and(|p| p.args == own.args && p.files == own.files)
     }
 
     /// Makes `{run}/tmp`: a link if the node has a disk for temporary files, and else a folder.

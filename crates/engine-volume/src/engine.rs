@@ -56,6 +56,7 @@ impl VolumeEngine {
             problem: None,
             end_reason: None,
             written_files: trine_description::WrittenFiles::default(),
+            sync_watch: super::sync_watch::SyncWatch::default(),
         };
         let inner = EngineState {
             instance: Instance::new(config.spec.clone(), config.guard.clone()),
@@ -338,7 +339,13 @@ impl Engine for VolumeEngine {
             "These files are not replicated. If they hold data, a failover loses it.",
             "keep data in {data}, logs in {log}, and temporary files in {run}/tmp.",
         );
-        Ok(found.into_iter().chain(outside).collect())
+        let spec = self.inner.instance.spec();
+        let unsynced =
+            self.inner.open_state().sync_watch.finding(spec.name()).filter(|_| !spec.runs_as_preset());
+        Ok([found, outside, unsynced, super::host_name::diagnose(&volume, spec)]
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
     async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {

@@ -40,6 +40,10 @@ impl EngineState {
         if volume.primary_epoch().is_some() {
             seen.role = Some(Role::Primary);
             seen.rewind_ready = true;
+            if volume.waits_for_space() {
+                seen.alarm =
+                    Some("the database's writes wait for disk space: free some, or grow the disks".into());
+            }
             // A standby that is far behind is left out. It would not help in a sync rule, and an election
             // that needs its report might have to wait for it.
             let followers = volume.usable_standbys().into_iter();

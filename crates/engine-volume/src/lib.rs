@@ -8,6 +8,8 @@
 //! | `state.rs` | the engine's state: opens, seals and closes the volume |
 //! | `primary.rs`, `standby.rs`, `inspect.rs` | the engine on a primary; on a standby; its inspection |
 //! | `log_receiver.rs`, `mounted_database.rs` | a standby's replication; the primary's mount and database |
+//! | `host_name.rs`, `root_attribute.rs` | the host name that belongs to the data; notes in the volume |
+//! | `sync_watch.rs` | notices a database that writes and does not sync |
 //! | `measure.rs` | the figures for the metrics |
 //! | `writer_probe.rs` | the client that checks whether a writer endpoint serves |
 //! | `drill_rows.rs` | the rows that a drill keeps in the volume |
@@ -23,6 +25,7 @@ mod backup;
 mod config;
 mod drill_rows;
 mod engine;
+mod host_name;
 mod inspect;
 mod kept_data;
 mod log_receiver;
@@ -33,8 +36,10 @@ mod paths;
 mod primary;
 mod replica;
 mod restore;
+mod root_attribute;
 mod standby;
 mod state;
+mod sync_watch;
 mod verify;
 mod writer_probe;
 

@@ -1,15 +1,24 @@
 //! The mounted volume of a primary, and the database on it.
 
+use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::process::Command;
 use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
 use trine_description::{DatabaseSpec, Instance, clear_folder, describe_exit};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, ProcessState};
+use trine_platform::patient;
 use trine_protocol::Epoch;
-use trine_volume::{Ino, Mount, MountBackend, MountOptions, Op, Volume};
+use trine_volume::{Ino, Mount, MountBackend, MountOptions, Volume};
 
 use super::paths::Paths;
+use super::{host_name, root_attribute};
+
+/// How long a failover may wait for data that the database has not synced.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of the database.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,7 +52,11 @@ impl MountedDatabase {
         paths: &Paths,
     ) -> Result<Arc<Self>, EngineError> {
         let (store, at) = (Arc::new(volume.clone()), paths.data.clone());
-        let mount = blocking(move || Mount::open(store, &at, &MountOptions::default())).await?;
+        let (mount, instance) = blocking(move || {
+            let instance = instance.with_host_name(host_name::settle(&store, instance.spec()));
+            Mount::open(store, &at, &MountOptions::default()).map(|mount| (mount, instance))
+        })
+        .await?;
         let status = watch::channel(DatabaseStatus::Starting).0;
         Ok(Arc::new(Self { epoch, volume, instance, mount, status, stopping: watch::channel(false).0 }))
     }
@@ -51,6 +64,10 @@ impl MountedDatabase {
     /// Whether the database is being stopped or killed.
     pub(super) fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
+    }
+
+    pub(super) fn spec(&self) -> &DatabaseSpec {
+        self.instance.spec()
     }
 
     pub(super) fn status(&self) -> watch::Receiver<DatabaseStatus> {
@@ -124,6 +141,28 @@ impl MountedDatabase {
         mark_initial_data(&self.volume, BEGUN)?;
         spec.initialise().await?;
         mark_initial_data(&self.volume, DONE)?;
+        self.sync().await
+    }
+
+    /// Replicates what a database that has ended or hangs has written without a sync, as a plain disk keeps
+    /// it. The end of the lease closes the volume, which ends this at once.
+    pub(super) async fn save_unsynced(&self) {
+        self.volume.release_reserve();
+        let save = async {
+            // The process that serves the mount must not wait for it.
+            let mut flush = Command::new("sync");
+            let _ =
+                flush.arg("-f").arg(self.mount.at()).stderr(Stdio::null()).kill_on_drop(true).status().await;
+            self.sync().await
+        };
+        if self.volume.close_reason().is_none()
+            && !matches!(timeout(patient(SAVE_TIMEOUT), save).await, Ok(Ok(())))
+        {
+            tracing::warn!("what the database has written without a sync may be lost");
+        }
+    }
+
+    async fn sync(&self) -> Result<(), EngineError> {
         let (tell, told) = oneshot::channel();
         self.volume.sync(Box::new(|done| {
             let _ = tell.send(done);
@@ -138,6 +177,7 @@ impl MountedDatabase {
     /// the log.
     pub(super) async fn stop(self: &Arc<Self>) -> Result<(), EngineError> {
         self.stopping.send_replace(true);
+        self.volume.release_reserve();
         let stopped = self.instance.stop().await;
         self.instance.kill();
         self.wait_ended().await;
@@ -208,11 +248,11 @@ fn initial_data(volume: &Volume) -> InitialData {
 }
 
 fn mark_initial_data(volume: &Volume, how_far: &'static [u8]) -> Result<(), EngineError> {
-    let at = volume.with_tree(|tree| tree.get(Ino::ROOT).map(|root| root.ctime)).unwrap_or_default();
-    let op = Op::SetXattr { ino: Ino::ROOT, name: INITIAL_DATA.into(), value: how_far.into(), at };
-    volume.change(|_| Ok((op, ()))).map_err(|errno| EngineError::Io {
-        action: "record the state of the initial data in",
-        path: "the volume".into(),
-        source: errno.into(),
+    volume.change(|tree| Ok((root_attribute::set(tree, INITIAL_DATA, how_far), ()))).map_err(|errno| {
+        EngineError::Io {
+            action: "record the state of the initial data in",
+            path: "the volume".into(),
+            source: errno.into(),
+        }
     })
 }

@@ -13,6 +13,7 @@ use trine_volume::{LogMark, Volume};
 
 use super::mounted_database::{DatabaseStatus, MountedDatabase};
 use super::state::EngineState;
+use super::sync_watch::Activity;
 
 /// How long a primary that stops waits for its standbys to receive the end of its log.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,6 +51,7 @@ impl EngineState {
             // If the database was stopped or killed on purpose, the caller tears the volume down.
             if !run.is_stopping() {
                 this.open_state().end_reason = Some(why.clone());
+                run.save_unsynced().await;
                 this.close_volume(&run.volume, Some(&run), &why).await;
             }
         });
@@ -66,7 +68,7 @@ impl EngineState {
         if !ready.is_ok_and(|ready| ready) {
             return;
         }
-        let spec = self.instance.spec().clone();
+        let spec = serving.spec();
         let ask = async {
             let (mut failures, mut since) = (0, None);
             loop {
@@ -83,8 +85,13 @@ impl EngineState {
                             }
                         };
                     }
+                    // The database is well, and its end would lose these writes.
+                    Err(_) if serving.volume.waits_for_space() => {}
                     Err(error) => {
                         failures += 1;
+                        if failures == spec.health.failures {
+                            serving.save_unsynced().await;
+                        }
                         let since = *since.get_or_insert(asked);
                         tracing::warn!(%error, failures, "the database fails its health check");
                         let mut open = self.open_state();
@@ -100,6 +107,8 @@ impl EngineState {
         let watch_files = async {
             loop {
                 let files = self.instance.written_files().await;
+                let (writes, syncs) = serving.volume.writes_and_syncs();
+                self.open_state().sync_watch.add(Activity { written: (writes, files.last_write), syncs });
                 self.open_state().written_files = files;
                 sleep(FILES_INTERVAL).await;
             }
@@ -110,7 +119,7 @@ impl EngineState {
             _ = up.wait_for(|u| *u != DatabaseStatus::Ready) => {}
         }
         let mut open = self.open_state();
-        (open.hung_since, open.problem, open.written_files) = Default::default();
+        (open.hung_since, open.problem, open.written_files, open.sync_watch) = Default::default();
     }
 
     pub(super) async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {

@@ -22,6 +22,7 @@ use super::log_receiver::{LogReceiver, ReplicationState};
 use super::mounted_database::MountedDatabase;
 use super::opening::Opened;
 use super::paths::Paths;
+use super::sync_watch::SyncWatch;
 
 /// The epoch of an empty volume. The first primary has a higher one.
 pub(super) const FIRST: Epoch = Epoch(1);
@@ -65,6 +66,7 @@ pub(super) struct OpenState {
     pub(super) problem: Option<String>,
     /// Where the database wrote at the last look.
     pub(super) written_files: trine_description::WrittenFiles,
+    pub(super) sync_watch: SyncWatch,
     /// Why the last database ended.
     pub(super) end_reason: Option<String>,
 }

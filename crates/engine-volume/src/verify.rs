@@ -8,9 +8,11 @@ use tokio::time::{Instant, sleep_until};
 use trine_engine_core::{Difference, EngineError, Remedy, Verification};
 use trine_protocol::NodeName;
 use trine_volume::{
-    Ino, MAX_REGION_SIZE, MountBackend as _, Op, Region, RegionComparison, RegionVerdict, Tree, Volume,
+    Ino, MAX_REGION_SIZE, MountBackend as _, Region, RegionComparison, RegionVerdict, Tree, Volume,
     VolumeError,
 };
+
+use super::root_attribute;
 
 /// An extended attribute of the volume's root directory: the time of the last comparison of the copies, in
 /// seconds since the Unix epoch; or [`DUE`].
@@ -26,8 +28,7 @@ const MAX_REPAIR_ATTEMPTS: usize = 5;
 
 /// Whether it is time to compare the copies again. `every` is the time from one comparison to the next.
 pub(super) fn is_due(volume: &Volume, every: Duration, now: Duration) -> bool {
-    let last = volume
-        .with_tree(|tree| tree.get(Ino::ROOT).and_then(|root| root.xattrs.get(VERIFIED)).map(|v| v.to_vec()));
+    let last = volume.with_tree(|tree| root_attribute::get(tree, VERIFIED));
     let Some(last) = last else {
         // The volume is new, or an older version has made it. The time to the first comparison begins now.
         if let Err(error) = store_time(volume, &seconds(now)) {
@@ -45,9 +46,7 @@ fn seconds(at: Duration) -> Vec<u8> {
 }
 
 fn store_time(volume: &Volume, what: &[u8]) -> Result<(), rustix::io::Errno> {
-    let at = volume.with_tree(|tree| tree.get(Ino::ROOT).map(|root| root.ctime)).unwrap_or_default();
-    let op = Op::SetXattr { ino: Ino::ROOT, name: VERIFIED.into(), value: what.into(), at };
-    volume.change(|_| Ok((op, ())))
+    volume.change(|tree| Ok((root_attribute::set(tree, VERIFIED, what), ())))
 }
 
 /// Compares the whole volume. Repairs regions of files that differ on standbys, if most copies agree. `pace`
@@ -66,17 +65,16 @@ pub(super) async fn verify(
     seen.send_replace(Verification { total, ..Verification::default() });
     let this = Verifier { me, volume, seen };
     this.check_region(Region::Tree).await?;
-    let regions = files.into_iter().flat_map(|(ino, size)| {
-        let content = move |offset| Region::Content { ino, offset, len: MAX_REGION_SIZE.min(size - offset) };
-        (0..size).step_by(usize::try_from(MAX_REGION_SIZE).unwrap_or(usize::MAX)).map(content)
-    });
-    let regions: Vec<Region> = regions.collect();
+    let copy = volume.clone();
+    let divide = move || files.into_iter().flat_map(|(ino, size)| copy.regions(ino, size)).collect();
+    let regions: Vec<Region> = trine_engine_core::guard::blocking(divide).await;
     let mut next = Instant::now();
     for some in regions.chunks(MAX_CONCURRENT) {
         let bytes = some.iter().map(|region| length(*region)).sum::<u64>();
         if let Some(pace) = pace {
             sleep_until(next).await;
-            next = Instant::now() + Duration::from_secs_f64(bytes as f64 / pace.max(1) as f64);
+            let read: u64 = some.iter().map(|region| length(*region).min(MAX_REGION_SIZE)).sum();
+            next = Instant::now() + Duration::from_secs_f64(read as f64 / pace.max(1) as f64);
         }
         let asked = some
             .iter()
@@ -147,6 +145,17 @@ impl Verifier<'_> {
         findings: RegionComparison,
     ) -> Result<(), EngineError> {
         self.seen.send_modify(|v| v.copies = v.copies.into_iter().chain([findings.compared_copies()]).min());
+        if let Region::Content { ino, offset, len } = region
+            && len > MAX_REGION_SIZE
+            && findings.verdict() != RegionVerdict::Equal
+        {
+            // A copy has content in a hole of this one.
+            let half = (len / 2).next_multiple_of(MAX_REGION_SIZE);
+            for (offset, len) in [(offset, half), (offset + half, len - half)] {
+                Box::pin(self.check_region(Region::Content { ino, offset, len })).await?;
+            }
+            return Ok(());
+        }
         let (mut lsn, mut findings) = (lsn, findings);
         let mut odd = BTreeSet::new();
         for _ in 0..MAX_REPAIR_ATTEMPTS {
@@ -227,7 +236,7 @@ mod tests {
     use std::sync::Arc;
 
     use trine_protocol::{Epoch, SyncSetting};
-    use trine_volume::{DirectoryStorage, FileKind, FileTime, VolumeSettings};
+    use trine_volume::{DirectoryStorage, FileKind, FileTime, Op, VolumeSettings};
 
     use super::*;
 

@@ -128,10 +128,16 @@ impl DatabaseSpec {
             user: self.account.is_other().then(|| format!("{uid}:{gid}")),
             working_dir: self.own_workdir().map(|w| w.display().to_string()),
             labels: Some(all),
+            hostname: self.host_name().map(str::to_owned),
             exposed_ports: outside.is_some().then(|| vec![inside.clone()]),
             host_config: Some(HostConfig {
                 mounts: Some(mounts),
                 network_mode: Some(c.network.clone()),
+                // In other networks, the daemon adds the name by itself.
+                extra_hosts: self
+                    .host_name()
+                    .filter(|_| c.is_host())
+                    .map(|name| vec![format!("{name}:127.0.0.1")]),
                 port_bindings: outside.map(|at| HashMap::from([(inside, Some(vec![at]))])),
                 memory: c.memory,
                 nano_cpus: c.nano_cpus,

@@ -9,6 +9,7 @@ pub mod copy_room;
 pub mod database_paths;
 pub mod fast_read;
 pub mod files;
+pub mod host_name;
 pub mod identity_file;
 pub mod inspection_runner;
 pub mod json_message;

@@ -348,9 +348,8 @@ fn spawn(spec: &LaunchSpec) -> io::Result<Pid> {
     let mut command = super::own_program::command(&spec.program);
     command.args(&spec.args).env_clear().envs(spec.env.iter().cloned());
     command.current_dir(spec.workdir()).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    if let Some((uid, gid)) = spec.account {
-        command.uid(uid).gid(gid);
-    }
+    let run = spec.socket.parent().unwrap_or(&spec.socket);
+    crate::common::host_name::configure(&mut command, &spec.env, run, spec.account);
     let (guard, nice) = (std::process::id(), trine_platform::ordinary_nice());
     // SAFETY: runs in the child between fork and exec, and only makes system calls; no lock, no allocation.
     unsafe {

@@ -8,9 +8,11 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 use trine_engine_core::common::files::{remove_tree, sync_dir};
+use trine_engine_core::common::host_name::own as own_host_name;
 use trine_engine_core::{AdoptionResult, CopyId, EngineError};
 use trine_volume::Volume;
 
+use super::host_name;
 use super::state::{EngineState, FIRST};
 use copier::Copier;
 use source::Source;
@@ -42,8 +44,10 @@ impl EngineState {
         // Without `database.user`, the numbers of an image's user are not known.
         let spec = &config.spec;
         let owner = (spec.container.is_none() || spec.account.is_other()).then(|| spec.owner());
-        let copied = Copier::new(&source, &storage, owner, data).run().and_then(|(tree, notes)| {
+        let copied = Copier::new(&source, &storage, owner, data).run().and_then(|(mut tree, notes)| {
             source.check_unchanged()?;
+            let name = host_name::of_data(&tree).unwrap_or_else(own_host_name);
+            let _ = tree.apply(&host_name::record(&tree, &name));
             Volume::create(&storage, config.identity, FIRST, tree)
                 .map_err(EngineError::volume("make the first copy"))?;
             Ok(notes)

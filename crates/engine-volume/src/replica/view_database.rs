@@ -11,7 +11,7 @@ use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, ProcessState};
 use trine_platform::Clock;
 use trine_protocol::Position;
-use trine_volume::{Mount, MountOptions, VolumeView};
+use trine_volume::{Mount, MountBackend as _, MountOptions, VolumeView};
 
 use super::copy::ReplicaCopy;
 use super::session::SessionSource;
@@ -52,6 +52,7 @@ impl ViewDatabase {
         let owner = Some(instance.spec().owner());
         let view = copy.with("open a view", move |volume| volume.open_view(Arc::new(blocks), owner)).await?;
         let view = Arc::new(view);
+        let instance = instance.with_host_name(view.with_tree(crate::host_name::of_data));
         let (backend, at) = (Arc::clone(&view), instance.spec().placeholders.data.clone());
         let mount = Arc::new(blocking(move || Mount::open(backend, &at, &MountOptions::default())).await?);
         let (mut deadline, guarded) = (JoinSet::new(), instance.clone());
