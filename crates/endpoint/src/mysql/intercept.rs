@@ -14,6 +14,8 @@ use crate::{Conn, Dialer, EndpointKind};
 
 /// Longer packets pass unchanged.
 const MAX_INTERCEPTED: usize = 4096;
+/// The same for DDL. The relay holds no more than its buffer.
+const MAX_DDL: usize = crate::relay::BUFFER_SIZE - 4;
 
 /// The content of the first packet in `bytes`. `None`: it is not complete.
 fn content(bytes: &[u8]) -> Option<&[u8]> {
@@ -33,7 +35,7 @@ impl MySqlTracker {
     /// Returns whether the client's next `bytes` begin a packet that may have to be replaced.
     pub(super) fn holds_back(&self, bytes: &[u8]) -> bool {
         let form = self.protocol.password_form.filter(|_| self.faces_client);
-        let may_replace = self.number.is_some() || self.protocol.recorder.is_some();
+        let may_replace = self.faces_client || self.protocol.recorder.is_some();
         let is_watched = form.is_some() || (may_replace && self.protocol.expects_command());
         if !is_watched || self.is_replaced || !self.client.between_packets() {
             return false;
@@ -43,13 +45,17 @@ impl MySqlTracker {
             let place = statement.types_place(start, self.protocol.capabilities.query_attributes());
             return place.map_or(start.len() < length([a, b, c]), |place| !place.are_present);
         }
-        length([a, b, c]) <= MAX_INTERCEPTED
+        let is_ddl =
+            || form.is_none() && bytes.get(4..).is_some_and(|start| self.possible_ddl(start).is_some());
+        let is_short = length([a, b, c]) <= MAX_INTERCEPTED;
+        (is_short || (length([a, b, c]) <= MAX_DDL && is_ddl()))
             && sequence == self.protocol.awaited.unwrap_or(0)
             && content(bytes).is_none_or(|content| match form {
                 Some(form) => self.needs_rsa(form, content),
                 None => {
                     (self.number.is_some() && self.number_use(content).is_some())
                         || self.with_leftovers(content).is_some()
+                        || self.has_ddl_hazard(content)
                 }
             })
     }
@@ -91,6 +97,10 @@ impl MySqlTracker {
         !self.in_request() && !self.awaits_own_answer() && has_enough && self.holds_back(held)
     }
 
+    pub(crate) fn awaits_password(&self) -> bool {
+        self.protocol.password_form.is_some()
+    }
+
     /// Replaces the first packet of `held`.
     pub(crate) async fn replace(
         &mut self,
@@ -116,7 +126,11 @@ impl MySqlTracker {
                 if let Some(recorder) = &mut self.protocol.recorder {
                     recorder.leftovers.is_showing = is_showing;
                 }
-                self.translate(&new, dialer).await.unwrap_or(new)
+                match self.refuse_ddl(&new, server).await? {
+                    Some(refusal) => refusal,
+                    None if self.number.is_some() => self.translate(&new, dialer).await.unwrap_or(new),
+                    None => new,
+                }
             }
         };
         let end = 4 + old.len();

@@ -11,6 +11,7 @@ mod account;
 mod capabilities;
 mod command;
 mod command_response;
+mod ddl;
 mod effects;
 mod error;
 mod exchange;

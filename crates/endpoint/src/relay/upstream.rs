@@ -113,6 +113,9 @@ impl Relay<'_> {
             () = late => return Event::End(SessionEnd::LoginTimeout),
         };
         let Err(error) = replaced else { return Event::Check };
+        if !tracker.awaits_password() {
+            return Event::End(SessionEnd::Server);
+        }
         tracing::debug!(%error, "the exchange of an RSA key has failed");
         Event::End(SessionEnd::Refused(SessionRefusal::Unreadable(UnreadableSession::Password)))
     }
