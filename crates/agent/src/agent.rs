@@ -267,6 +267,7 @@ async fn start_on(
         reader: OnceLock::new(),
         instance: OnceLock::new(),
         long_write_end: 0.into(),
+        replay_faults: crate::node::ReplayFaults::default(),
         lease: watch::channel(None).0,
         pulse: watch::channel(clock.now()).0,
         inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,

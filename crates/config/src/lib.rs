@@ -60,7 +60,7 @@ pub use ports::Ports;
 pub use replace::ReplaceConfig;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};
 pub use settings::{check_acks, rule_values};
-pub use shown::{HIDDEN, shown_value, without_credentials};
+pub use shown::{HIDDEN, public_value, shown_value, without_credentials};
 pub use spelling::{canonical_toml, engine_name};
 pub use store::{STORE_KEY_FILE, StoreConfig, load_store_keys};
 

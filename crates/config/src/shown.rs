@@ -14,6 +14,13 @@ pub const HIDDEN: char = '…';
 
 /// A value in the syntax of TOML, as everybody may see it who may read the status.
 #[must_use]
+pub fn public_value(key: &str, value: &str) -> String {
+    let is_custom = key.strip_prefix(PARAMETERS).is_some_and(DatabaseSettingsView::is_custom);
+    if is_custom { Value::from(HIDDEN.to_string()).to_string() } else { shown_value(key, value) }
+}
+
+/// A value in the syntax of TOML, without the credentials of other systems.
+#[must_use]
 pub fn shown_value(key: &str, value: &str) -> String {
     let shown: Value = match (SettingKey::named(key).map(|declared| declared.kind), value.parse()) {
         (Some(Kind::Url), Ok(Value::String(url))) => HttpUrl::redact(&url).into(),
@@ -36,7 +43,7 @@ pub fn shown_value(key: &str, value: &str) -> String {
 /// Hides the credentials of these values in a message, such as a database's reason for refusing one.
 #[must_use]
 pub fn without_credentials(message: &str, values: &BTreeMap<String, String>) -> String {
-    let hidden = values.iter().filter(|(key, value)| shown_value(key, value).contains(HIDDEN));
+    let hidden = values.iter().filter(|(key, value)| public_value(key, value).contains(HIDDEN));
     hidden.fold(message.to_owned(), |message, (_, value)| match value.parse() {
         Ok(Value::String(secret)) if !secret.is_empty() => {
             let mark = HIDDEN.to_string();

@@ -65,7 +65,7 @@ pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
 pub use replication_stopped::ReplicationStopped;
 pub use sealed::Sealed;
 pub use settings::DatabaseSettings;
-pub use verification::{Difference, Remedy, Verification};
+pub use verification::{Difference, Remedy, ReplayFault, Verification};
 pub use versions::Versions;
 pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 
@@ -503,6 +503,26 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     ) -> Result<(), EngineError> {
         let _ = (max_bytes_per_s, progress);
         Err(EngineError::Unsupported { operation: "compare the copies of", kind: self.kind() })
+    }
+
+    /// On a primary whose log has statements as text: compares what new DDL has made of each copy. A fault is
+    /// returned until its copies are equal again.
+    ///
+    /// # Errors
+    /// As for [`verify`](Self::verify).
+    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        Ok(None)
+    }
+
+    /// Whether [`check_ddl`](Self::check_ddl) has found DDL, and has no result for it yet. Never blocks.
+    fn has_unchecked_ddl(&self) -> bool {
+        false
+    }
+
+    /// On a standby: the error with which the replay of the primary's log has stopped, as of the last
+    /// inspection. Never blocks.
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        None
     }
 
     /// Finds what users have created or set in this node's running database and would want to change: things

@@ -1,6 +1,7 @@
 //! The result of comparing the contents of the copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
@@ -35,6 +36,24 @@ impl Verification {
     /// The maximum number of differences that are listed. A disk that has lost all its data differs
     /// everywhere.
     pub const MAX_DIFFERENCES: usize = 20;
+}
+
+/// A part of the log of which a replay does not make what the primary has made.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ReplayFault {
+    /// The offsets before and after the part.
+    pub log: Range<u64>,
+    /// The nodes that have replayed it, each with its error or with what differs.
+    pub nodes: BTreeMap<NodeName, String>,
+}
+
+impl ReplayFault {
+    /// A fault of these nodes.
+    #[must_use]
+    pub fn new(log: Range<u64>, nodes: BTreeMap<NodeName, String>) -> Self {
+        Self { log, nodes }
+    }
 }
 
 /// A part of the data that is not the same in all copies.

@@ -16,8 +16,9 @@ use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
     AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
     EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements,
-    OffsetUnit, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase,
-    ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    OffsetUnit, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplayFault,
+    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
+    Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
@@ -305,6 +306,18 @@ impl Engine for MysqlEngine {
     ) -> Result<(), EngineError> {
         let progress = progress.clone();
         self.run(move |this| async move { this.verify(max_bytes_per_s, &progress).await }).await
+    }
+
+    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        self.run(|this| async move { this.check_ddl().await }).await
+    }
+
+    fn has_unchecked_ddl(&self) -> bool {
+        self.inner.running().ddl.is_unchecked()
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        self.inner.running().replay_fault.clone()
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {

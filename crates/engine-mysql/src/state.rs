@@ -135,6 +135,9 @@ pub(super) struct RunningState {
     pub(super) following: Option<(NodeName, Epoch)>,
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
+    pub(super) ddl: super::contents::after_ddl::DdlState,
+    /// The error that had stopped the applier at the last inspection.
+    pub(super) replay_fault: Option<trine_engine_core::ReplayFault>,
 }
 
 /// The state of `memory_tables/`.

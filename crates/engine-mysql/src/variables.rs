@@ -24,6 +24,7 @@ const AGENT_SETTINGS: &[&str] = &[
     "clone_valid_donor_list",
     "clone_max_data_bandwidth",
     "init_connect",
+    "innodb_strict_mode",
     "skip_slave_start",
     "binlog_expire_logs_seconds",
     "expire_logs_days",

@@ -29,6 +29,8 @@ const SILENCE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(1400);
 /// How often the replica asks for a newer history, although no piece belongs to one.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
+/// How often the replica asks whether its replay has crossed log that gives another result.
+const GAP_INTERVAL: Duration = Duration::from_secs(60);
 /// After this time without room for new log, the replica says that its database is slow.
 const MAX_TIME_FULL: Duration = Duration::from_secs(5);
 /// The copy is replaced when the database has failed this often without getting further.
@@ -113,6 +115,7 @@ impl Follower {
             }
         }
         self.handle.note_log(&tail, 0, 0);
+        let (start, mut gaps_due) = (backup.start, self.clock.now() + GAP_INTERVAL);
         self.database.open(backup).await?;
         let now = self.clock.now();
         let mut had_room = now;
@@ -153,6 +156,18 @@ impl Follower {
             }
             if polling.failures > 0 {
                 polling.due = now + pause(polling.failures - 1).min(MAX_POLL_PAUSE);
+            }
+            if now >= gaps_due && self.store.descriptor().counts_transactions() {
+                gaps_due = now + GAP_INTERVAL;
+                let gaps = self.store.replay_gaps(tail.history()).await.unwrap_or_default();
+                if let Some(end) = gaps.iter().map(|gap| gap.end).max().filter(|end| start < *end)
+                    && let Ok(newest) = newest_backup(&self.store).await
+                    && newest.start >= end
+                    && self.attempts.tried_for_gap.as_ref() != Some(&newest.id)
+                {
+                    self.attempts.tried_for_gap = Some(newest.id);
+                    return self.give_up_copy("a statement gives another result here than on the primary");
+                }
             }
             if is_stuck && now >= polling.search.0 {
                 polling.search = (now + pause(polling.search.1 + 2), polling.search.1 + 1);

@@ -24,7 +24,7 @@ pub enum StoreLoss {
     /// A piece of the log is unreadable.
     #[error(transparent)]
     Piece(StoreError),
-    /// The log since the start of this backup has a gap.
+    /// The log since the start of this backup has a gap, or a part that is unfit for a replay.
     #[error("a part of the log since the base backup {0} is missing")]
     Gap(BackupId),
 }
@@ -66,6 +66,9 @@ impl StoreAuditor {
         }
         let (from, to) = (backup.start, stored.max(backup.end.offset));
         if !store.has_log(history, from, to).await? {
+            return Ok(Some(StoreLoss::Gap(backup.id.clone())));
+        }
+        if notes.replay_gaps(history).iter().any(|gap| from < gap.end) {
             return Ok(Some(StoreLoss::Gap(backup.id.clone())));
         }
         let is_needed = |piece: &PieceName| {

@@ -126,6 +126,7 @@ impl Catalog {
         let lost = this.pieces.extract_if(.., |piece| noted.contains(piece));
         this.damaged.extend(lost.map(|piece| DamageNotes::error(store, &piece.path())));
         this.cover = Cover::new(&this.history, &this.pieces);
+        notes.replay_gaps(&this.history).iter().for_each(|gap| this.cover.remove(gap));
         Ok(this)
     }
 
@@ -157,6 +158,18 @@ impl Catalog {
             log_stored_bytes: 0,
             data_stored_bytes: 0,
         })
+    }
+
+    /// Forgets the base backups whose replay would cross a [gap](Store::note_replay_gap).
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn keep_exact_backups(&mut self) -> Result<(), StoreError> {
+        if self.descriptor().counts_transactions() {
+            let gaps = self.store.replay_gaps(&self.history).await?;
+            self.backups.retain(|backup| gaps.iter().all(|gap| gap.end <= backup.start));
+        }
+        Ok(())
     }
 
     /// Describes the series.

@@ -3,14 +3,18 @@
 //! Only the names count. A note lets nothing be deleted, and a restore still tries what a note names.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
+use trine_protocol::Epoch;
 
 use crate::log::{LOG, PieceName};
-use crate::{Manifest, Store, StoreError};
+use crate::{LogHistory, Manifest, Store, StoreError};
 
 pub(crate) const DAMAGED: &str = "damaged";
 const WHY: &str = "a check has failed on it, and `trine backup verify` checks it again";
+/// The beginning of the notes on log that is intact, but whose replay fails or gives another result.
+const REPLAY: &str = "replay/";
 
 /// The names of notes, below [`DAMAGED`].
 #[derive(Debug, Default)]
@@ -44,6 +48,15 @@ impl DamageNotes {
             .collect()
     }
 
+    pub(crate) fn replay_gaps(&self, history: &LogHistory) -> Vec<Range<u64>> {
+        let gap = |name: &String| {
+            let mut numbers = name.strip_prefix(REPLAY)?.split('-').map(|number| number.parse().ok());
+            let (epoch, from, to) = (numbers.next()??, numbers.next()??, numbers.next()??);
+            Some(from..history.shared_with(Epoch(epoch))?.min(to)).filter(|gap| !gap.is_empty())
+        };
+        self.0.iter().filter_map(gap).collect()
+    }
+
     /// The error for an object with a note.
     pub(crate) fn error(store: &Store, name: &str) -> StoreError {
         StoreError::damaged(&store.full_name(name), WHY)
@@ -57,7 +70,9 @@ impl DamageNotes {
     }
 
     pub(crate) async fn delete_except(&self, store: &Store, kept: &Self) -> Result<(), StoreError> {
-        store.delete_all(self.0.difference(&kept.0).map(|name| format!("{DAMAGED}/{name}")).collect()).await
+        // No check of the bytes can tell that a replay works.
+        let gone = self.0.difference(&kept.0).filter(|name| !name.starts_with(REPLAY));
+        store.delete_all(gone.map(|name| format!("{DAMAGED}/{name}")).collect()).await
     }
 }
 
@@ -66,6 +81,23 @@ fn heirs_of(backup: &Manifest) -> String {
 }
 
 impl Store {
+    /// Notes that a replay of this part of the log of `epoch` fails, or gives another result than the primary
+    /// has. What follows counts as restorable only from a base backup that starts after it.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn note_replay_gap(&self, epoch: Epoch, log: Range<u64>) -> Result<(), StoreError> {
+        DamageNotes([format!("{REPLAY}{}-{}-{}", epoch.0, log.start, log.end)].into()).write(self).await
+    }
+
+    /// The parts of this history that were [noted](Self::note_replay_gap).
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn replay_gaps(&self, history: &LogHistory) -> Result<Vec<Range<u64>>, StoreError> {
+        Ok(DamageNotes::read(self).await?.replay_gaps(history))
+    }
+
     /// Notes that the newest backup has failed a test restore, so that the agents make a full one. Notes
     /// nothing if it is such a replacement itself: the cause is then elsewhere, and backups would never end.
     ///

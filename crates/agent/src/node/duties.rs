@@ -56,6 +56,8 @@ duty! {
     fn damage() -> Option<String>;
     fn exit_signal() -> Option<i32>;
     fn is_replay_blocked() -> bool;
+    fn has_unchecked_ddl() -> bool;
+    fn replay_fault() -> Option<trine_engine_core::ReplayFault>;
     fn transaction_count() -> Option<u64>;
     fn outside_folders() -> BTreeSet<std::path::PathBuf>;
     fn writer_probe() -> Option<Arc<dyn WriterProbe>>;
@@ -153,6 +155,7 @@ duty! {
 duty! {
     /// Compares the copies. Only the verifier has it.
     Verifying:
+    async fn check_ddl() -> Result<Option<trine_engine_core::ReplayFault>, EngineError>;
     async fn is_verification_due() -> bool;
     async fn is_verification_due_every(every: Option<std::time::Duration>) -> bool;
     async fn verify(

@@ -17,6 +17,7 @@ mod minute_log;
 mod notifier;
 mod paths;
 mod position_history;
+mod replay_faults;
 mod replica_registry;
 mod report_store;
 mod rotation_state;
@@ -72,6 +73,7 @@ pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
 pub(crate) use paths::{PathKind, PathTable};
 pub(crate) use position_history::PositionHistory;
+pub(crate) use replay_faults::ReplayFaults;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use rotation_state::{RotationState, SecretHistory, SecretSet, SecretSetId, SecretsRecord};
@@ -164,6 +166,7 @@ pub(crate) struct Node {
     pub(crate) progress: watch::Sender<Progress>,
     /// An offset after the last long write that a switchover has waited for. `u64::MAX`: not known yet.
     pub(crate) long_write_end: AtomicU64,
+    pub(crate) replay_faults: ReplayFaults,
     /// The latest comparison of the copies' content that this node has run as the primary.
     pub(crate) verification: watch::Sender<Option<trine_api::VerificationStatus>>,
     /// Starts a comparison of the copies' content.

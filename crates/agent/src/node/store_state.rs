@@ -121,6 +121,12 @@ pub(crate) struct ShipOrder {
     /// Whether a node has answered the last order with other settings than the primary's.
     #[serde(default)]
     pub(crate) settings_differ: bool,
+    /// Grows when the shipper's last audit is out of date.
+    #[serde(default)]
+    pub(crate) audit_round: u64,
+    /// See [`BackupSurvey::restorable_to_ms`].
+    #[serde(default)]
+    pub(crate) restorable_to_ms: Option<u64>,
 }
 
 impl ShipOrder {
@@ -183,6 +189,9 @@ pub(crate) struct BackupSurvey {
     /// When the newest base backup without a name began, in milliseconds since the Unix epoch. `None`: there
     /// is no backup from which the log in the store leads to the present.
     pub(crate) started_ms: Option<u64>,
+    /// If there is none because a statement can't be replayed: the last time before it that can be restored.
+    #[serde(default)]
+    pub(crate) restorable_to_ms: Option<u64>,
 }
 
 /// What the store had when the shipper last compared it with the needs of a restore.
@@ -192,6 +201,9 @@ pub(crate) struct Audit {
     /// The newest base backup without a name, if it leads to the newest state.
     pub(crate) backup: Option<Manifest>,
     pub(crate) loss: Option<Arc<StoreLoss>>,
+    pub(crate) restorable_to_ms: Option<u64>,
+    /// See [`ShipOrder::audit_round`].
+    pub(crate) round: u64,
     /// When the next audit is due.
     pub(crate) until: Moment,
 }
@@ -270,7 +282,11 @@ impl Shipping {
                 .stored
                 .filter(|_| unit == OffsetUnit::Bytes)
                 .map(|stored| sample.offset.saturating_sub(stored)),
-            restorable_to_ms: order.stored.zip(order.last_backup_ms).map(restorable_to),
+            restorable_to_ms: order
+                .stored
+                .zip(order.last_backup_ms)
+                .map(restorable_to)
+                .or(order.restorable_to_ms),
             last_backup_ms: order.last_backup_ms,
             last_verified_ms: order.last_verified_ms,
             backup_on: order.backup_on.clone(),
@@ -334,6 +350,8 @@ mod tests {
             last_verified_ms: None,
             backup_on: None,
             settings_differ: false,
+            audit_round: 0,
+            restorable_to_ms: None,
         };
         let mut shipping = Shipping::new(order, Mark { time_ms: 5000, offset: 10 }, at(100));
         assert_eq!(shipping.behind(at(100)), Duration::ZERO);

@@ -120,12 +120,15 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let clone = node.clone_problem.borrow().clone();
     let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
         .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
+    let replay = node.engine.replay_fault().and_then(|mut fault| fault.nodes.remove(node.me()));
+    let replay = replay.map(|error| format!("it can't apply the primary's log: {error}"));
     let all = [
         // This causes many of the others.
         (ProblemKind::Disk, disk.as_ref()),
         (ProblemKind::Store, claim.as_ref()),
         (ProblemKind::Store, waiting.as_ref()),
         (ProblemKind::Store, clone.as_ref()),
+        (ProblemKind::ReplayStuck, replay.as_ref()),
         (ProblemKind::NotReady, applying.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
@@ -276,6 +279,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     if let Some(compared) = node.verification.borrow().as_ref().filter(|_| reconciler.leading.is_some()) {
         all.extend(compared.problems.iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
     }
+    all.extend(
+        node.replay_faults.differing.borrow().iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)),
+    );
     let is_long =
         |failures: &&ProbeFailures| node.clock.now().since(failures.since) > patient(MAX_PROBE_FAILURES);
     if let Some(ProbeFailures { error, .. }) = node.availability.failures.borrow().as_ref().filter(is_long) {

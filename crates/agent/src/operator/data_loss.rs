@@ -6,8 +6,8 @@ use std::sync::Arc;
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
-    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, WAITS_FOR_APPLY,
-    differing_copies,
+    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, ProblemKind,
+    WAITS_FOR_APPLY, differing_copies,
 };
 
 use super::request::{propose, read_state};
@@ -72,6 +72,18 @@ pub(crate) async fn accept(
         };
         return Err(ApiError::failed([vec![what], reasons].concat().join("; ")));
     };
+    let is_stuck =
+        node.cluster_view.borrow().recent_report(node.clock.now(), &winner).is_some_and(|report| {
+            // A replay that only waits goes on in the election.
+            !report.is_replay_stuck
+                && report.problems.iter().any(|problem| problem.kind == ProblemKind::ReplayStuck)
+        });
+    if is_stuck {
+        return Err(ApiError::failed(format!(
+            "{winner} can't apply its log, so it can't lead: see \"A statement stops every copy\" in \
+             docs/emergencies.md"
+        )));
+    }
     let mut estimate = estimate_loss(
         &node.positions(),
         node.engine.offset_unit(),

@@ -4,6 +4,7 @@ mod availability;
 mod certificates;
 mod control;
 mod data_loss;
+mod ddl_check;
 mod doctor;
 mod drill;
 mod drill_list;

@@ -175,7 +175,7 @@ async fn switchover_checks(
         warnings.extend(obstacles.work.map(|work| format!("This would be cut off: {work}")));
     } else {
         let work = obstacles.work.map_or(Ok(()), |work| Err(format!("{work}; {FORCE_HINT}")));
-        checks.push(check("No client's work is in the way", work));
+        checks.push(check("No long write and no DDL is under way", work));
     }
     if let Some(to) = to {
         let successor = obstacles.successor.map_or(Ok(()), Err);

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{Epoch, NodeName};
 
+use super::ddl_check::ddl_obstacle;
 use crate::node::Node;
 
 /// How long open transactions may take to finish. After this time, the remaining sessions end with the
@@ -57,6 +58,9 @@ pub(crate) async fn check_switchover(node: &Node, to: Option<&NodeName>) -> Swit
 /// Checks on the primary that `to` receives the primary's log, and has applied nearly all of it.
 pub(crate) async fn check_successor(node: &Node, to: &NodeName) -> Result<(), String> {
     wait_for_standby(node, to, SUCCESSOR_TIMEOUT).await?;
+    if let Some(text) = node.replay_faults.differing.borrow().get(to) {
+        return Err(format!("{to}: {text}"));
+    }
     check_replay_lag(node, to).await
 }
 
@@ -74,6 +78,12 @@ pub(crate) async fn await_writes(node: &Node, to: Option<&NodeName>) -> Option<S
     if is_applied_later || began.elapsed() >= LONG_WRITE {
         node.long_write_end.store(u64::MAX, Relaxed);
     }
+    // A difference shows only after seconds. Clients should not wait for that.
+    let write = if write.is_some() {
+        write
+    } else {
+        ddl_obstacle(node, to, SHORT_DDL).await.filter(|_| node.engine.has_unchecked_ddl())
+    };
     if write.is_some() || node.long_write_end.load(Relaxed) == 0 {
         return write;
     }
@@ -158,6 +168,14 @@ pub(crate) async fn wait_drained(node: &Node, epoch: Epoch) -> Result<(), String
     {
         tokio::time::sleep(DDL_POLL_INTERVAL).await;
         paused = paused.filter(|paused| paused.since.elapsed() < DRAIN_TIMEOUT);
+    }
+    let state = node.state();
+    let successor = state.leadership().and_then(|led| led.successor.as_ref());
+    let limit = if paused.is_some() { CHECK_TIMEOUT } else { Duration::ZERO };
+    if state.switchover_spares_work()
+        && let Some(why) = ddl_obstacle(node, successor, limit).await
+    {
+        return Err(format!("the switchover was given up: {why}"));
     }
     if let Some(paused) = paused {
         paused.settle(node).await;

@@ -71,7 +71,7 @@ pub(crate) fn take_over_differences(node: &Node) {
     });
 }
 
-fn leads(node: &Node) -> bool {
+pub(super) fn leads(node: &Node) -> bool {
     let state = node.state();
     state.is_open()
         && state.primary() == Some(node.me())
@@ -109,16 +109,20 @@ impl VerifySchedule {
     }
 }
 
-/// Compares the copies whenever this is due or an operator asks.
+/// Compares the copies after DDL, and whenever this is due or an operator asks.
 pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
+    tokio::join!(super::ddl_check::check_after_ddl(&node, &engine), verify_when_due(&node, &engine));
+}
+
+async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
     let mut schedule = VerifySchedule::new(Epoch::ZERO, node.clock.now());
     loop {
-        let pause = if known_problems(&node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let pause = if known_problems(node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
         let asked = tokio::select! {
             () = node.verify_now.notified() => true,
             () = sleep(pause) => false,
         };
-        if !leads(&node) {
+        if !leads(node) {
             continue;
         }
         let epoch = node.state().epoch;
@@ -132,20 +136,20 @@ pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
             Some(volume) if engine.is_verification_due_every(volume.verify_every).await => {
                 Some(volume.verify_rate)
             }
-            None if is_due(&node, &engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
+            None if is_due(node, engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
             _ => tokio::select! {
                 () = node.verify_now.notified() => None,
-                () = recheck(&node, &engine, &mut schedule.suspects) => continue,
+                () = recheck(node, engine, &mut schedule.suspects) => continue,
             },
         };
-        while verify(&node, &engine, pace, &mut schedule.suspects).await == VerifyOutcome::Restart {
+        while verify(node, engine, pace, &mut schedule.suspects).await == VerifyOutcome::Restart {
             pace = None;
         }
         schedule.last_comparison = Some(node.clock.now());
     }
 }
 
-fn known_problems(node: &Node) -> BTreeMap<NodeName, String> {
+pub(super) fn known_problems(node: &Node) -> BTreeMap<NodeName, String> {
     node.verification.borrow().as_ref().map(|v| v.problems.clone()).unwrap_or_default()
 }
 

@@ -233,6 +233,10 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             crate::store::move_log_on(node).await.map_err(|e| CallRefused::Failed(e.chain()))?;
             response_body(&())
         }
+        "store/gap" => {
+            crate::store::back_up_after_gap(node);
+            response_body(&())
+        }
         "store/ship-now" => {
             node.store.ship_now.notify_one();
             response_body(&())

@@ -131,6 +131,10 @@ pub(super) async fn follow(
             Ok(Outcome::Reached(None))
         }
         FollowOutcome::Diverged(why) => {
+            if let Some(error) = crate::store::report_replay_error(node).await {
+                require_rebuild(node, &error);
+                return Ok(Outcome::Reached(None));
+            }
             tracing::info!(%epoch, %primary, why, "this copy has changes that the primary does not have");
             node.update_reconciler(|r| r.needs = Some(Repair::Rewind));
             Ok(Outcome::Reached(None))

@@ -76,7 +76,11 @@ pub(super) async fn seal(
         let received = engine.seal_before_replay().await.map_err(engine_error("can't seal the database"))?;
         node.update_reconciler(|r| r.received = received.map(|position| (epoch, position)));
     }
-    let sealed = engine.seal().await.map_err(engine_error("can't seal the database"))?;
+    let sealed = engine.seal().await;
+    if sealed.is_err() {
+        crate::store::report_replay_error(node).await;
+    }
+    let sealed = sealed.map_err(engine_error("can't seal the database"))?;
     let (position, log_reset) = (sealed.position(), sealed.is_log_reset());
     node.set_sealed_copy(Some((epoch, sealed)));
     tracing::info!(%epoch, ?position, log_reset, "sealed");

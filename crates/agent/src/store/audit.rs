@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use trine_config::StoreConfig;
 use trine_platform::{error_chain, shorten};
 use trine_protocol::{Change, EventKind, Evidence, FeatureLevel, TroubleSeverity};
-use trine_store::{Manifest, Store, StoreAuditor, StoreError, StoreLoss};
+use trine_store::{Catalog, Manifest, Store, StoreAuditor, StoreError, StoreLoss};
 
 use super::Context;
 use super::backup::describe_damage;
@@ -24,6 +24,7 @@ const PAUSE_PER_PACK: Duration = Duration::from_millis(1);
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after the store has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(15);
+const REPLAY_GAP: &str = "a standby could not repeat a statement in the log, or got another result";
 /// The maximum length of an alarm's text, in bytes.
 const MAX_TEXT_BYTES: usize = 500;
 
@@ -61,23 +62,29 @@ pub(super) async fn look(node: &Arc<Node>) -> Result<Option<Audit>, StoreError> 
     let Some((config, source)) = config.store.as_ref().zip(state.source.as_ref()) else {
         return Ok(None);
     };
-    let tell = |started_ms| {
-        drop(state.survey.send_replace(Some(BackupSurvey { log: order.log.clone(), started_ms })))
+    let tell = |started_ms, restorable_to_ms| {
+        state.survey.send_replace(Some(BackupSurvey {
+            log: order.log.clone(),
+            started_ms,
+            restorable_to_ms,
+        }));
     };
-    let known = last.take().filter(|audit| audit.log == order.log && node.clock.now() < audit.until);
+    let known = last.take().filter(|audit| {
+        (&audit.log, audit.round) == (&order.log, order.audit_round) && node.clock.now() < audit.until
+    });
     let audit = match (state.store_of(&order.log), known) {
         (Ok(_), Some(known)) => known,
         (Ok(open), None) if order.stored.is_some() => {
             let made = make_audit(node, config, auditor, &open.store, &order).await;
             // What the store had before an outage can be restored after it.
             if made.as_ref().is_err_and(|error| !error.is_outage()) {
-                tell(None);
+                tell(None, None);
             }
             made?
         }
         _ => {
             if state.has_problem(StoreTask::Connection) {
-                tell(None);
+                tell(None, None);
             }
             return Ok(None);
         }
@@ -86,7 +93,7 @@ pub(super) async fn look(node: &Arc<Node>) -> Result<Option<Audit>, StoreError> 
     // A time in the future would make each new backup useless.
     let useless_before = source.last_replay_barrier().await.filter(|ms| *ms <= node.clock.wall_ms());
     audit.backup = audit.backup.filter(|backup| Some(backup.started_ms) >= useless_before);
-    tell(audit.backup.as_ref().map(|backup| backup.started_ms));
+    tell(audit.backup.as_ref().map(|backup| backup.started_ms), audit.restorable_to_ms);
     Ok(Some(audit))
 }
 
@@ -113,11 +120,17 @@ async fn make_audit(
         // A directory that is not mounted seems to have lost everything.
         store.check_present().await?;
         if let Some(why) = describe_loss(order, &found) {
+            let why = if has_replay_gap(store, order, &found).await? { REPLAY_GAP.to_owned() } else { why };
             let text =
                 format!("the store can't restore the newest state until a new base backup is made: {why}");
             node.store.set_problem(StoreTask::Loss, Some(text.clone()));
-            tokio::spawn(raise_alarm(node.clone(), text));
+            tokio::spawn(raise_alarm(node.clone(), "store", text));
         }
+    }
+    let mut restorable_to_ms = None;
+    if has_replay_gap(store, order, &found).await? {
+        let windows = Catalog::read_with_sizes(store).await?.windows();
+        restorable_to_ms = windows.last().and_then(|window| window.to.time_ms);
     }
     let (backup, loss) = (found.0.filter(|_| found.1.is_none()), found.1.map(Arc::new));
     if backup.is_some() {
@@ -126,11 +139,16 @@ async fn make_audit(
     let least = if config.url.directory().is_some() { DIRECTORY_INTERVAL } else { INTERVAL };
     let for_packs = PAUSE_PER_PACK * u32::try_from(auditor.listed_objects).unwrap_or(u32::MAX);
     let until = node.clock.now() + (took * 50).clamp(least, INTERVAL).max(for_packs);
-    Ok(Audit { log: order.log.clone(), backup, loss, until })
+    Ok(Audit { log: order.log.clone(), backup, loss, restorable_to_ms, round: order.audit_round, until })
 }
 
 /// The newest backup without a name, and what it lacks.
 type NewestBackup = (Option<Manifest>, Option<StoreLoss>);
+
+async fn has_replay_gap(store: &Store, order: &ShipOrder, found: &NewestBackup) -> Result<bool, StoreError> {
+    let (Some(backup), Some(StoreLoss::Gap(_))) = found else { return Ok(false) };
+    Ok(store.replay_gaps(&order.history).await?.iter().any(|gap| backup.start < gap.end))
+}
 
 /// Also reports the damaged pages that the newest backup has found.
 async fn check_newest(
@@ -166,14 +184,18 @@ fn describe_loss(order: &ShipOrder, found: &NewestBackup) -> Option<String> {
 pub(super) fn report_put_back(node: &Arc<Node>, loss: Option<StoreError>) {
     if let Some(loss) = loss.map(|loss| error_chain(&loss)) {
         tracing::error!(loss, "the store has lost an object, which is now put back");
-        tokio::spawn(raise_alarm(node.clone(), format!("a lost object was put back into the store: {loss}")));
+        tokio::spawn(raise_alarm(
+            node.clone(),
+            "store",
+            format!("a lost object was put back into the store: {loss}"),
+        ));
     }
 }
 
-/// Raises this node's alarm for the store at once. The monitor would wait for a minute, and a quick repair
+/// Raises this node's alarm of this kind at once. The monitor would wait for a minute, and a quick repair
 /// would then hide that something destroys backups. The monitor ends the alarm like any other.
-async fn raise_alarm(node: Arc<Node>, text: String) {
-    let (id, at_ms, state) = (format!("store/{}", node.me()), node.clock.wall_ms(), node.state());
+pub(super) async fn raise_alarm(node: Arc<Node>, kind: &str, text: String) {
+    let (id, at_ms, state) = (format!("{kind}/{}", node.me()), node.clock.wall_ms(), node.state());
     let text = shorten(&format!("{}: {text}", node.me()), MAX_TEXT_BYTES);
     let known = state.troubles.get(&id);
     if state.level < FeatureLevel::TROUBLES || known.is_some_and(|known| known.alarm_since_ms.is_some()) {

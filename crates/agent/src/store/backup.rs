@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use trine_api::BackupRequest;
 use trine_engine_core::EngineError;
 use trine_platform::error_chain;
-use trine_protocol::{EventKind, Evidence, Position};
+use trine_protocol::{EventKind, Evidence, Position, differing_copies};
 use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};
 
 use super::Context;
@@ -41,6 +41,8 @@ pub(super) enum BackupError {
     PrimaryChanged,
     #[error("the new backup can't be restored either: {0}")]
     Lost(String),
+    #[error("this node's copy differs from the others: choose another node with --node")]
+    CopyDiffers,
 }
 
 /// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
@@ -61,9 +63,20 @@ pub(super) async fn make_backup(
     let started_ms = node.clock.wall_ms();
     let earlier = if request.full { Vec::new() } else { store.backups().await? };
     let parent = earlier.into_iter().rfind(|backup| backup.name.is_none());
+    // A person may want to save what only this copy has. Any other backup would pass for the cluster's state.
+    let is_named = request.name.is_some();
+    let check_copy = || {
+        let state = node.state();
+        let differs = state.primary() != Some(node.me()) && differing_copies(&state).contains_key(node.me());
+        if differs && !is_named { Err(BackupError::CopyDiffers) } else { Ok(()) }
+    };
+    check_copy()?;
     let new = NewBackup { name: request.name, node: node.me().to_string(), started_ms, parent };
     let mut writer = BaseWriter::begin(&store, new).await?;
-    let made = match store_with_resume(cx, store, &mut writer, progress).await {
+    let made = match store_with_resume(cx, store, &mut writer, progress)
+        .await
+        .and_then(|stored| check_copy().map(|()| stored))
+    {
         Ok((start, end, finished_ms)) => writer.finish(start, end, finished_ms).await?,
         Err(error) => {
             if let Err(error) = writer.abort().await {
@@ -122,7 +135,10 @@ async fn store_with_resume(
             BackupError::Store(error) => error.is_outage() || store.check_present().await.is_err(),
             BackupError::Engine(_) if writer.size() == 0 => wait.allows_failure(),
             BackupError::Engine(_) => node.state().epoch != epoch,
-            BackupError::NoStore(_) | BackupError::NoLog | BackupError::Lost(_) => false,
+            BackupError::NoStore(_)
+            | BackupError::NoLog
+            | BackupError::Lost(_)
+            | BackupError::CopyDiffers => false,
         };
         if !may_pass {
             return Err(error);

@@ -108,6 +108,8 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         last_verified_ms: None,
         backup_on: None,
         settings_differ: false,
+        audit_round: 0,
+        restorable_to_ms: None,
     };
     if let Some(earlier) = earlier
         && let Some(shared) = order.history.shared_with(earlier.log.epoch)
@@ -204,7 +206,7 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
     }
 }
 
-fn change_order(node: &Node, change: impl FnOnce(&mut ShipOrder)) {
+pub(super) fn change_order(node: &Node, change: impl FnOnce(&mut ShipOrder)) {
     node.store.shipping.send_modify(|shipping| {
         if let Some(shipping) = shipping {
             change(&mut shipping.order);
@@ -273,7 +275,7 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
         next.last_verified_ms = of_shipper.map_or(next.last_verified_ms, |answer| answer.verified_ms);
         let survey = of_shipper.and_then(|answer| answer.survey.as_ref());
         if let Some(survey) = survey.filter(|survey| survey.log == order.log) {
-            next.last_backup_ms = survey.started_ms;
+            (next.last_backup_ms, next.restorable_to_ms) = (survey.started_ms, survey.restorable_to_ms);
         }
     });
     let outcome = match answers.get(&order.shipper) {
@@ -299,7 +301,8 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
             |name: &NodeName| node.inspection.borrow().standbys.get(name).is_some_and(|s| s.streaming);
         let has_store =
             |name: &NodeName| answered().any(|(n, a)| n == name && a.instance == order.log.instance);
-        let is_fit = |name: &NodeName| node.state().handicap(name).is_none();
+        let differing = trine_protocol::differing_copies(&node.state());
+        let is_fit = |name: &NodeName| node.state().handicap(name).is_none() && !differing.contains_key(name);
         let is_ready = |name: &NodeName| streams(name) && has_store(name) && is_fit(name);
         takeover.relieve(!is_fit(takeover.shipper()), is_ready, now);
     }

@@ -51,6 +51,7 @@ pub(crate) async fn plan_latest(
     let plan = async move {
         let mut catalog = Catalog::read(&store).await?;
         catalog.backups.retain(is_usable);
+        catalog.keep_exact_backups().await?;
         catalog.plan(&RestoreTarget::Latest).await.map(|plan| (catalog, plan))
     };
     Ok(store_threads(node)?.run(plan).await??)

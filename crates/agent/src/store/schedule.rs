@@ -93,6 +93,7 @@ pub(super) async fn make_backups(cx: &Context) {
                 schedule.is_unfinished = false;
             }
             schedule.is_audit_old = true;
+            super::coordinator::change_order(&cx.node, |order| order.audit_round += 1);
         } else if let Some(order) = order.as_ref().filter(|order| is_mine(order)) {
             schedule.run(cx, order).await;
         } else {

@@ -91,6 +91,7 @@ impl TestNode {
             reader: OnceLock::new(),
             instance: OnceLock::new(),
             long_write_end: 0.into(),
+            replay_faults: crate::node::ReplayFaults::default(),
             lease: watch::Sender::default(),
             inspection: watch::Sender::new(Inspection::of(CopyState::Missing, ProcessState::Stopped)),
             last_streaming: watch::Sender::default(),

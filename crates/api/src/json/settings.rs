@@ -29,6 +29,13 @@ pub struct DatabaseSettingsView {
 }
 
 impl DatabaseSettingsView {
+    /// Whether only admins may see the value of a parameter. Applications define those with a dot themselves,
+    /// and may keep anything in them.
+    #[must_use]
+    pub fn is_custom(name: &str) -> bool {
+        name.contains('.')
+    }
+
     /// Leaves out the credentials of other systems, such as an LDAP server: the token gives no right to them.
     #[must_use]
     pub fn new(parameters: &BTreeMap<String, String>, hba: &[String]) -> Self {

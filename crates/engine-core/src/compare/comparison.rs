@@ -62,6 +62,35 @@ impl<R: Reader> Comparison<'_, R> {
         Ok(())
     }
 
+    /// Compares the definitions of the reader's tables, and the first rows of those for which `with_rows` is
+    /// true. Returns the standbys that were compared, each with a table in which it differs from this node.
+    pub async fn beginnings(
+        mut self,
+        with_rows: impl Fn(&str) -> bool,
+    ) -> Result<BTreeMap<NodeName, Option<String>>, EngineError> {
+        self.drop_other_versions().await?;
+        let mut found = BTreeMap::new();
+        for table in self.own.tables().await? {
+            let PartRead::Read { part, content, .. } = self.own.read_first(table.whole).await? else {
+                continue;
+            };
+            let what = RequestedContent::Rows(part);
+            if !self.differs(&what, &content).await? {
+                continue;
+            }
+            let odd = self.reread(&what).await?.0.into_differences(self.me).into_iter();
+            for odd in
+                odd.filter(|odd| with_rows(&table.name) || odd.entries.contains_key(&Content::DEFINITION))
+            {
+                let differs = |node: &&NodeName| odd.nodes.contains(*node) || odd.nodes.contains(self.me);
+                found.extend(
+                    self.others.keys().filter(differs).map(|n| (n.clone(), table_label(&table.name))),
+                );
+            }
+        }
+        Ok(self.others.into_keys().map(|node| (node.clone(), found.remove(&node))).collect())
+    }
+
     /// Compares everything except rows. Returns the names of what differs.
     pub async fn objects(&mut self) -> Result<BTreeSet<String>, EngineError> {
         self.drop_other_versions().await?;

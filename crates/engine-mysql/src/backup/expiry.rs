@@ -28,7 +28,7 @@ impl MysqlBackups {
     pub(super) async fn set_expiry(&self, stored: Option<u64>) -> Result<(), EngineError> {
         let mysql = &self.mysql;
         let (process, mut session) = self.session().await?;
-        let format = self.log_format(&mut session).await?;
+        let format = self.mysql.log_format(&mut session).await?;
         let expiry = configured_expiry(mysql.config.dialect, &mysql.parameters());
         let expired_before = SystemTime::UNIX_EPOCH + mysql.clock.wall().saturating_sub(expiry);
         let logs = mysql.paths.logs();

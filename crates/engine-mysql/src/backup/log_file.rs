@@ -56,6 +56,8 @@ pub(super) struct LogFile {
     pub(super) last: u64,
     /// Whether events that belong to no transaction of the cluster follow the last transaction.
     pub(super) ends_with_foreign_events: bool,
+    /// If set, it gets the kind and the body of each event with a statement, and no checksum is checked.
+    pub(super) statements: Option<Vec<(u8, Vec<u8>)>>,
 }
 
 impl LogFile {
@@ -73,6 +75,7 @@ impl LogFile {
             format_event: Vec::new(),
             last: 0,
             ends_with_foreign_events: false,
+            statements: None,
         };
         let Some(magic) = file.read_array()? else { return Ok(None) };
         if magic != MAGIC {
@@ -203,7 +206,9 @@ impl LogFile {
             if part.is_empty() {
                 return Ok(false);
             }
-            sum.update(part);
+            if self.statements.is_none() {
+                sum.update(part);
+            }
             if self.body.len() < MAX_BODY {
                 self.body.extend_from_slice(part);
             }
@@ -211,7 +216,10 @@ impl LogFile {
             self.input.consume(read);
             rest -= read;
         }
-        if self.has_checksums && sum.finalize() != CRC_RESIDUE {
+        if let Some(statements) = &mut self.statements {
+            let has_text = [kind::QUERY, kind::MARIADB_COMPRESSED_QUERY].contains(&header[4]);
+            statements.extend(has_text.then(|| (header[4], self.body.clone())));
+        } else if self.has_checksums && sum.finalize() != CRC_RESIDUE {
             return Err(invalid(&format!("the event at byte {at} has a wrong checksum")));
         }
         self.at += u64::from(length);

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `log_file.rs`, `log_reader.rs` | the transactions in one file of the binary log, and in all its files |
+//! | `ddl_scan.rs` | finds the tables that new DDL in the log names |
 //! | `expiry.rs` | keeps the files that the store lacks |
 //! | `trim.rs` | removes the files that nobody needs, before the disk is full |
 //! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
@@ -16,6 +17,7 @@
 //! a transaction, but the same number. So any node can go on where another one has stopped.
 
 mod check;
+pub(crate) mod ddl_scan;
 mod expiry;
 mod folder;
 mod log_file;
@@ -72,6 +74,20 @@ pub(super) struct MysqlBackups {
     replay_barrier_ms: AtomicU64,
 }
 
+impl Mysql {
+    async fn log_format(&self, session: &mut MysqlSession) -> Result<LogFormat, EngineError> {
+        const ACTION: &str = "report which transactions its log lacks";
+        match self.config.dialect {
+            Dialect::MariaDb => Ok(LogFormat::MariaDb),
+            Dialect::MySql => {
+                let text: String = session.value(ACTION, "select @@global.gtid_purged").await?;
+                let purged = GtidSet::parse(&text).map_err(|_| EngineError::Unreadable { action: ACTION })?;
+                Ok(LogFormat::MySql { purged })
+            }
+        }
+    }
+}
+
 impl MysqlBackups {
     pub(super) fn new(mysql: Arc<Mysql>) -> Self {
         Self {
@@ -105,18 +121,6 @@ impl MysqlBackups {
         let end = self.mysql.log_end(&mut session).await?.number;
         self.return_session(process, session);
         Ok(end)
-    }
-
-    async fn log_format(&self, session: &mut MysqlSession) -> Result<LogFormat, EngineError> {
-        const ACTION: &str = "report which transactions its log lacks";
-        match self.mysql.config.dialect {
-            Dialect::MariaDb => Ok(LogFormat::MariaDb),
-            Dialect::MySql => {
-                let text: String = session.value(ACTION, "select @@global.gtid_purged").await?;
-                let purged = GtidSet::parse(&text).map_err(|_| EngineError::Unreadable { action: ACTION })?;
-                Ok(LogFormat::MySql { purged })
-            }
-        }
     }
 
     /// Fails if this copy's numbers may stand for other transactions than the primary's numbers. The check
@@ -195,7 +199,7 @@ impl BackupSource for MysqlBackups {
             self.return_session(process, session);
             return Ok(LogRead::NotYet);
         }
-        let (logs, format) = (self.mysql.paths.logs(), self.log_format(&mut session).await?);
+        let (logs, format) = (self.mysql.paths.logs(), self.mysql.log_format(&mut session).await?);
         let request = LogRequest { data: logs, process, format, history: history.clone(), from, to, end };
         let reader = self.reader.clone();
         let read =

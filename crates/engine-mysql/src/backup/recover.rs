@@ -34,8 +34,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// No node has this `server_id`, so the applier skips no event as its own.
 pub(super) const SERVER_ID: &str = "--server-id=4294967294";
 
+/// See [`LENIENT_APPLIER`](crate::replication::LENIENT_APPLIER).
+pub(super) const LENIENT: &str = "--innodb-strict-mode=0";
+
 /// The arguments for the replay. The clean stop at the end makes all commits durable.
-const ARGUMENTS: [&str; 3] = [SERVER_ID, "--relay-log=received", "--innodb-flush-log-at-trx-commit=0"];
+const ARGUMENTS: [&str; 4] =
+    [SERVER_ID, LENIENT, "--relay-log=received", "--innodb-flush-log-at-trx-commit=0"];
 
 /// How many threads of the applier have work.
 const BUSY_APPLIERS: &str = "select count(*) from information_schema.processlist where user = 'system user' \

@@ -20,7 +20,7 @@ use trine_platform::BoxStream;
 use trine_protocol::{KillOutcome, KillRequest};
 use trine_store::LogReader;
 
-use super::recover::SERVER_ID;
+use super::recover::{LENIENT, SERVER_ID};
 use super::relay_writer::{RELAY_LOG, RelayWriter, describe, file_name};
 use crate::dialect::Dialect;
 use crate::session::{MysqlSession, column};
@@ -30,7 +30,7 @@ const ACTION: &str = "apply the log from the store";
 
 /// These arguments override the settings of a node. A crash may undo the last commits, together with their
 /// GTIDs. The store still has them.
-const ARGUMENTS: [&str; 3] = [SERVER_ID, "--skip-log-bin", "--innodb-flush-log-at-trx-commit=0"];
+const ARGUMENTS: [&str; 4] = [SERVER_ID, LENIENT, "--skip-log-bin", "--innodb-flush-log-at-trx-commit=0"];
 
 /// The MariaDB or MySQL of a read replica.
 #[derive(Debug)]

@@ -10,7 +10,6 @@ use trine_engine_core::common::kept_log::free_space;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, LogHolder, LogRoom};
 
-use super::MysqlBackups;
 use super::log_file::LogFormat;
 use super::log_reader::file_after;
 use crate::replication::binlogs_in;
@@ -114,7 +113,7 @@ impl Mysql {
             return Ok(None);
         }
         let mut session = self.session().await?;
-        let format = MysqlBackups::new(Arc::clone(self)).log_format(&mut session).await?;
+        let format = self.log_format(&mut session).await?;
         let files = usage.files.clone();
         let found = blocking(move || usage.removable(&format, holders)).await;
         let (count, names) = found.map_err(EngineError::io("read the binary log in", self.paths.logs()))?;

@@ -2,6 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
+//! | `after_ddl.rs` | compares the tables that DDL has changed |
 //! | `objects.rs` | everything but rows: databases, tables, routines, accounts |
 //! | `layout.rs` | how a table is read: in the order of which key, and each column in which form |
 //! | `part.rs` | a part of a table, and the statement that reads it |
@@ -11,6 +12,7 @@
 //! `information_schema.columns`, and for the sizes in `information_schema.tables`. So these are asked only
 //! about one table at a time, after [`MysqlContentReader::lock`].
 
+pub(crate) mod after_ddl;
 mod layout;
 mod objects;
 mod part;
@@ -32,6 +34,7 @@ use self::layout::ACTION;
 use self::objects::{add, raw};
 use self::part::RowRange;
 pub(crate) use self::part::quoted;
+use super::backup::ddl_scan::TableWords;
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
 use super::session::{MysqlSession, USER, column, literal};
@@ -64,6 +67,8 @@ const TABLE_REPLACED: [u16; 4] = [1049, 1054, 1146, 1176];
 struct MysqlContentReader {
     session: MysqlSession,
     dialect: Dialect,
+    /// The tables that are listed. `None`: all.
+    only: Option<TableWords>,
 }
 
 impl Mysql {
@@ -130,7 +135,7 @@ impl Mysql {
         session.run(ACTION, &set).await?;
         // With `serializable`, a transaction would lock the rows that it reads.
         session.run(ACTION, "set session transaction isolation level repeatable read").await?;
-        Ok(MysqlContentReader { session, dialect })
+        Ok(MysqlContentReader { session, dialect, only: None })
     }
 }
 
@@ -177,6 +182,9 @@ impl Reader for MysqlContentReader {
             let Some((schema, table)) = column::<String>(&row, 0).zip(column::<String>(&row, 1)) else {
                 continue;
             };
+            if self.only.as_ref().is_some_and(|only| !only.matches(&table)) {
+                continue;
+            }
             let sizes = self.sizes(&schema, &table).await;
             let (bytes, row_bytes) = match self.unlock(sizes).await {
                 // If the error stays, the attempt to read the table reports it.

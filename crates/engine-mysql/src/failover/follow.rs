@@ -95,7 +95,7 @@ impl Mysql {
             session.run("start its receiver again", self.info().start_receiver).await?;
         }
         if status.receiver != "No" && status.applier_error.is_none() && !status.applies {
-            session.run("start its applier again", self.info().start_applier).await?;
+            self.start_applier(session, "start its applier again", self.info().start_applier).await?;
         }
         Ok(None)
     }

@@ -6,6 +6,7 @@ use trine_engine_core::{EngineError, EpochHistory, Fork};
 use trine_protocol::Epoch;
 
 use crate::log_end;
+use crate::settings::{chosen, same_value};
 use crate::state::Mysql;
 
 impl Mysql {
@@ -42,6 +43,13 @@ impl Mysql {
             return failed(why);
         }
         self.stop_following(&mut session).await?;
+        let is_lenient = chosen(self.config.dialect, &self.parameters()).any(|(name, value)| {
+            name.ends_with("innodb_strict_mode")
+                && (name.starts_with("skip_") || same_value("OFF", value.trim()))
+        });
+        if !is_lenient {
+            session.run("check the tables of clients", "set global innodb_strict_mode = ON").await?;
+        }
         self.kill_disguised_sessions(&mut session).await?;
         session.run("stop acknowledging commits", &self.info().set_acknowledging(false)).await?;
         if !self.info().allow_agent_writes.is_empty() {

@@ -43,7 +43,8 @@ impl Mysql {
             && status.receiver != "No"
         {
             // If both are stopped, the next start of either would delete the relay log.
-            session.run("continue to apply the received log", self.info().start_applier).await?;
+            self.start_applier(session, "continue to apply the received log", self.info().start_applier)
+                .await?;
         }
         if status.is_some_and(|status| status.receiver != "No") {
             session.run("stop its receiver", self.info().stop_receiver).await?;

@@ -37,7 +37,7 @@ impl Mysql {
         // This statement takes no hash, and unlike MySQL, MariaDB would log it with the password.
         session.run("follow the new primary", "set session sql_log_off = 1, slow_query_log = 0").await?;
         session.run("follow the new primary", &change).await?;
-        session.run("follow the new primary", "start slave").await
+        self.start_applier(session, "follow the new primary", "start slave").await
     }
 
     /// Makes the database follow nobody.

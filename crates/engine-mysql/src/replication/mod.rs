@@ -42,7 +42,22 @@ pub(super) struct ReplicationStatus {
     pub(super) behind: Option<u64>,
 }
 
+/// An applier takes its settings from the server when it starts. It must accept each table that a client has
+/// created without this setting, which the log does not have.
+pub(super) const LENIENT_APPLIER: &str = "set global innodb_strict_mode = OFF";
+
 impl Mysql {
+    /// Runs a statement that starts the applier.
+    pub(super) async fn start_applier(
+        &self,
+        session: &mut MysqlSession,
+        action: &'static str,
+        statement: &str,
+    ) -> Result<(), EngineError> {
+        session.run(action, LENIENT_APPLIER).await?;
+        session.run(action, statement).await
+    }
+
     /// Makes the database take the log from `address` from now on. Before the call, the receiver must be
     /// stopped, and everything received must be applied.
     pub(super) async fn start_following(

@@ -27,7 +27,7 @@ impl Mysql {
                 received = %status.received.text,
                 "applying transactions that were received, but not applied, before the start"
             );
-            session.run("apply the received log", self.info().start_applier).await?;
+            self.start_applier(&mut session, "apply the received log", self.info().start_applier).await?;
             self.apply_all(&mut session).await.map_err(|e| EngineError::StartFailed {
                 why: "the received log can't be applied".into(),
                 log: e.chain(),
@@ -65,7 +65,7 @@ impl Mysql {
              get_source_public_key = 1, source_auto_position = 1"
         );
         session.run(ACTION, &change).await?;
-        session.run(ACTION, "start replica").await
+        self.start_applier(session, ACTION, "start replica").await
     }
 
     /// Makes the database follow nobody, and deletes its relay log, which must be applied.

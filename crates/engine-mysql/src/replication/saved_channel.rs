@@ -48,6 +48,7 @@ impl Mysql {
             &change,
             // The parallel applier crashes on a log that names no file of a primary.
             "set global saved.slave_parallel_mode = 'none'",
+            super::LENIENT_APPLIER,
             "start slave 'saved' sql_thread",
         ] {
             session.run(ACTION, statement).await?;

@@ -1,5 +1,7 @@
 //! Chooses pieces that together are the log of a history.
 
+use std::ops::Range;
+
 use super::{LogHistory, PieceName};
 
 /// A range of the log, and a piece that contains it.
@@ -37,6 +39,16 @@ impl Cover {
             is_new
         });
         Self(spans)
+    }
+
+    pub(crate) fn remove(&mut self, gap: &Range<u64>) {
+        let around = |span: &PieceSpan| {
+            [
+                PieceSpan { to: span.to.min(gap.start), ..*span },
+                PieceSpan { from: span.from.max(gap.end), ..*span },
+            ]
+        };
+        self.0 = self.0.iter().flat_map(around).filter(|span| span.from < span.to).collect();
     }
 
     pub(crate) fn spans(&self) -> &[PieceSpan] {

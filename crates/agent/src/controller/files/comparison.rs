@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trine_config::{Config, ConfigError, HIDDEN, SettingKey, is_settable, shown_value};
+use trine_config::{Config, ConfigError, HIDDEN, SettingKey, is_settable, public_value};
 use trine_platform::error_chain;
 use trine_protocol::{ClusterState, NodeName, NodeProblem, ProblemKind, Values};
 
@@ -140,7 +140,7 @@ impl Difference<'_> {
     fn words(&self, here: &str, there: &str) -> String {
         let key = self.key;
         let [own, theirs] =
-            [self.own, self.theirs].map(|v| v.map_or_else(|| "not set".to_owned(), |v| shown_value(key, v)));
+            [self.own, self.theirs].map(|v| v.map_or_else(|| "not set".to_owned(), |v| public_value(key, v)));
         if own == theirs {
             return format!("{key} is not the same {here} as {there}");
         }
@@ -152,7 +152,7 @@ impl Difference<'_> {
 fn set_or(key: &str, value: Option<&String>, otherwise: &str) -> String {
     let is_of_member = key.starts_with("members.") && (key.ends_with(".priority") || key.ends_with(".zone"));
     let Some(value) = value.filter(|_| is_of_member || is_settable(key)) else { return otherwise.to_owned() };
-    let shown = shown_value(key, value);
+    let shown = public_value(key, value);
     let typed = match shown.trim_matches('"') {
         _ if shown.contains([HIDDEN, '\'']) => "VALUE".to_owned(),
         word if !word.is_empty() && word.chars().all(char::is_alphanumeric) => word.to_owned(),

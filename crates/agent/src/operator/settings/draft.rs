@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trine_api::SettingsRequest;
 use trine_config::typed::shorten;
-use trine_config::{HIDDEN, SettingKey, check_acks, member_key, shown_value, typed_key, typed_value};
+use trine_config::{
+    HIDDEN, SettingKey, check_acks, member_key, public_value, shown_value, typed_key, typed_value,
+};
 use trine_protocol::{ClusterState, Specification, SpecificationEdit};
 
 use super::wanted::{Wanted, with_values};
@@ -178,7 +180,7 @@ impl Draft {
         let of_members = after.iter().filter(|(k, v)| member_key(k).is_some() && before.get(*k) != Some(v));
         let of_values = self.values.iter().map(|(key, value)| (key, value.as_ref()));
         let words = of_values.chain(of_members.map(|(key, value)| (key, Some(value)))).map(|(key, value)| {
-            value.map_or_else(|| format!("unset {key}"), |v| format!("set {key} = {}", shown_value(key, v)))
+            value.map_or_else(|| format!("unset {key}"), |v| format!("set {key} = {}", public_value(key, v)))
         });
         let start =
             self.reverts_to.map(|revision| format!("back to revision {revision}: ")).unwrap_or_default();

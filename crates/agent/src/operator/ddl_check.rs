@@ -1,0 +1,94 @@
+//! Has the primary compare the copies after DDL, and replaces those that differ. Clients have seen the
+//! primary's result, so no person has to decide which copy is right.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use trine_protocol::{NodeName, OperatorRequest, differing_copies};
+
+use super::request::submit;
+use super::verify::{known_problems, leads};
+use crate::node::{Node, Verifying};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long consensus may take to record a difference.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) async fn check_after_ddl(node: &Arc<Node>, engine: &Verifying) {
+    // `spared`: the differing copies that get no rebuild, or no further one.
+    let (faults, mut spared) = (&node.replay_faults, BTreeSet::new());
+    let mut requests = faults.asked.subscribe();
+    loop {
+        let _ = timeout(CHECK_INTERVAL, requests.changed()).await;
+        let (asked, state) = (*requests.borrow_and_update(), node.state());
+        let (before, known) = (faults.differing.borrow().clone(), known_problems(node));
+        let found = if leads(node) { engine.check_ddl().await } else { Ok(None) };
+        if let Ok(found) = &found {
+            let members =
+                found.iter().flat_map(|f| &f.nodes).filter(|(name, _)| state.members.contains_key(*name));
+            let text =
+                |table| format!("its copy differs from the primary's since DDL, and is rebuilt: {table}");
+            faults.differing.send_replace(members.map(|(name, table)| (name.clone(), text(table))).collect());
+        }
+        faults.answered.send_replace(asked);
+        let differing: BTreeMap<NodeName, String> = faults.differing.borrow().clone();
+        spared.retain(|name| differing.contains_key(name));
+        // A difference from before the DDL is left to a person: the primary may be the one that is wrong.
+        let is_older = |name: &&NodeName| known.contains_key(*name) || known.contains_key(node.me());
+        spared.extend(differing.keys().filter(|name| !before.contains_key(*name)).filter(is_older).cloned());
+        let Ok(Some(fault)) = found else { continue };
+        // A standby that knows of its difference makes no base backup.
+        node.report_now.notify_one();
+        let mut states = node.consensus.state();
+        let recorded =
+            states.wait_for(|state| differing.keys().all(|n| differing_copies(state).contains_key(n)));
+        let _ = timeout(RECORD_TIMEOUT, recorded).await;
+        // Such a backup may have been made since the statement.
+        let end = node.inspect().await.position.map_or(fault.log.end, |end| end.offset);
+        let is_noted =
+            |known: &std::ops::Range<u64>| known.start <= fault.log.start && known.end >= fault.log.end;
+        if !faults.reported.borrow().as_ref().is_some_and(is_noted) {
+            crate::store::report_replay_gap(node, state.epoch, fault.log.start..end).await;
+        }
+        // A copy that differs even when it is new has another cause.
+        if let Some(next) = differing.keys().find(|name| !spared.contains(*name) && may_rebuild(node, name))
+            && submit(node, None, OperatorRequest::Rebuild { node: next.clone() }).await.is_ok()
+        {
+            spared.insert(next.clone());
+        }
+    }
+}
+
+/// Whether commits go on without `name`.
+fn may_rebuild(node: &Node, name: &NodeName) -> bool {
+    let state = node.state();
+    let streams = |other: &&NodeName| {
+        *other != name && node.inspection.borrow().standbys.get(*other).is_some_and(|seen| seen.streaming)
+    };
+    let others = state.leadership().map_or(0, |led| led.target().standbys.iter().filter(streams).count());
+    let is_free = state.request.is_none() && state.paused.is_none();
+    is_free && others >= state.settings.acks.max(1)
+}
+
+/// On the primary: checks the DDL up to now, for at most `limit`. Says why `successor` must not take over.
+pub(super) async fn ddl_obstacle(
+    node: &Node,
+    successor: Option<&NodeName>,
+    limit: Duration,
+) -> Option<String> {
+    let faults = &node.replay_faults;
+    if node.engine.offset_unit() == trine_engine_core::OffsetUnit::Bytes {
+        return None;
+    }
+    faults.asked.send_modify(|asked| *asked += 1);
+    let (asked, mut answers) = (*faults.asked.borrow(), faults.answered.subscribe());
+    let is_answered = timeout(limit, answers.wait_for(|answered| *answered >= asked)).await.is_ok();
+    let differing = faults.differing.borrow().clone();
+    match differing.iter().find(|(name, _)| successor.is_none_or(|to| to == *name)) {
+        Some((name, text)) => Some(format!("{name}: {text}")),
+        None => (!is_answered && node.engine.has_unchecked_ddl() && !node.state().is_slow(node.me()))
+            .then(|| "the copies are still being compared after DDL".to_owned()),
+    }
+}

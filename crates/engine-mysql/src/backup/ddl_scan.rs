@@ -1,0 +1,156 @@
+//! Finds the tables that new DDL in the primary's binary log names.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use trine_engine_core::EngineError;
+use trine_engine_core::guard::blocking;
+
+use super::log_file::{LogFile, LogFormat};
+use super::log_reader::file_after;
+use crate::binlog_format::kind;
+use crate::replication::binlogs_in;
+use crate::state::Mysql;
+
+/// How many words after `table` may belong to the name: `if not exists app.order_lines`.
+const NAME_WORDS: usize = 8;
+
+/// The words of some names of tables. Other tables may match, too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TableWords {
+    words: BTreeSet<String>,
+    /// A statement could not be read.
+    is_any: bool,
+}
+
+impl TableWords {
+    pub(crate) fn matches(&self, table: &str) -> bool {
+        self.is_any || words(table).all(|word| self.words.contains(&word))
+    }
+}
+
+/// How far the log is read, and what was found in it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DdlScan {
+    /// The last transaction that was read, and the file and the offset of its end.
+    last: u64,
+    place: Option<(PathBuf, u64)>,
+    /// The transaction before the first DDL, and the last DDL.
+    pub(crate) found: Option<(u64, u64)>,
+    /// The tables that were created or altered, and those that were altered.
+    pub(crate) defined: TableWords,
+    pub(crate) altered: TableWords,
+}
+
+fn words(text: &str) -> impl Iterator<Item = String> {
+    let parts = text.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '$');
+    parts.filter(|word| !word.is_empty()).map(str::to_lowercase)
+}
+
+/// The statement in the body of a query event, followed by the checksum.
+fn statement_text(body: &[u8]) -> Option<&[u8]> {
+    let (&[.., database, _, _, a, b], rest) = body.split_first_chunk::<13>()?;
+    let text = rest.get(usize::from(u16::from_le_bytes([a, b])) + usize::from(database) + 1..)?;
+    text.get(..text.len().checked_sub(4)?)
+}
+
+impl DdlScan {
+    /// Forgets what was found.
+    pub(crate) fn clear(&mut self) {
+        (self.found, self.defined, self.altered) = Default::default();
+    }
+
+    /// Returns whether the statement creates or alters a table.
+    fn add(&mut self, text: &str) -> bool {
+        let all: Vec<String> = words(text).collect();
+        let mut is_ddl = false;
+        // A comment or `SET STATEMENT` may come first.
+        for (at, verb) in
+            all.iter().enumerate().filter(|(_, word)| ["alter", "create"].contains(&word.as_str()))
+        {
+            let rest = || all.iter().skip(at);
+            let is_index = rest().take(5).any(|word| word == "index");
+            let before = rest().take(4).position(|word| word == "table");
+            let Some(before) = before.or_else(|| rest().position(|word| is_index && word == "on")) else {
+                continue;
+            };
+            let name = || rest().skip(before + 1).take(NAME_WORDS).cloned();
+            self.defined.words.extend(name());
+            self.altered.words.extend(name().filter(|_| verb == "alter"));
+            is_ddl = true;
+        }
+        is_ddl
+    }
+
+    /// Reads the log up to the transaction `end`. Blocks.
+    fn read(&mut self, logs: &Path, format: &LogFormat, end: u64) -> io::Result<()> {
+        let files = binlogs_in(logs)?;
+        let known = self.place.as_ref().and_then(|(path, _)| files.iter().position(|file| file == path));
+        let first = if known.is_some() { known } else { file_after(&files, format, self.last)? };
+        for path in files.into_iter().skip(first.unwrap_or(0)) {
+            let Some(mut file) = LogFile::open(&path, format)? else { continue };
+            if let Some((_, at)) = self.place.as_ref().filter(|(known, _)| *known == path) {
+                file.seek(*at, self.last)?;
+            }
+            let mut read_to = None;
+            file.statements = Some(Vec::new());
+            while let Some(extent) = file.next_transaction(end)? {
+                let statements = file.statements.replace(Vec::new()).unwrap_or_default();
+                if extent.number <= self.last {
+                    continue;
+                }
+                for (event, body) in statements {
+                    let text = statement_text(&body).filter(|_| event == kind::QUERY);
+                    self.defined.is_any |= text.is_none();
+                    self.altered.is_any = self.defined.is_any;
+                    if text.is_none_or(|text| self.add(&String::from_utf8_lossy(text))) {
+                        self.found = Some((self.found.map_or(self.last, |(from, _)| from), extent.number));
+                    }
+                }
+                (self.last, read_to) = (extent.number, Some(extent.bytes.end));
+            }
+            if let Some(at) = read_to {
+                self.place = Some((path, at));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Mysql {
+    /// On a primary: continues `scan` up to the end of the log.
+    pub(crate) async fn scan_ddl(&self, mut scan: DdlScan) -> Result<DdlScan, EngineError> {
+        scan.last = scan.last.max(self.running().from);
+        let mut session = self.session().await?;
+        let end = self.log_end(&mut session).await?.number;
+        let format = if end > scan.last { Some(self.log_format(&mut session).await?) } else { None };
+        self.return_session(session);
+        let (Some(format), logs) = (format, self.paths.logs()) else { return Ok(scan) };
+        Ok(blocking(move || {
+            if let Err(error) = scan.read(&logs, &format, end) {
+                tracing::warn!(%error, "can't look for DDL in a part of the binary log");
+                (scan.last, scan.place) = (end, None);
+            }
+            scan
+        })
+        .await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_of_a_statement_is_found() {
+        let mut scan = DdlScan::default();
+        assert!(!scan.add("BEGIN") && !scan.add("create user x") && !scan.add("drop table gone"));
+        assert!(scan.add("/* create it */ CREATE TABLE IF NOT EXISTS `app`.`New One` (a int)"));
+        assert!(scan.add("create unique index i using btree on indexed (a)"));
+        assert!(scan.add("set statement a=1 for alter online table app.old add b int"));
+        let found = |table| (scan.defined.matches(table), scan.altered.matches(table));
+        assert_eq!(["new one", "indexed"].map(found), [(true, false); 2]);
+        assert_eq!(["old", "gone"].map(found), [(true, true), (false, false)]);
+    }
+}

@@ -1,0 +1,71 @@
+//! Compares the copies after DDL, which each standby has run anew.
+//!
+//! A function or a setting that gives other results does so in nearly all rows. So the first rows are enough,
+//! and the work does not grow with the table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::sync::watch;
+use trine_engine_core::{EngineError, ReplayFault, Verification};
+use trine_protocol::NodeName;
+
+use crate::backup::ddl_scan::DdlScan;
+use crate::state::Mysql;
+
+/// What a primary knows about the results of its DDL.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DdlState {
+    scan: DdlScan,
+    /// The last DDL for which a comparison has ended.
+    checked: u64,
+    equal: BTreeSet<NodeName>,
+    differing: BTreeMap<NodeName, String>,
+}
+
+impl DdlState {
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.scan.found.is_some_and(|(_, last)| last > self.checked)
+    }
+}
+
+impl Mysql {
+    pub(crate) async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        let epoch = self.must_be_primary("compare the copies")?;
+        let save = |state: &DdlState| {
+            if self.leading() == Some(epoch) {
+                self.running().ddl = state.clone();
+            }
+        };
+        let (mut state, standbys) =
+            (self.running().ddl.clone(), self.standby_registry.standbys(self.clock.now()));
+        if !standbys.is_empty() {
+            state.scan = self.scan_ddl(state.scan).await?;
+        }
+        if state.is_unchecked() {
+            state.equal.clear();
+        }
+        save(&state);
+        let Some((from, last)) = state.scan.found else { return Ok(None) };
+        if standbys.keys().any(|node| !state.equal.contains(node)) {
+            let progress = watch::Sender::new(Verification::default());
+            let mut comparison = self.comparison(None, &progress).await?;
+            comparison.own.only = Some(state.scan.defined.clone());
+            let is_altered =
+                |name: &str| name.split_once('.').is_some_and(|(_, t)| state.scan.altered.matches(t));
+            for (node, table) in comparison.beginnings(is_altered).await? {
+                state.differing.remove(&node);
+                match table {
+                    Some(table) => drop(state.differing.insert(node, table)),
+                    None => drop(state.equal.insert(node)),
+                }
+            }
+            state.checked = last;
+        }
+        // An absent standby will make of the log what the others have made.
+        if state.differing.is_empty() && !state.equal.is_empty() {
+            state.scan.clear();
+        }
+        save(&state);
+        Ok((!state.differing.is_empty()).then(|| ReplayFault::new(from..last, state.differing)))
+    }
+}
