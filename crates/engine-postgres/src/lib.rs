@@ -14,6 +14,7 @@ mod credentials;
 mod engine;
 mod extensions;
 mod hba;
+mod home_database;
 mod libraries;
 mod lifecycle;
 mod logical;
@@ -249,7 +250,7 @@ impl Postgres {
     fn return_session(&self, session: PgSession) {
         if let Ok(pid) = self.database_pid() {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            if idle.len() < MAX_IDLE {
+            if idle.len() < MAX_IDLE && !session.is_stand_in {
                 idle.push((pid, session));
             }
         }

@@ -97,7 +97,8 @@ impl PrivateRun<'_> {
     async fn single_user_with(&self, options: &[&str], statements: &str) -> Result<(), EngineError> {
         self.write_settings()?;
         let mut command = self.command(&[&["--single", "-c", "exit_on_error=on"], options].concat());
-        command.arg("postgres").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // Of all databases, this one is hardest to drop.
+        command.arg("template0").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let program = self.binaries.program("postgres");
         let mut child = command.spawn().map_err(EngineError::io("run", &program))?;
         if let Some(mut stdin) = child.stdin.take() {

@@ -36,6 +36,10 @@ const PRIVILEGED_ROLES: &str = "select r.rolname::text from pg_roles r where not
     from pg_roles g where g.rolname in ('pg_execute_server_program', 'pg_read_server_files', \
     'pg_write_server_files') and pg_has_role(r.oid, g.oid, 'member'))) order by 1";
 
+/// Whether the replication role may log in to the agent's database, as pg_rewind does.
+const MAY_CONNECT: &str = "(select has_database_privilege(to_regrole('trine_replication'), d.oid, 'connect') \
+    and datconnlimit = -1 from pg_catalog.pg_database d where datname = 'postgres')";
+
 /// The parts of `pg_monitor` that show no statements of other roles.
 const GRANT_MONITORING: &str = "grant pg_read_all_settings, pg_stat_scan_tables to app";
 
@@ -54,7 +58,8 @@ fn wrong_roles_query() -> String {
          (select from r where rolname = 'trine' and rolsuper and rolcanlogin) then 'trine' end, case when \
          not exists (select from r where rolname = 'trine_admin' and rolsuper and rolcanlogin) then \
          'trine_admin' end, case when not exists (select from r where rolname = 'trine_replication' and \
-         rolcanlogin and rolreplication and not rolsuper and rolconnlimit = -1 and {may}) then \
+         rolcanlogin and rolreplication and not rolsuper and rolconnlimit = -1 and {may} and \
+         {MAY_CONNECT}) then \
          'trine_replication' end, case when exists (select from pg_catalog.pg_roles where rolname = 'app' \
          and (rolsuper or rolcreaterole or rolcreatedb or rolreplication)) then 'app' end], null) || \
          array(select member || ' (a member of ' || taken || ')' from ({MEMBERS}) m)"
@@ -91,6 +96,8 @@ fn statements(superuser: &str) -> String {
          do $$ begin if exists (select from pg_catalog.pg_roles where rolname = 'app') then alter role app \
          nosuperuser nocreatedb nocreaterole noreplication; end if; end $$;\n\
          grant execute on function {} to trine_replication;\n\
+         do $$ begin if not {MAY_CONNECT} then grant connect on database postgres to trine_replication; \
+         alter database postgres connection limit -1; end if; end $$;\n\
          do $$ declare r record; begin for r in {MEMBERS} loop execute format('revoke %I from %I cascade', \
          r.taken, r.member); end loop; end $$;\n",
         create_role("trine"),

@@ -13,12 +13,16 @@ use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
 use trine_engine_core::EngineError;
 use trine_platform::patient;
 
+use super::home_database::{HOME, open_instead};
 use super::message_limit::MessageLimit;
 
 /// A connection to the database. Dropping the session closes the connection.
 #[derive(Debug)]
 pub(super) struct PgSession {
     pub(super) client: Client,
+    /// Such a session is in another database than was asked for. It must not be kept: nobody can create a
+    /// database while a session is in its template.
+    pub(super) is_stand_in: bool,
     notices: Arc<Mutex<Vec<String>>>,
     task: JoinHandle<()>,
 }
@@ -56,7 +60,10 @@ impl PgSession {
         password: &str,
         database: &str,
     ) -> Result<Self, EngineError> {
-        Self::login(sockets, port, ("trine", password), database).await
+        match Self::login(sockets, port, ("trine", password), database).await {
+            Err(error) if database == HOME => Box::pin(open_instead(sockets, port, password, error)).await,
+            opened => opened,
+        }
     }
 
     /// Connects with a role and its password.
@@ -110,7 +117,7 @@ impl PgSession {
                 }
             }
         });
-        let session = Self { client, notices, task };
+        let session = Self { client, is_stand_in: false, notices, task };
         let known = NEWER_TIMEOUTS.iter().filter(|(since, _)| major >= Some(*since));
         let lift: String = known.map(|(_, name)| format!("set {name} = 0;")).collect();
         if !lift.is_empty() {
@@ -137,7 +144,7 @@ fn config((role, password): (&str, &str), database: &str) -> Config {
     config.user(role).password(password).dbname(database).application_name("trine_agent").options(OPTIONS);
     // A missing library of the whole server must be noticed. That of one database is no fault of this node.
     // Only a superuser may set the option.
-    if database != "postgres" && role == "trine" {
+    if database != HOME && role == "trine" {
         config.options(format!("{OPTIONS} -c session_preload_libraries="));
     }
     config

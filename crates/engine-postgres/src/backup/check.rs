@@ -46,6 +46,12 @@ impl Postgres {
             output.ok.then_some(tool).ok_or_else(|| EngineError::Tool { tool, output: output.last_lines() })
         };
         let mut passed = Vec::new();
+        // A standby on its primary's machine can't remove the link of a dropped tablespace.
+        for place in std::fs::read_dir(data.join("pg_tblspc")).into_iter().flatten().flatten() {
+            if std::fs::read_dir(place.path()).is_ok_and(|mut inside| inside.next().is_none()) {
+                let _ = std::fs::remove_file(place.path()).or_else(|_| std::fs::remove_dir(place.path()));
+            }
+        }
         if control.has_checksums {
             let args = ["--check".to_owned(), format!("--pgdata={}", data.display())];
             passed.push(run("pg_checksums", &args).await?);

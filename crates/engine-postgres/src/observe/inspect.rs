@@ -220,7 +220,9 @@ impl Postgres {
             }
             self.inspect_slots(&prepared.session, seen).await?;
         }
-        self.inspections.return_session(database, prepared);
+        if !prepared.session.is_stand_in {
+            self.inspections.return_session(database, prepared);
+        }
         Ok(())
     }
 }
