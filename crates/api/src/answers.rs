@@ -32,6 +32,14 @@ impl<T: Serialize> Reply<T> {
         Self(error_response(refusal, status), PhantomData)
     }
 
+    /// With `is_final`, a failure is a conflict with the cluster's state, which no repetition resolves.
+    pub(crate) fn conflict_if(mut self, is_final: bool) -> Self {
+        if is_final && self.0.extensions().get() == Some(&ErrorCode::Failed) {
+            *self.0.status_mut() = StatusCode::CONFLICT;
+        }
+        self
+    }
+
     pub(crate) fn with_header(mut self, name: HeaderName, value: Option<HeaderValue>) -> Self {
         self.0.headers_mut().extend(value.map(|value| (name, value)));
         self
@@ -66,7 +74,9 @@ pub(crate) fn refusal_response(refusal: &ApiError) -> Response {
         ErrorCode::Unsafe => StatusCode::CONFLICT,
         ErrorCode::Unauthorized => StatusCode::UNAUTHORIZED,
     };
-    error_response(refusal, status)
+    let mut response = error_response(refusal, status);
+    response.extensions_mut().insert(refusal.code);
+    response
 }
 
 pub(crate) fn error_response(refusal: &ApiError, status: StatusCode) -> Response {

@@ -217,6 +217,9 @@ export class FakeServer {
             case "POST /v1/preview":
                 this.requireChange(request, address);
                 return cluster.preview(body);
+            case "POST /v1/switchover/plan":
+                this.requireChange(request, address);
+                return { preview: cluster.preview({ do: "switchover", ...body }), sessions: cluster.sessions };
             case "GET /v1/backups":
                 return this.store(request, address).catalog();
             case "GET /v1/backups/plan":

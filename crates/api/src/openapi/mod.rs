@@ -30,7 +30,9 @@ pub(crate) struct Operation<'a> {
 
 impl Document {
     pub(crate) fn new() -> Self {
-        let mut settings = SchemaSettings::draft2020_12().with_transform(RecursiveTransform(reword));
+        let mut settings = SchemaSettings::draft2020_12()
+            .with_transform(RecursiveTransform(join_constants))
+            .with_transform(RecursiveTransform(reword));
         settings.definitions_path = "/components/schemas".into();
         Self {
             requests: settings.clone().for_deserialize().into_generator(),
@@ -122,9 +124,11 @@ impl Operation<'_> {
         self.parameters.push(json!({ "name": name, "in": "query", "description": about, "schema": schema }));
     }
 
-    fn body<T: JsonSchema>(&mut self) {
+    fn body<T: JsonSchema + serde::de::DeserializeOwned>(&mut self) {
         let content = json!({ "application/json": {"schema": self.document.requests.subschema_for::<T>()} });
-        self.fields.insert("requestBody", json!({ "required": true, "content": content }));
+        // An empty body counts as `{}`.
+        let is_required = serde_json::from_str::<T>("{}").is_err();
+        self.fields.insert("requestBody", json!({ "required": is_required, "content": content }));
     }
 
     pub(crate) fn text(&mut self, status: u16, media_type: &str, about: &str) {
@@ -153,5 +157,27 @@ fn reword(schema: &mut Schema) {
             *text = format!("{before}`{after}");
         }
         *text = text.replace("`None`", "No value").replace("[`", "`").replace("`]", "`");
+    }
+}
+
+/// Writes a choice of constants as an `enum`. Some generators of clients try only the first of a `oneOf`.
+fn join_constants(schema: &mut Schema) {
+    let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else { return };
+    let mut text = schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned() + "\n";
+    let mut values = Vec::new();
+    for choice in choices {
+        match (choice.get("const"), choice.get("enum")) {
+            (Some(Value::String(value)), _) => {
+                let about = choice.get("description").and_then(Value::as_str).unwrap_or_default();
+                text += &["\n- `", value, "`: ", about].concat();
+                values.push(json!(value));
+            }
+            (None, Some(Value::Array(more))) => values.extend(more.iter().cloned()),
+            _ => return,
+        }
+    }
+    schema.remove("oneOf");
+    for (key, value) in [("type", json!("string")), ("enum", json!(values)), ("description", json!(text))] {
+        schema.insert(key.to_owned(), value);
     }
 }

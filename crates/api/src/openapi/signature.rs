@@ -92,7 +92,11 @@ impl<T: JsonSchema> Described for Params<T> {
     }
 }
 
-impl<T: JsonSchema> Described for JsonBody<T> {
+impl Described for crate::inputs::NoBody {
+    fn describe(_: &mut Operation<'_>) {}
+}
+
+impl<T: JsonSchema + serde::de::DeserializeOwned> Described for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
         operation.body::<T>();
     }

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use crate::access::Holder;
 use crate::answers::{Reply, respond};
 use crate::inputs::Params;
 use crate::permission::{Admin, Reader, Viewer};
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, lacking_role};
 use crate::{
     ApiError, AvailabilityReport, ClientAccess, DatabaseSettingsView, Events, Findings, Month, RolloutStatus,
-    Status,
+    Status, TokenRole,
 };
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
@@ -97,6 +98,15 @@ pub(super) async fn doctor(_: Viewer, State(s): State<Arc<ServerState>>) -> Repl
     respond(s.control.examine()).await
 }
 
-pub(super) async fn settings(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<DatabaseSettingsView> {
-    Reply::ok(&s.control.database_settings())
+pub(super) async fn settings(
+    _: Viewer,
+    Extension(holder): Extension<Holder>,
+    State(s): State<Arc<ServerState>>,
+) -> Reply<DatabaseSettingsView> {
+    let (mut view, is_admin) =
+        (s.control.database_settings(), lacking_role(&holder, TokenRole::Admin).is_none());
+    let hidden =
+        view.parameters.iter_mut().filter(|(name, _)| !is_admin && DatabaseSettingsView::is_custom(name));
+    hidden.for_each(|(_, value)| "…".clone_into(value));
+    Reply::ok(&view)
 }

@@ -14,7 +14,7 @@ use trine_protocol::NodeName;
 use crate::access::{Credential, Holder, Login, LoginError, is_cross_site};
 use crate::answers::{Reply, error_response};
 use crate::http_server::Caller;
-use crate::inputs::JsonBody;
+use crate::inputs::{JsonBody, NoBody};
 use crate::openapi::Described;
 use crate::permission::Viewer;
 use crate::server_state::ServerState;
@@ -144,6 +144,7 @@ pub(super) async fn log_out(
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
+    _: NoBody,
 ) -> Reply<SessionView> {
     let has_ended = s.access.log_out(caller.address, &headers);
     let response = session_response(&s, &headers);

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::NotificationTest;
 use crate::answers::{Reply, respond};
-use crate::inputs::Params;
+use crate::inputs::{NoBody, Params};
 use crate::permission::Operator;
 use crate::server_state::ServerState;
 
@@ -23,6 +23,7 @@ pub(super) async fn test(
     _: Operator,
     State(s): State<Arc<ServerState>>,
     Params(query): Params<TestQuery>,
+    _: NoBody,
 ) -> Reply<NotificationTest> {
     respond(s.control.test_notifications(query.target)).await
 }

@@ -8,7 +8,7 @@ use tracing::info;
 
 use crate::access::Holder;
 use crate::answers::{Reply, respond};
-use crate::inputs::{Acting, JsonBody};
+use crate::inputs::{Acting, JsonBody, NoBody};
 use crate::permission::{Admin, Operator};
 use crate::server_state::{ServerState, lacking_role};
 use crate::{Accepted, Preview, Request, RestraintRequest};
@@ -30,6 +30,16 @@ pub(super) async fn request(
         Request::Verify => Some("a comparison of the copies was requested".to_owned()),
         _ => None,
     };
+    // Only the cluster's state refuses these.
+    let is_final = match &request {
+        Request::Switchover { to: Some(to) } => {
+            s.control.status().await.is_ok_and(|now| now.primary.as_ref() == Some(to))
+        }
+        Request::Resume | Request::Pause { .. } | Request::Rebuild { .. } | Request::Acknowledge { .. } => {
+            true
+        }
+        _ => false,
+    };
     respond(async {
         let accepted = s.control.request(request, actor.clone()).await?;
         if let Some(deed) = deed {
@@ -38,6 +48,12 @@ pub(super) async fn request(
         Ok(accepted)
     })
     .await
+    .conflict_if(is_final && has_joined(&s).await)
+}
+
+/// A node that has not joined its cluster refuses what another node may accept.
+async fn has_joined(state: &ServerState) -> bool {
+    state.control.status().await.is_ok_and(|now| now.leader.is_some())
 }
 
 pub(super) async fn restrain(
@@ -53,14 +69,16 @@ pub(super) async fn cancel(
     _: Operator,
     State(s): State<Arc<ServerState>>,
     Acting(actor): Acting,
+    _: NoBody,
 ) -> Reply<Accepted> {
-    respond(s.control.cancel(actor)).await
+    respond(s.control.cancel(actor)).await.conflict_if(has_joined(&s).await)
 }
 
 pub(super) async fn write_alone(
     _: Admin,
     State(s): State<Arc<ServerState>>,
     Acting(actor): Acting,
+    _: NoBody,
 ) -> Reply<Accepted> {
     respond(s.control.write_alone(actor)).await
 }

@@ -2,16 +2,32 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 
+use crate::access::Holder;
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
 use crate::permission::{Admin, Viewer};
-use crate::server_state::ServerState;
-use crate::{SettingsPlan, SettingsRequest, SpecificationView};
+use crate::server_state::{ServerState, lacking_role};
+use crate::{DatabaseSettingsView, SettingsPlan, SettingsRequest, SpecificationView, TokenRole};
 
-pub(super) async fn show(_: Viewer, State(s): State<Arc<ServerState>>) -> Reply<SpecificationView> {
-    respond(s.control.specification()).await
+pub(super) async fn show(
+    _: Viewer,
+    Extension(holder): Extension<Holder>,
+    State(s): State<Arc<ServerState>>,
+) -> Reply<SpecificationView> {
+    let is_admin = lacking_role(&holder, TokenRole::Admin).is_none();
+    respond(async {
+        let mut view = s.control.specification().await?;
+        for setting in view.settings.iter_mut().filter(|_| !is_admin) {
+            if setting.key.strip_prefix("engine.parameters.").is_some_and(DatabaseSettingsView::is_custom) {
+                setting.value.iter_mut().for_each(|value| "\"…\"".clone_into(value));
+                setting.drift.values_mut().for_each(|text| "another value".clone_into(text));
+            }
+        }
+        Ok(view)
+    })
+    .await
 }
 
 pub(super) async fn change(

@@ -164,3 +164,20 @@ fn addresses_are_checked() {
     let client = Client::new(&["http://[::1]:6400/".to_owned()], None, None).unwrap();
     assert_eq!(client.urls().collect::<Vec<_>>(), ["http://[::1]:6400"]);
 }
+
+#[tokio::test]
+async fn a_dry_run_that_does_not_exist_changes_nothing() {
+    let server = serve(Some("n1"), None).await;
+    for (path, body) in [
+        ("request", r#"{"do":"resume","dry_run":true}"#),
+        ("request?dry_run=true", r#"{"do":"resume"}"#),
+        ("cancel", r#"{"dry_run":true}"#),
+        ("write-alone", r#"{"dry_run":true}"#),
+    ] {
+        let head = format!("POST /v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {TOKEN}");
+        let text = format!("{head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
+        let answer = raw(server.at, &text).await;
+        assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("no dry_run"), "{path}: {answer}");
+    }
+    assert_eq!(*server.agent.actor.lock().unwrap(), None);
+}

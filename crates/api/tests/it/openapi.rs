@@ -43,3 +43,11 @@ async fn each_operation_exists_and_needs_the_token_as_described() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_choice_of_constants_is_an_enum() {
+    for (name, schema) in served().await["components"]["schemas"].as_object().unwrap() {
+        let choices = schema["oneOf"].as_array().into_iter().flatten();
+        assert!(choices.filter(|choice| choice.get("const").is_some()).count() < 2, "{name}");
+    }
+}

@@ -31,7 +31,8 @@ impl ClientPrograms {
             "-U",
             "trine",
             "-d",
-            database,
+            // A bare name with `=` would be read as a connection string.
+            &format!("dbname='{}'", database.replace('\\', "\\\\").replace('\'', "\\'")),
         ]);
         command.env("PGPASSWORD", &self.password).env_remove("PGOPTIONS");
         if let Some(role) = role {

@@ -268,6 +268,9 @@ export class FakeCluster {
         return { request: null, message: "The drill has begun.", estimate: null };
     }
 
+    /** What a switchover would do to the sessions. */
+    sessions = { moving: 0, ending: 0, busy: 0, listed: [], uncounted: [] };
+
     /** Answers `POST /v1/preview`. */
     preview(request) {
         const { primary, health, sync, cluster, leader } = this.status;

@@ -14,7 +14,7 @@ import { PerformancePage } from "./pages/performance";
 import { SettingsPage } from "./pages/settings";
 import { TimelinePage } from "./pages/timeline";
 import { status } from "./state/cluster";
-import { stayConnected } from "./state/connection";
+import { isStale, stayConnected } from "./state/connection";
 import { type Page, place } from "./state/route";
 import { access, findAccess, logIn, loginReason } from "./state/session";
 import { arrivedFrom, takeHandover } from "./state/successor";
@@ -78,5 +78,6 @@ void begin();
 
 effect(() => {
     const known = status.value;
-    document.title = known && access.value !== "login" ? `${known.cluster}: ${known.health}` : "trine";
+    const health = isStale() ? "unknown" : known?.health;
+    document.title = known && access.value !== "login" ? `${known.cluster}: ${health}` : "trine";
 });

@@ -109,3 +109,20 @@ test("on the node's own machine, looking needs no login, and changes do", async 
     await page.getByRole("dialog").getByRole("button", { name: "Log in" }).click();
     await page.getByRole("dialog").getByText("What will happen").waitFor();
 });
+
+test("a page that has lost all nodes claims no health", async (t) => {
+    const { page, server } = await open(t);
+    await connected(page, server);
+    for (const node of [2, 3, 1]) server.kill(`127.0.0.${node}`);
+    await page.getByText("The state of the cluster is unknown.").waitFor();
+    assert.match(await page.title(), /: unknown$/);
+});
+
+test("the preview of a switchover names the sessions that would end", async (t) => {
+    const { page, server } = await open(t);
+    const session = { node: "n1", endpoint: "writer", client: "", user: "app", database: "", application: "" };
+    const listed = [{ ...session, reason: "temporary", text: "it has a temporary table" }];
+    server.cluster.sessions = { moving: 3, ending: 1, busy: 0, listed, uncounted: [] };
+    await page.getByRole("button", { name: "Switch over …" }).click();
+    await page.getByText(/1 would end.*temporary table/).waitFor();
+});

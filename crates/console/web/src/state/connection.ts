@@ -5,7 +5,8 @@ import { signal } from "@preact/signals";
 import { ApiFailure } from "../api/client";
 import { readStream } from "../api/stream";
 import type { EventView, Status } from "../api/types";
-import { addEvent, lastKnownEvent, setStatus, status } from "./cluster";
+import { duration } from "../format";
+import { addEvent, lastKnownEvent, now, setStatus, status } from "./cluster";
 import { access, findAccess } from "./session";
 import { leave, mayLeave, successors } from "./successor";
 
@@ -139,4 +140,17 @@ async function receive(): Promise<void> {
     } finally {
         clearInterval(watch);
     }
+}
+
+/** Short breaks are not worth a word. */
+const STALE_MS = 2500;
+
+/** How old the shown data is, in words. */
+export const age = () => duration(Date.now() - connection.value.heardAt);
+
+export function isStale(): boolean {
+    // Reading the time makes the page look again every second.
+    return (
+        now.value > 0 && connection.value.state !== "live" && Date.now() - connection.value.lostAt > STALE_MS
+    );
 }

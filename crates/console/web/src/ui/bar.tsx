@@ -1,8 +1,8 @@
 // The head of every page: the cluster, the pages, and whether the page is up to date.
 
-import { duration, sentence } from "../format";
+import { sentence } from "../format";
 import { events, now, servedBy, status } from "../state/cluster";
-import { connection } from "../state/connection";
+import { age, connection, isStale } from "../state/connection";
 import { PAGES, type Page, hrefOf, place } from "../state/route";
 import { access, lackOf, logOut, loginReason, session } from "../state/session";
 import { arrivedFrom } from "../state/successor";
@@ -19,19 +19,6 @@ const NAMES: Record<Page, string> = {
     drills: "Drills",
     settings: "Settings",
 };
-
-/** Short breaks are not worth a word. */
-const STALE_MS = 2500;
-
-/** How old the shown data is, in words. */
-const age = () => duration(Date.now() - connection.value.heardAt);
-
-function isStale(): boolean {
-    // Reading the time makes the page look again every second.
-    return (
-        now.value > 0 && connection.value.state !== "live" && Date.now() - connection.value.lostAt > STALE_MS
-    );
-}
 
 /** The mark of trine: one leads, two follow. The icon of the browser's tab is the same. */
 function Mark() {
@@ -92,7 +79,7 @@ export function Bar() {
 /** What the visitor must know on every page: about the page itself, and that the cluster needs a person. */
 export function Notices() {
     const known = status.value;
-    const verdict = known && judge(known, now.value, outageSince(known, events.value));
+    const verdict = known && !isStale() ? judge(known, now.value, outageSince(known, events.value)) : null;
     const isUrgent = place.value.page !== "overview" && (verdict?.tone === "bad" || verdict?.tone === "warn");
     const from = arrivedFrom.value;
     const served = servedBy.value;

@@ -3,10 +3,11 @@
 import { openAction } from "../../actions/draft";
 import type { Status } from "../../api/types";
 import { events, now, status } from "../../state/cluster";
+import { age, isStale } from "../../state/connection";
 import { Control } from "../../ui/control";
 import { OtherNodes } from "../../ui/other-nodes";
 import { Headline } from "../../ui/parts";
-import { alarmsOf, judge, outageSince } from "../../verdict";
+import { type Verdict, alarmsOf, judge, outageSince } from "../../verdict";
 import { ReplicaLine, judgeReplicas } from "../replicas";
 import { Alarm } from "./alarm";
 import { AvailabilityMonth } from "./availability";
@@ -21,10 +22,15 @@ export function OverviewPage() {
     const ofNodes = judge(known, now.value, outageSince(known, events.value));
     const ofReplicas = ["good", "unknown"].includes(ofNodes.tone) && judgeReplicas(known);
     const verdict = ofReplicas ? { ...ofReplicas, headline: `Writes work. ${ofReplicas.headline}` } : ofNodes;
+    const lost: Verdict = {
+        tone: "unknown",
+        headline: "The state of the cluster is unknown.",
+        todo: `This page has lost its node. What follows is ${age()} old. Look at another node's page.`,
+    };
     const alarms = alarmsOf(known);
     return (
         <>
-            <Headline {...verdict}>{known.leader === null && <OtherNodes />}</Headline>
+            <Headline {...(isStale() ? lost : verdict)}>{known.leader === null && <OtherNodes />}</Headline>
             {alarms.map((alarm) => (
                 <Alarm key={alarm.id} alarm={alarm} />
             ))}
