@@ -240,7 +240,10 @@ impl Cluster {
             Topology::Network => {
                 let log = self.node(node).dir.join("harness.log");
                 let out = File::options().create(true).append(true).open(&log)?;
-                let mut c = self.node_namespace(node).command(self.program(node).as_os_str());
+                let mut c = self.node_namespace(node).command("unshare".as_ref());
+                // Real machines have host names of their own.
+                let named = format!("hostname host-{node} && exec \"$@\"");
+                c.args(["--uts", "sh", "-c", &named, "sh"]).arg(self.program(node));
                 c.args(["agent", "--config"])
                     .arg(self.config(node))
                     .envs(self.log.map(|log| ("TRINE_LOG", log)));

@@ -41,6 +41,16 @@ fn tokens_count_on_each_node_also_after_a_restart_without_a_majority() {
             let log = s.cluster.node("n1").agent_log();
             Ok(log.lines().any(|l| l.contains("was refused") && l.contains("wall")).then_some(()))
         })?;
+        s.cluster.trine_ok(&["set", "engine.parameters.app.credentials=hush", "--yes"])?;
+        ensure!(s.cluster.trine_ok(&["settings"])?.contains("hush"));
+        for line in ["settings", "events"] {
+            let shown = String::from_utf8(run(s, &viewer, "n1", line)?.stdout)?;
+            ensure!(shown.contains("app.credentials") && !shown.contains("hush"), "{shown}");
+        }
+        let mut resume = s.cluster.client_namespace().command("curl".as_ref());
+        resume.args(["-si", "-d", r#"{"do":"resume"}"#, "http://127.0.0.1:6400/v1/request", "-H"]);
+        let answer = resume.arg(format!("Authorization: Bearer {operator}")).output()?.stdout;
+        ensure!(answer.starts_with(b"HTTP/1.1 409"), "{}", String::from_utf8_lossy(&answer));
         // A busy machine may miss the drill's aim, so only the report counts.
         let report: Value = wait_for("an operator's drill", SOON, || {
             Ok(Some(serde_json::from_slice(&run(s, &operator, "n2", "drill --json")?.stdout)?))

@@ -255,6 +255,14 @@ fn postgres_dumps_of_all_formats_are_restored() {
             ensure!(said.contains("was restored"), "{said}");
             ensure!(sql.rows("select count(*)::text from public.t")? == [["1000"]], "{format}");
         }
+        sql.rows(r#"create database "a=b" owner app"#)?;
+        s.cluster.trine_ok(&[
+            "import",
+            &s.cluster.dir().join("dump.c").to_string_lossy(),
+            "--database",
+            "a=b",
+        ])?;
+        ensure!(s.cluster.sql(&primary, "a=b")?.value("select count(*)::text from public.t")? == "1000");
         is_equal(s)?;
         let file = s.cluster.dir().join("wrong.sql");
         fs::write(&file, "select 1;\n\ncreate table public.t (i int);\n")?;

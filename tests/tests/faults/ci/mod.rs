@@ -51,6 +51,8 @@ mod replica_routing;
 mod replica_volume;
 pub(crate) mod restore;
 mod rotation;
+mod same_copies;
+mod same_volume;
 mod secrets;
 mod semisync_adopt;
 mod semisync_repairs;
