@@ -84,7 +84,7 @@ impl Prober {
         let answer = tokio::select! {
             biased;
             answer = timeout(patient(PROBE_TIMEOUT), asked) => answer.ok().flatten(),
-            () = note_new_log(&self.node, &mut writes_of_others) => None,
+            () = note_new_log(&self.node, &connected, &mut writes_of_others) => None,
         };
         let lasted = self.node.clock.now().since(began);
         let kind = match &answer {
@@ -172,6 +172,10 @@ impl Prober {
                 None => {}
             }
             match timeout(NEXT_ENDPOINT_DELAY, asked.next()).await {
+                // The write that waits may be this probe's own, through another endpoint.
+                Ok(Some((_, _, Ok(ProbeAnswer::WritesWait)))) if !asked.is_empty() => {
+                    waiting.by_ref().for_each(drop);
+                }
                 Ok(Some((place, _, Ok(answer)))) => return Some((place, answer)),
                 Ok(Some((_, member, Err(error)))) => {
                     let error = error_chain(&*error);
@@ -233,11 +237,12 @@ impl ProbeTls for NodeTls<'_> {
     }
 }
 
-/// Notes each time at which this standby is seen to have acknowledged more log. Never returns.
-async fn note_new_log(node: &Node, times_ms: &mut Vec<u64>) {
+/// Notes each time at which this standby is seen to have acknowledged more log, until the probe is
+/// `connected`. From then on, its own commit shows whether commits wait. Never returns.
+async fn note_new_log(node: &Node, connected: &AtomicBool, times_ms: &mut Vec<u64>) {
     let mut inspections = node.inspection.subscribe();
     let mut before = inspections.borrow().received;
-    while inspections.changed().await.is_ok() {
+    while inspections.changed().await.is_ok() && !connected.load(Ordering::Relaxed) {
         let now = Some(inspections.borrow()).filter(|seen| seen.streaming).and_then(|seen| seen.received);
         if before.is_some() && now > before {
             times_ms.push(node.clock.wall_ms());

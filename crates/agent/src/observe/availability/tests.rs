@@ -59,6 +59,25 @@ impl WriterProbe for FakeClient {
     }
 }
 
+/// A client whose commit takes three seconds, and which does not write while another commit waits.
+#[derive(Debug, Default)]
+struct SlowCommits(tokio::sync::Mutex<()>);
+
+#[async_trait]
+impl WriterProbe for SlowCommits {
+    async fn run(
+        &self,
+        _: BoxStream,
+        _: Option<&dyn ProbeTls>,
+        connected: &AtomicBool,
+    ) -> Result<ProbeAnswer, ProbeError> {
+        connected.store(true, std::sync::atomic::Ordering::Relaxed);
+        let Ok(_commit) = self.0.try_lock() else { return Ok(ProbeAnswer::WritesWait) };
+        sleep(Duration::from_millis(2900)).await;
+        Ok(ProbeAnswer::Written)
+    }
+}
+
 /// A client that can begin with TLS.
 #[derive(Debug)]
 struct FakeTlsClient;
@@ -175,6 +194,19 @@ async fn a_slow_login_is_no_outage_while_other_sessions_write() {
     sleep(Duration::from_secs(1)).await;
     let lost = p.merged().await.without_writes().count_ones();
     assert!((2..=4).contains(&lost), "{lost} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_count_only_while_they_wait_although_log_arrives() {
+    let p = TestProber::new().await;
+    tokio::spawn(Prober::new(p.t.node.clone(), p.network.clone(), Arc::new(SlowCommits::default())).run());
+    for tick in 0..124 {
+        p.t.node.inspection.send_modify(|seen| (seen.streaming, seen.received) = (true, Some(tick)));
+        sleep(Duration::from_millis(250)).await;
+    }
+    let record = p.merged().await;
+    let (written, lost) = (record.written.count_ones(), record.without_writes().count_ones());
+    assert!((9..=11).contains(&written) && (18..=21).contains(&lost), "{written} and {lost} s");
 }
 
 #[tokio::test(start_paused = true)]
