@@ -202,6 +202,16 @@ impl Engine for MysqlEngine {
         )))
     }
 
+    async fn fetch_log(
+        &self,
+        store: trine_store::Store,
+        history: &EpochHistory,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<bool, EngineError> {
+        let (history, progress) = (history.clone(), progress.clone());
+        self.run(|this| async move { this.fetch_log(&store, &history, &progress).await }).await
+    }
+
     async fn check_room(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.check_room().await }).await
     }

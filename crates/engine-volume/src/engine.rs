@@ -204,6 +204,16 @@ impl Engine for VolumeEngine {
         self.run(|this| async move { this.rejoin(&upstream, &history).await }).await
     }
 
+    async fn fetch_log(
+        &self,
+        store: trine_store::Store,
+        history: &EpochHistory,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<bool, EngineError> {
+        let (history, progress) = (history.clone(), progress.clone());
+        self.run(|this| async move { this.fetch_log(&store, &history, &progress).await }).await
+    }
+
     async fn discard_new_copy(&self) -> Result<(), EngineError> {
         self.run(|this| async move {
             let _one = this.copy_lock.lock().await;

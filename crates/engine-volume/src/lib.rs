@@ -16,6 +16,7 @@
 //! | `verify.rs` | the primary compares the copies with each other |
 //! | `kept_data.rs` | saves what only this node's copy has, before a rewind or a rebuild |
 //! | `backup.rs`, `restore.rs` | the log and the snapshots for the store; the first copy from the store |
+//! | `missing_log.rs` | the log that the primary no longer has, from the store |
 //! | `adoption/` | the first copy from an existing data directory |
 //! | `replica/` | a read replica: the database on views of a copy that follows the store |
 //! | `paths.rs` | the folders of the volume |
@@ -30,6 +31,7 @@ mod inspect;
 mod kept_data;
 mod log_receiver;
 mod measure;
+mod missing_log;
 mod mounted_database;
 mod opening;
 mod paths;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use trine_engine_core::fetched_backup::is_long_log;
 use trine_engine_core::{EngineError, EpochHistory, FetchedBackup, OffsetUnit};
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
@@ -41,9 +42,6 @@ const MIN_BYTES_PER_S: u64 = 10 << 20;
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same for a log whose transactions are only counted. One of them may repeat a statement of minutes.
 const UNKNOWN_REPLAY_TIMEOUT: Duration = Duration::from_secs(30);
-/// A clone is faster than the replay of a log that is larger than the data. A log up to this size, in bytes,
-/// is short in any case.
-const SHORT_LOG_BYTES: u64 = 256 << 20;
 /// The maximum length of a reason in an event.
 pub(super) const MAX_REASON_LENGTH: usize = 600;
 
@@ -109,10 +107,8 @@ pub(super) async fn try_store_copy(
 /// Gives the copy the log that the primary no longer has. Returns whether this has brought the copy further.
 pub(super) async fn try_store_log(node: &Arc<Node>, engine: &Replication, history: &EpochHistory) -> bool {
     let config = node.config();
-    let Some((config, start)) = node.store.source.as_ref().and(config.store.as_ref()).zip(history.log_start)
-    else {
-        return false;
-    };
+    let Some(config) = node.store.source.as_ref().and(config.store.as_ref()) else { return false };
+    let start = history.log_start.unwrap_or(0);
     // Under load, the store may lag for long. The primary itself has the rest.
     let store = match wait_stored(node, history, 3 * config.interval).await {
         Err(_) => wait_stored(node, &EpochHistory { end: start, ..history.clone() }, SHIPPING_TIMEOUT).await,
@@ -162,7 +158,7 @@ async fn make_copy(
         None => first.log.to.saturating_sub(first.log.from),
     };
     let backup = first.backup;
-    if log_bytes > backup.size.max(SHORT_LOG_BYTES) {
+    if is_long_log(log_bytes, backup.size) {
         return Err(StoreCopyError::LongLog);
     }
     let folder = tokio::select! {

@@ -9,7 +9,7 @@
 //! | `snapshot.rs`, `folder.rs` | a consistent copy of the data, and its files |
 //! | `recover.rs`, `relay_writer.rs` | the replay, by the database's own applier |
 //! | `replica.rs` | a read replica, which replays the log as it arrives |
-//! | `rebuild.rs` | a new copy of a node from the store |
+//! | `rebuild.rs`, `missing_log.rs` | a new copy of a node from the store; the log that a standby lacks |
 //! | `check.rs` | checks the tables of a restored copy |
 //! | `testing.rs` | log files for unit tests |
 //!
@@ -22,6 +22,7 @@ mod expiry;
 mod folder;
 mod log_file;
 mod log_reader;
+mod missing_log;
 mod rebuild;
 mod recover;
 mod relay_writer;

@@ -186,7 +186,8 @@ impl Mysql {
         if writer.finish(log.to)? {
             session.run(ACTION, &[applier.change.0, &file_name(1), applier.change.1].concat()).await?;
             session.run(ACTION, applier.start).await?;
-            self.wait_for_target(session, base, log.to).await?;
+            let ended = self.wait_for_target(session, base, log.to).await?;
+            ended.map_err(|(reached, why)| missed(reached, log.to, &why))?;
             for statement in applier.finish {
                 session.run(ACTION, statement).await?;
             }
@@ -210,13 +211,13 @@ impl Mysql {
         last_in_list(&text).map(|end| end.number).map_err(EngineError::RestoreFailed)
     }
 
-    /// Waits until the applier has applied at least `target`.
-    async fn wait_for_target(
+    /// Waits until the applier has applied at least `target`. If it stops before, returns where and why.
+    pub(super) async fn wait_for_target(
         &self,
         session: &mut MysqlSession,
         base: u64,
         target: u64,
-    ) -> Result<(), EngineError> {
+    ) -> Result<Result<(), (u64, String)>, EngineError> {
         let [_, is_running, ..] = self.info().replication_status_columns;
         let mut busy_at = self.clock.now();
         loop {
@@ -224,19 +225,19 @@ impl Mysql {
             let text = |name: &str| status.as_ref().and_then(|row| column::<String>(row, name));
             let reached = self.log_end(session).await?.number.max(base);
             if reached >= target {
-                return Ok(());
+                return Ok(Ok(()));
             }
             if text(is_running).as_deref() != Some("Yes") {
                 // With a worker, MySQL has the reason only in its log.
                 let log = safe_fs::read_to_string(&self.private_log()).unwrap_or_default();
                 let logged = log.lines().rfind(|line| line.contains("[ERROR]") && line.contains("Worker "));
                 let why = logged.map(str::to_owned).or(text("Last_SQL_Error")).unwrap_or_default();
-                return Err(missed(reached, target, &without_values(&why)));
+                return Ok(Err((reached, without_values(&why))));
             }
             if session.value::<u64>(ACTION, BUSY_APPLIERS).await? > 0 {
                 busy_at = self.clock.now();
             } else if self.clock.now().since(busy_at) > IDLE_TIMEOUT {
-                return Err(missed(reached, target, "the database has skipped transactions"));
+                return Ok(Err((reached, "the database has skipped transactions".into())));
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -13,6 +13,7 @@ use super::log_file::{has_checksums, new_event};
 use super::log_reader::is_successor;
 use crate::binlog_format::{HEADER, MAGIC, kind};
 use crate::dialect::{Dialect, mariadb};
+use crate::state::Mysql;
 
 /// What the names of the files begin with: the setting `relay_log`, and the name of the channel.
 pub(super) const RELAY_LOG: &str = "received-restore";
@@ -23,6 +24,8 @@ const FILE_BYTES: u64 = 256 << 20;
 #[derive(Debug)]
 pub(super) struct RelayWriter {
     data: PathBuf,
+    /// That folder as the database finds it from its data directory.
+    listed_as: &'static str,
     owner: Owner,
     dialect: Dialect,
     history: LogHistory,
@@ -42,6 +45,7 @@ impl RelayWriter {
     pub(super) fn new(data: &Path, owner: Owner, dialect: Dialect, history: LogHistory, base: u64) -> Self {
         Self {
             data: data.to_owned(),
+            listed_as: ".",
             owner,
             dialect,
             history,
@@ -51,6 +55,13 @@ impl RelayWriter {
             format_event: Vec::new(),
             open: None,
         }
+    }
+
+    /// For the database of the copy in use, whose last transaction is `base`.
+    pub(super) fn in_log_folder(mysql: &Mysql, history: LogHistory, base: u64) -> Self {
+        let writer =
+            Self::new(&mysql.paths.logs(), mysql.account.owner(), mysql.config.dialect, history, base);
+        Self { listed_as: mysql.paths.relative_logs(), ..writer }
     }
 
     /// Adds the next batch of the log.
@@ -90,7 +101,7 @@ impl RelayWriter {
         }
         let Some((mut file, _)) = self.open.take() else { return Ok(false) };
         let index: Vec<String> =
-            (1..=self.files).map(|number| format!("./{}\n", file_name(number))).collect();
+            (1..=self.files).map(|number| format!("{}/{}\n", self.listed_as, file_name(number))).collect();
         let path = self.data.join(format!("{RELAY_LOG}.index"));
         let written = file
             .flush()

@@ -152,9 +152,7 @@ impl ReplicaDatabase for MysqlReplica {
             }
         }
         self.remove_files(&[RELAY_LOG])?;
-        let (owner, dialect) = (mysql.account.owner(), mysql.config.dialect);
-        let mut writer =
-            RelayWriter::new(&mysql.paths.logs(), owner, dialect, log.history.clone(), copy.received);
+        let mut writer = RelayWriter::in_log_folder(mysql, log.history.clone(), copy.received);
         while let Some(batch) = log.next_transactions().await? {
             writer.add(&batch)?;
         }

@@ -30,7 +30,7 @@ impl Mysql {
         let mut session = this.session().await?;
         let wanted = Some((upstream.node.clone(), history.epoch));
         if this.running().following != wanted {
-            let end = match this.compare_logs(&mut session, upstream, history).await? {
+            let end = match this.compare_logs(&mut session, upstream.node.as_str(), history).await? {
                 Ok(end) => end,
                 Err(why) => return Ok(FollowOutcome::Diverged(why)),
             };
@@ -102,10 +102,10 @@ impl Mysql {
 
     /// Compares this copy's log with the primary's. Returns where this log ends, or why it is not a prefix of
     /// the primary's.
-    async fn compare_logs(
+    pub(crate) async fn compare_logs(
         &self,
         session: &mut MysqlSession,
-        upstream: &Upstream,
+        primary: &str,
         history: &EpochHistory,
     ) -> Result<Result<u64, String>, EngineError> {
         match self.complete_log_for(history).await {
@@ -124,7 +124,7 @@ impl Mysql {
         let own = self.epoch_history(session, last, None).await?;
         if own.identity != history.identity {
             let (found, expected) = (history.identity, own.identity);
-            return Err(EngineError::OtherCluster { what: upstream.node.to_string(), found, expected });
+            return Err(EngineError::OtherCluster { what: primary.to_owned(), found, expected });
         }
         self.paths.identity.remember(own.identity);
         self.set_diverged_log(DivergedLog::find(&own, history));
@@ -133,11 +133,11 @@ impl Mysql {
             Some(fork) if own.end <= fork.end => Ok(own.end),
             Some(fork) => Err(format!(
                 "its log ends at {} of epoch {}, but it has diverged from the log of {} at {} of epoch {}",
-                own.end, own.epoch, upstream.node, fork.end, fork.epoch
+                own.end, own.epoch, primary, fork.end, fork.epoch
             )),
             None => Err(format!(
                 "its log (epoch {}) has nothing in common with the log of {}",
-                own.epoch, upstream.node
+                own.epoch, primary
             )),
         })
     }

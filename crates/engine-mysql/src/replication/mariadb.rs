@@ -96,6 +96,7 @@ impl Mysql {
     /// Tells the database how far its copy reaches, if the copy is new. Then applies what an earlier run had
     /// received.
     pub(crate) async fn mariadb_apply_relay_log(&self) -> Result<(), EngineError> {
+        self.close_fetched_channel().await?;
         self.prepare_memory_tables().await?;
         let path = self.own_file(own::COPIED_TO);
         match safe_fs::read_to_string(&path) {

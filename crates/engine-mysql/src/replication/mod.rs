@@ -6,7 +6,7 @@
 //! | `mariadb.rs`, `mysql.rs` | following a primary, on each of the two databases |
 //! | `relay_log.rs` | MariaDB: relay logs that the database would delete when it starts |
 //! | `log_tail.rs` | MariaDB: the end of a lost primary's log, which perhaps nobody has acknowledged |
-//! | `saved_channel.rs` | MariaDB: how these two are applied if there are MEMORY tables |
+//! | `saved_channel.rs` | the channels that apply these two, and the log from the store |
 
 mod log_tail;
 mod mariadb;
@@ -17,6 +17,7 @@ mod saved_channel;
 use std::net::SocketAddr;
 
 pub(super) use self::log_tail::binlogs_in;
+pub(super) use self::saved_channel::{FETCHED_CHANNEL, serial_applier};
 use trine_engine_core::EngineError;
 use trine_engine_core::common::log_excerpt::without_values;
 

@@ -16,6 +16,7 @@ const REPLICA_NOT_CONFIGURED: u16 = 1200;
 impl Mysql {
     /// Applies what the database had received before it was started again. MySQL keeps its relay log.
     pub(crate) async fn mysql_apply_relay_log(&self) -> Result<(), EngineError> {
+        self.close_fetched_channel().await?;
         self.prepare_memory_tables().await?;
         let mut session = self.session().await?;
         if let Some(status) = self.replication_status(&mut session).await?

@@ -1,6 +1,7 @@
 //! Applies a log that was set aside with MariaDB's own applier, on the channel `saved`. Only this applier can
-//! change the rows of a placeholder (`memory_tables/`).
+//! change the rows of a placeholder (`memory_tables/`). The log from the store has a channel of the same kind.
 
+use std::fs;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,13 +14,16 @@ use trine_engine_core::common::safe_fs::{self, Owner};
 use trine_engine_core::guard::blocking;
 
 use crate::binlog_format::MAGIC;
+use crate::dialect::Dialect;
 use crate::dialect::mariadb::binlog;
 use crate::session::{MysqlSession, column};
 use crate::state::Mysql;
 
 const ACTION: &str = "apply the log that was set aside";
 const LOG: &str = "received-saved.000001";
-const INDEX: &str = "received-saved.index";
+const SAVED_CHANNEL: &str = "saved";
+/// The channel for the log from the store.
+pub(crate) const FETCHED_CHANNEL: &str = "restore";
 /// The error code for a channel that does not exist (`WARN_NO_MASTER_INFO`).
 const NO_CHANNEL: u16 = 1617;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,8 +37,10 @@ impl Mysql {
         to: u64,
     ) -> Result<(), EngineError> {
         let mut session = self.new_session().await?;
-        self.account
-            .write(&self.log_file(INDEX), format!("{}/{LOG}\n", self.paths.relative_logs()).as_bytes())?;
+        self.account.write(
+            &self.channel_index(SAVED_CHANNEL),
+            format!("{}/{LOG}\n", self.paths.relative_logs()).as_bytes(),
+        )?;
         let (files, path, owner) = (files.to_vec(), self.log_file(LOG), self.account.owner());
         blocking(move || write_log(&files, from, to, &path, owner).map_err(EngineError::io("write", path)))
             .await?;
@@ -43,11 +49,8 @@ impl Mysql {
              relay_log_pos = 4"
         );
         for statement in [
-            // The applier skips what its own server has written.
-            "set global server_id = 4294967294",
             &change,
-            // The parallel applier crashes on a log that names no file of a primary.
-            "set global saved.slave_parallel_mode = 'none'",
+            &serial_applier(SAVED_CHANNEL),
             super::LENIENT_APPLIER,
             "start slave 'saved' sql_thread",
         ] {
@@ -66,22 +69,57 @@ impl Mysql {
         self.close_channel(&mut session).await.and(result)
     }
 
+    /// The index of a channel's relay log. It exists as long as the channel may exist.
+    pub(crate) fn channel_index(&self, channel: &str) -> PathBuf {
+        self.log_file(&format!("received-{channel}.index"))
+    }
+
     /// Removes the channel, also one that an interrupted call has left.
-    pub(super) async fn close_channel(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
-        if !self.log_file(INDEX).exists() {
-            return Ok(());
+    pub(crate) async fn close_channel(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        for channel in [SAVED_CHANNEL, FETCHED_CHANNEL] {
+            let (index, logs) = (self.channel_index(channel), self.paths.logs());
+            if !index.exists() {
+                continue;
+            }
+            match self.config.dialect {
+                Dialect::MariaDb => self.reset_channel(session, channel).await?,
+                Dialect::MySql => self.stop_following(session).await?,
+            }
+            let prefix = format!("received-{channel}.0");
+            for entry in fs::read_dir(&logs).map_err(EngineError::io("read", &logs))?.flatten() {
+                if entry.file_name().to_string_lossy().starts_with(&prefix) {
+                    remove_file(&entry.path())?;
+                }
+            }
+            remove_file(&index)?;
         }
-        session.run_ignoring(ACTION, "stop slave 'saved'", NO_CHANNEL).await?;
+        Ok(())
+    }
+
+    /// Like [`close_channel`](Self::close_channel), for a caller without a session.
+    pub(crate) async fn close_fetched_channel(&self) -> Result<(), EngineError> {
+        if self.channel_index(FETCHED_CHANNEL).exists() {
+            self.close_channel(&mut self.new_session().await?).await?;
+        }
+        Ok(())
+    }
+
+    async fn reset_channel(&self, session: &mut MysqlSession, channel: &str) -> Result<(), EngineError> {
+        session.run_ignoring(ACTION, &format!("stop slave '{channel}'"), NO_CHANNEL).await?;
         let id = self.config.server_id;
         session.run(ACTION, &format!("set global server_id = {id}, session server_id = {id}")).await?;
         // A session keeps the `server_id` that it has begun with.
         self.close_idle();
-        session.run_ignoring(ACTION, "reset slave 'saved' all", NO_CHANNEL).await?;
-        for name in ["master-saved.info", "relay-log-saved.info"] {
-            remove_file(&self.own_file(name))?;
-        }
-        [LOG, "received-saved.000002", INDEX].iter().try_for_each(|name| remove_file(&self.log_file(name)))
+        session.run_ignoring(ACTION, &format!("reset slave '{channel}' all"), NO_CHANNEL).await?;
+        remove_file(&self.own_file(&format!("master-{channel}.info")))?;
+        remove_file(&self.own_file(&format!("relay-log-{channel}.info")))
     }
+}
+
+/// Prepares MariaDB's applier on a channel without a receiver. It would skip what its own server has written,
+/// and the parallel applier crashes on a log that names no file of a primary.
+pub(crate) fn serial_applier(channel: &str) -> String {
+    format!("set global server_id = 4294967294; set global `{channel}`.slave_parallel_mode = 'none'")
 }
 
 fn write_log(files: &[PathBuf], mut from: u64, to: u64, path: &Path, owner: Owner) -> io::Result<()> {

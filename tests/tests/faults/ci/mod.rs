@@ -34,6 +34,7 @@ pub(crate) mod logical_slots;
 mod logins;
 mod members;
 mod memory_tables;
+mod missing_log;
 mod mistakes;
 mod monitoring;
 mod notifications;

@@ -1,13 +1,11 @@
-//! What changes with the size of the machine, of the log and of the buffers.
+//! What changes with the size of the machine and of the buffers.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 use trine_platform::{BootClock, Clock as _, MachineSize};
 use trine_tests::cluster::TestDatabase;
-use trine_tests::scenario::wait_event;
-use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Cluster, Options, checks, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(90);
@@ -84,59 +82,6 @@ fn pool(share: u64) -> String {
 #[test]
 fn an_existing_mariadb_opts_in() {
     opts_in(TestDatabase::Mariadb, "innodb_buffer_pool_size", pool);
-}
-
-/// Writes log until no node that runs has the file that is current now.
-fn outrun(cluster: &Cluster) -> Result<()> {
-    let primary = cluster.primary()?;
-    let session = cluster.sql(&primary, "app")?;
-    let file = session.value("select pg_walfile_name(pg_switch_wal() + 100)")?;
-    wait_until("the end of the old log", SOON, || {
-        session.rows("insert into t select generate_series(1, 1000); select pg_switch_wal()")?;
-        wait_restorable(cluster)?;
-        session.rows("checkpoint")?;
-        Ok(!cluster.node(&primary).data().join("pg_wal").join(&file).exists())
-    })
-}
-
-#[test]
-fn an_absent_standby_and_a_former_primary_take_their_log_from_the_store() -> Result<()> {
-    let store = TestStore::create("missing-log")?;
-    let short = ["wal_keep_size=0", "max_slot_wal_keep_size=48MB", "max_wal_size=32MB", "min_wal_size=32MB"];
-    let options =
-        short.iter().fold(Options::network(), |all, one| all.set(&format!("engine.parameters.{one}")));
-    scenario("missing-log", &store.options(options.set("store.interval_ms=200")), |s| {
-        let (cluster, writer) = (&s.cluster, s.light_writer()?);
-        cluster.sql(&cluster.primary()?, "app")?.rows("create table t (a int)")?;
-        wait_restorable(cluster)?;
-        let returns = |node: &str| {
-            outrun(cluster)?;
-            cluster.start_node(node)?;
-            wait_event(cluster, &[&format!("{node} has got the log that the primary no longer has")], SOON)?;
-            checks::not_rebuilt(cluster)
-        };
-        let [away, other] =
-            <[String; 2]>::try_from(cluster.wait_healthy()?.standbys()).ok().context("standbys")?;
-        cluster.kill_node(&away)?;
-        wait_until("the switchover", SOON, || {
-            cluster.trine_ok(&["switchover", "--to", &other]).map(|_| true)
-        })?;
-        returns(&away)?;
-
-        // The primary writes log that no standby gets, so it needs a rewind, too.
-        let status = cluster.wait_healthy()?;
-        let session = cluster.sql(&other, "app")?;
-        for sender in session.rows("select pid from pg_stat_replication")? {
-            cluster.signal(sender[0].parse()?, rustix::process::Signal::STOP)?;
-        }
-        session.rows("set synchronous_commit = local; insert into t values (-1)")?;
-        cluster.kill_node(&other)?;
-        cluster.wait_new_primary(status.epoch)?;
-        writer.wait_acked(5)?;
-        returns(&other)?;
-        wait_event(cluster, &[&format!("{other} was rewound")], SOON).map(drop)
-    });
-    Ok(())
 }
 
 mod soak {
