@@ -37,6 +37,8 @@ FASTEST = {
     "synchronous_mode": "quorum",
     "synchronous_mode_strict": True,
 }
+# With these, its replication is encrypted, as trine's is.
+TLS = {"ssl": "on", "ssl_cert_file": str(WORK / "server.pem"), "ssl_key_file": str(WORK / "server.key")}
 
 
 def run(*command: str | Path) -> str:
@@ -159,7 +161,7 @@ class Patroni:
 
     def start(self, node: str) -> None:
         accounts = {"superuser": "postgres", "replication": "replicator"}
-        config = {
+        config: dict[str, Any] = {
             "scope": "bench",
             "name": node,
             "restapi": {"listen": f"{node}:8008", "connect_address": f"{node}:8008"},
@@ -171,11 +173,13 @@ class Patroni:
                 "data_dir": str(self.data(node)),
                 "pgpass": str(WORK / f"{node}.pgpass"),
                 "use_pg_rewind": True,
-                "parameters": {"unix_socket_directories": ""},
+                "parameters": {"unix_socket_directories": ""} | (TLS if self.settings else {}),
                 "pg_hba": ["host all,replication all all scram-sha-256"],
                 "authentication": {k: {"username": v, "password": "secret"} for k, v in accounts.items()},
             },
         }
+        if self.settings:
+            config["postgresql"]["authentication"]["replication"]["sslmode"] = "require"
         (WORK / f"{node}.yml").write_text(json.dumps(config))
         etcd = [f"--name={node}", "--initial-cluster", ",".join(f"{n}=http://{n}:2380" for n in self.nodes)]
         etcd += [f"--{kind}-client-urls=http://{node}:2379" for kind in ("listen", "advertise")]
@@ -260,9 +264,11 @@ def prepare(uri: str) -> None:
 
 def main() -> None:
     os.chdir(WORK)
-    os.environ["PGSSLMODE"] = "disable"
+    os.environ.update(PGSSLMODE="disable", HOME=str(WORK))
     run("ip", "link", "add", "br0", "up", "type", "bridge")
     run("ip", "address", "add", "10.77.0.1/16", "dev", "br0")
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "server.key"]
+    spawn("openssl", "req", "-x509", "-subj", "/CN=bench", "-out", "server.pem", *key).wait()
     trine = Trine()
     default = Patroni(2, {}, "inter 3s fall 3 rise 2")
     fastest = Patroni(3, FASTEST, "inter 250ms fall 1 rise 1")

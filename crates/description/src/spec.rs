@@ -50,7 +50,7 @@ impl ListenAddress {
                 stream.set_nodelay(true)?;
                 Ok(Box::new(stream))
             }
-            Self::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+            Self::Unix(path) => Ok(Box::new(trine_platform::LocalStream::connect(path).await?)),
         }
     }
 }

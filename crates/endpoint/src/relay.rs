@@ -11,7 +11,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use trine_platform::PendingConnection;
 
 pub(crate) use self::mover::Mover;
@@ -81,6 +81,8 @@ pub(crate) struct Relay<'a> {
     wants_rest: bool,
     /// The tracker has recorded what a move needs.
     pub(crate) is_followed: bool,
+    /// When the client has last sent bytes after its login.
+    last_request: Option<Instant>,
     half_closed: Duration,
     timer: Option<(Pin<Box<Sleep>>, u64)>,
     /// Wakes the session while its permit is paused.
@@ -135,6 +137,7 @@ impl<'a> Relay<'a> {
             drain: false,
             wants_rest: false,
             is_followed: false,
+            last_request: None,
             half_closed,
             timer: None,
             permit_timer: None,

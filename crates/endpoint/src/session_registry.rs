@@ -21,6 +21,8 @@ pub(crate) struct Orders {
     pub(crate) survey: u64,
     /// Idle sessions leave the primary of this epoch after their capture.
     pub(crate) release: Option<Epoch>,
+    /// For that, a session must have made no request for so long.
+    pub(crate) idle_time: std::time::Duration,
     /// For each new number, paused listeners fetch their last notifications.
     pub(crate) settlement: u64,
     /// Sessions leave these databases, and no new ones go there.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use tokio::net::UnixStream;
 use tokio::sync::watch;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
@@ -21,7 +20,7 @@ use trine_engine_core::{
     ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
     Versions, WriterProbe,
 };
-use trine_platform::{BoxStream, Clock};
+use trine_platform::{BoxStream, Clock, LocalStream};
 use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
 
 use super::backup::{MysqlBackups, MysqlReplica};
@@ -429,7 +428,7 @@ impl Engine for MysqlEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
-        let stream = UnixStream::connect(self.inner.paths.socket()).await?;
+        let stream = LocalStream::connect(self.inner.paths.socket()).await?;
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;
         Ok(self.inner.gate.guard(database, Box::new(stream)))
     }

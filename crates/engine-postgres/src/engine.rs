@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::answer_gate::PrimaryGate;
@@ -27,7 +27,7 @@ use trine_engine_core::{
     ReplicationStopped, Sealed, SharedCredentials, SyncSetting, Upstream, Verification, Versions,
     WriterProbe,
 };
-use trine_platform::{BoxStream, Clock};
+use trine_platform::{BoxStream, Clock, LocalStream};
 use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
 
 use super::backup::{PostgresBackups, PostgresReplica, altered};
@@ -518,7 +518,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
-        let stream = UnixStream::connect(self.client_socket()).await?;
+        let stream = LocalStream::connect(self.client_socket()).await?;
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;
         let stream = self.inner.guard_consumer(&self.threads, database, Box::new(stream));
         Ok(self.inner.gate.guard(database, stream))

@@ -15,6 +15,9 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// With more sessions than these, their ends would lengthen the primary's stop.
 const FEW_SESSIONS: usize = 32;
+/// About what the preparation of one session takes. A session that would be back before all are prepared
+/// stays: its new login would cost more than its end.
+const PREPARE_TIME: Duration = Duration::from_millis(4);
 
 async fn until(is_done: impl Fn() -> bool) {
     let mut pause = Duration::from_millis(1);
@@ -54,8 +57,13 @@ impl Endpoint {
     /// primary. Each of these comes back with its next request, with the next epoch, or after
     /// [`Self::call_off`].
     pub async fn prepare(&self, epoch: Epoch) {
-        let are_many = self.shared.sessions.count(|_| true) > FEW_SESSIONS;
-        self.capture_all(are_many.then_some(epoch), Duration::from_millis(20)).await;
+        let sessions = &self.shared.sessions;
+        let more = u32::try_from(sessions.count(|_| true).saturating_sub(FEW_SESSIONS)).unwrap_or(u32::MAX);
+        sessions.orders.send_if_modified(|orders| {
+            orders.idle_time = PREPARE_TIME * more;
+            false
+        });
+        self.capture_all((more > 0).then_some(epoch), Duration::from_millis(20)).await;
     }
 
     /// Undoes [`Self::prepare`].

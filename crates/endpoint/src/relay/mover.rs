@@ -201,7 +201,8 @@ impl<'a, 'r> Mover<'a, 'r> {
         relay.pass_on(&for_client);
         self.plan.record(captured, relay.up.sent, orders);
         let is_released = turn.is_some() && orders.release == Some(self.monitor.began.epoch);
-        if is_released && captured == Captured::Movable && relay.is_resting() {
+        let is_idle = relay.last_request.is_none_or(|at| at.elapsed() >= orders.idle_time);
+        if is_released && is_idle && captured == Captured::Movable && relay.is_resting() {
             return self.leave(turn).await;
         }
         Ok(())

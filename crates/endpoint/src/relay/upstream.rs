@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::AsyncWrite;
+use tokio::time::Instant;
 
 use super::{Event, MAX_READS, Relay};
 use crate::conn::begins_tls;
@@ -92,6 +93,7 @@ impl Relay<'_> {
                 return Err(Event::End(SessionEnd::BeginsTls));
             }
             self.up.eof = len == 0;
+            self.last_request = self.login.is_none().then(Instant::now);
             self.only_opening &= self.up.eof;
             len = self.accept(buf.get_mut(..len).unwrap_or_default())?;
         }

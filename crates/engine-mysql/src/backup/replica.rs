@@ -11,11 +11,10 @@ use std::sync::atomic::Ordering;
 use std::{fs, io};
 
 use async_trait::async_trait;
-use tokio::net::UnixStream;
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::files::{remove_file, sync_all};
 use trine_engine_core::{EngineError, ReplicaDatabase, ReplicaProgress};
-use trine_platform::BoxStream;
+use trine_platform::{BoxStream, LocalStream};
 use trine_protocol::{KillOutcome, KillRequest};
 use trine_store::LogReader;
 
@@ -165,7 +164,7 @@ impl ReplicaDatabase for MysqlReplica {
     }
 
     async fn connect(&self) -> io::Result<BoxStream> {
-        Ok(Box::new(UnixStream::connect(self.mysql.paths.socket()).await?))
+        Ok(Box::new(LocalStream::connect(self.mysql.paths.socket()).await?))
     }
 
     async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {

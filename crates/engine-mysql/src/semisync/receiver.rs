@@ -27,6 +27,8 @@ use crate::tunnel_messages::{TunnelHello, TunnelReply, receive_json, send_json};
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a standby reads and reports its progress. It also does so after each reply of the primary.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
+/// How often it asks whether its receiver still acknowledges. The database computes all its counters for that.
+const ACK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ReceiverProxy {
     /// Opens a port for the receiver, and a stream on which the primary says whether this standby's
@@ -203,7 +205,7 @@ async fn reconcile_receiver(
     let mut ticks = interval(REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut own = None;
-    let mut last_reading = (0, Instant::now());
+    let (mut last_reading, mut ack_check) = ((0, Instant::now()), Instant::now());
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -238,7 +240,12 @@ async fn reconcile_receiver(
                 }
             }
             let status = engine.replication_status(&mut session).await?.unwrap_or_default();
-            if acknowledges.load(Ordering::SeqCst)
+            let is_due = ack_check.elapsed() >= ACK_CHECK_INTERVAL;
+            if is_due {
+                ack_check = Instant::now();
+            }
+            if is_due
+                && acknowledges.load(Ordering::SeqCst)
                 && status.receiver == "Yes"
                 && engine.has_stopped_acknowledging(&mut session).await?
             {

@@ -4,9 +4,8 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::UnixStream;
 use trine_engine_core::PeerRequest;
-use trine_platform::BoxStream;
+use trine_platform::{BoxStream, LocalStream};
 use trine_protocol::NodeName;
 
 use crate::dialect::mysql::dump::{COM_BINLOG_DUMP_GTID, restrict_request};
@@ -70,7 +69,7 @@ impl Mysql {
             this.cache_password(REPLICATION, &this.credentials.get().superuser)
                 .await
                 .map_err(io::Error::other)?;
-            let mut database = UnixStream::connect(this.paths.socket()).await?;
+            let mut database = LocalStream::connect(this.paths.socket()).await?;
             let (thread, greeting) = greeting(&mut database).await?;
             this.standby_registry.set_thread(&stay.registration, thread);
             stream.write_all(&greeting).await?;
@@ -100,11 +99,11 @@ impl Mysql {
         &self,
         standby: &Registration,
         stream: BoxStream,
-        mut database: UnixStream,
+        database: LocalStream,
         received: Option<u64>,
     ) -> io::Result<()> {
         let (from_standby, to_standby) = tokio::io::split(stream);
-        let (from_database, to_database) = database.split();
+        let (from_database, to_database) = tokio::io::split(database);
         let names = Mutex::new(Some(KnownTransactions::MariaDb(0)));
         tokio::select! {
             ended = self.forward_acks(standby, from_standby, to_database, received) => ended,
@@ -117,10 +116,10 @@ impl Mysql {
         &self,
         standby: &Registration,
         stream: BoxStream,
-        mut database: UnixStream,
+        database: LocalStream,
     ) -> io::Result<()> {
         let (mut from_standby, to_standby) = tokio::io::split(stream);
-        let (from_database, mut to_database) = database.split();
+        let (from_database, mut to_database) = tokio::io::split(database);
         let names = Mutex::new(None);
         let asks = async {
             self.forward_until_dump(standby, &mut from_standby, &mut to_database, &names).await?;
@@ -213,7 +212,7 @@ impl Mysql {
 }
 
 /// Reads the database's first packet. Returns the thread id that it gives the connection, and the packet.
-async fn greeting(database: &mut UnixStream) -> io::Result<(u64, Vec<u8>)> {
+async fn greeting(database: &mut LocalStream) -> io::Result<(u64, Vec<u8>)> {
     let mut header = [0; 4];
     database.read_exact(&mut header).await?;
     let [a, b, c, _] = header;

@@ -8,12 +8,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use async_trait::async_trait;
-use tokio::net::UnixStream;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::timeout;
 use trine_engine_core::common::files::{give_tree, sync_all, write_readable};
 use trine_engine_core::{CopyState, EngineError, ReplicaDatabase, ReplicaProgress};
-use trine_platform::BoxStream;
+use trine_platform::{BoxStream, LocalStream};
 use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
@@ -222,7 +221,7 @@ impl ReplicaDatabase for PostgresReplica {
 
     async fn connect(&self) -> io::Result<BoxStream> {
         let ready = self.ready.load(Ordering::SeqCst);
-        let socket = UnixStream::connect(self.postgres.paths.socket(self.postgres.config.port)).await?;
+        let socket = LocalStream::connect(self.postgres.paths.socket(self.postgres.config.port)).await?;
         // A database that was started meanwhile still lets `trine` in without a password.
         if ready == 0 || ready != self.ready.load(Ordering::SeqCst) {
             return Err(io::Error::other("the database is starting"));
