@@ -51,6 +51,7 @@ package() {
         jdbc)
             apt="default-jdk-headless libpostgresql-jdbc-java libmariadb-java libhikaricp-java libslf4j-java"
             dnf='' apk='' pacman='' ;;
+        php)       apt="php-cli php-pgsql php-mysql" dnf='' apk='' pacman='' ;;
         pgbouncer) apt=pgbouncer  dnf=pgbouncer    apk=pgbouncer  pacman=pgbouncer ;;
         curl)      apt=curl       dnf=curl         apk=curl       pacman=curl ;;
         socat)     apt=socat      dnf=socat        apk=socat      pacman=socat ;;
@@ -158,6 +159,7 @@ for what in "$@"; do
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
                     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime
                     have javac || need jdbc
+                    [ "$(php -m 2>/dev/null | grep -c '^pdo_\(pgsql\|mysql\)')" = 2 ] || need php
                     ls /usr/share/java/{postgresql,mariadb-java-client,HikariCP}.jar &>/dev/null || need jdbc
                 fi
             fi

@@ -1,4 +1,4 @@
-// Usage: load.mjs DRIVER URL MARK ASK. Like load.py, with the pools of node-postgres and mysql2.
+// Usage: load.mjs DRIVER URL MARK ASK. Like load.py, with the pools of node-postgres, Knex and mysql2.
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -27,6 +27,21 @@ function mysql() {
   };
 }
 
+async function knex() {
+  const database = load("knex")({ client: "pg", connection: url, pool: { min: 1, max: 1 } });
+  await database.raw(mark.replace("INDEX", 0));
+  for (let number = 0; ; number++) {
+    const answer = await database.transaction(async (transaction) => {
+      await transaction("moves").insert({ driver, number });
+      await sleep(PAUSE_MS);
+      return (await transaction.raw(ask)).rows[0];
+    });
+    console.log(Object.values(answer)[0]);
+    await sleep(PAUSE_MS);
+  }
+}
+
+if (driver === "knex") await knex();
 const database = driver === "mysql2" ? mysql() : postgres();
 for (let turn = 0, number = 0; ; turn++) {
   const taken = await Promise.all(Array.from({ length: turn % 10 ? 1 : DEFAULT_POOL_SIZE }, database.take));

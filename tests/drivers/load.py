@@ -58,6 +58,20 @@ def run_psycopg():
     use_connection(psycopg.connect(URL))
 
 
+def run_psycopg_pipeline():
+    import psycopg
+
+    connection = psycopg.connect(URL, autocommit=True)
+    connection.execute(mark(0))
+    for _ in rounds(1):
+        with connection.pipeline():
+            asked = connection.execute(ASK)
+            connection.cursor().executemany(INSERT, [(DRIVER, next(numbers))])
+        # Outside a pipeline, this ends with a lone Flush.
+        connection.cursor().executemany("select %s", [(1,), (2,)])
+        print(asked.fetchone()[0], flush=True)
+
+
 def run_psycopg_pool():
     from psycopg_pool import ConnectionPool
 
@@ -119,7 +133,9 @@ def run_django():
             (answer,) = cursor.execute(ASK).fetchone()
             move = Move.objects.create(driver=DRIVER, number=number)
             time.sleep(PAUSE)
-        assert Move.objects.get(pk=move.pk).number == number
+        # The iterator has a cursor that outlives its transaction.
+        latest = Move.objects.filter(driver=DRIVER).order_by("-pk")[:3].iterator(chunk_size=1)
+        assert [row.pk for row in latest][0] == move.pk
         signals.request_finished.send(None)
         print(answer, flush=True)
 

@@ -384,6 +384,7 @@ async fn start_on(
     task("routes", Box::pin(run_router(node.clone())));
     let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
     task("extensions", Box::pin(run_extension_list(Administering::of(engine.clone()), configs, inspections)));
+    task("accounts", Box::pin(crate::applications::run_account_check(node.clone())));
     task("upgrades", Box::pin(run_upgrades(node.clone(), disk.clone())));
     task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use trine_platform::Blocking;
 use trine_protocol::{Change, RestraintChange};
 
-use crate::endpoints::vacate_database;
+use crate::endpoints::{close_endpoints, vacate_database};
 use crate::lease::{release, stop_or_kill, wait_stopped};
 use crate::node::Node;
 use crate::reconciler::step_down;
@@ -59,9 +59,10 @@ pub(crate) async fn shut_down(
     }
     database_tasks.shutdown().await;
     if is_requested {
+        let had_sessions = close_endpoints(node).await;
         ship_rest(node).await;
         publish_last_settings(&node.store, &*node.clock).await;
-        vacate_database(node).await;
+        vacate_database(node, had_sessions).await;
         tokio::join!(announce_absence(node), step_down_before_shutdown(node));
     }
     port_tasks.abort_all();

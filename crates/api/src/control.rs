@@ -151,6 +151,34 @@ pub trait Control: NodeHealth {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
+    /// Makes the primary give a user a right.
+    ///
+    /// # Errors
+    /// As [`Control::change_applications`].
+    async fn grant(
+        &self,
+        _request: crate::GrantRequest,
+        _actor: Actor,
+    ) -> Result<crate::ApplicationOutcome, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Returns the sessions and statements of all nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the database has no such views.
+    async fn activity(&self) -> Result<crate::Activity, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Ends a session, or its statement.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is no such session, or its node does not answer.
+    async fn end_session(&self, _request: crate::EndSessionRequest, _actor: Actor) -> Result<(), ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Makes every node examine its database, and returns the findings. Only for callers with the token.
     ///
     /// # Errors

@@ -34,7 +34,8 @@ pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth, check_health};
 pub use health_server::HealthServer;
-pub use json::applications::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest};
+pub use json::activity::{Activity, EndSessionRequest, NodeActivity};
+pub use json::applications::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest, GrantRequest};
 pub use json::backups::{
     BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
     RestoreQuery, RestoreSummary, TestRestoreView,

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 
 use crate::TokenRole;
+use crate::access::Holder;
 use crate::http_server::Caller;
 use crate::server_state::{ServerState, require_role};
 
@@ -16,6 +17,11 @@ pub(crate) struct Reader;
 
 /// A caller with any token. Unlike a [`Reader`], a caller on this machine needs one, too.
 pub(crate) struct Viewer;
+
+/// A [`Viewer`], who gets more as an admin.
+pub(crate) struct ViewerOrAdmin {
+    pub(crate) is_admin: bool,
+}
 
 /// A caller with at least [`TokenRole::Operator`].
 pub(crate) struct Operator;
@@ -40,6 +46,15 @@ impl FromRequestParts<Arc<ServerState>> for Viewer {
 
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
         admit(parts, state, TokenRole::Viewer).await.map(|()| Self)
+    }
+}
+
+impl FromRequestParts<Arc<ServerState>> for ViewerOrAdmin {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
+        admit(parts, state, TokenRole::Viewer).await?;
+        Ok(Self { is_admin: parts.extensions.get().map(Holder::role) == Some(TokenRole::Admin) })
     }
 }
 

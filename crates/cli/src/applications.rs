@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 
 use serde_json::json;
-use trine_api::{ApplicationAnswer, ApplicationRequest};
-use trine_protocol::ApplicationChange;
+use trine_api::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest, GrantRequest};
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
+use trine_protocol::{ApplicationChange, UserRight};
 
-use crate::args::{DatabaseCommand, LoginArgs, NamedArgs, UserCommand};
+use crate::args::{ClusterArgs, DatabaseCommand, LoginArgs, NamedArgs, Right, UserCommand};
 use crate::confirm::confirm;
 use crate::create::io_failure;
 use crate::failure::CliResult;
@@ -16,8 +16,24 @@ use crate::{connect, endpoints, print};
 
 pub(crate) async fn user(command: UserCommand) -> CliResult {
     match command {
-        UserCommand::Create { database, read_only, args } => {
-            with_password(CreateUser { name: args.named.name.clone(), database, read_only }, &args).await
+        UserCommand::Create { database, read_only, grant: right, args } => {
+            let NamedArgs { name, dry_run, target, .. } = &args.named;
+            with_password(CreateUser { name: name.clone(), database, read_only }, &args).await?;
+            let Some(right) = right.filter(|_| !dry_run) else { return Ok(()) };
+            let granted = grant(name, right, target).await.inspect_err(|_| {
+                print::note(format!("{name} exists now, without the right: later, run `trine user grant`"));
+            });
+            granted?.steps.iter().for_each(print::note);
+            Ok(())
+        }
+        UserCommand::Grant { name, right, target } => {
+            let outcome = grant(&name, right, &target).await?;
+            if target.json {
+                print::json(&outcome)
+            } else {
+                outcome.steps.iter().for_each(print::line)
+            }
+            Ok(())
         }
         UserCommand::Password(args) => {
             with_password(SetPassword { name: args.named.name.clone() }, &args).await
@@ -62,6 +78,14 @@ pub(crate) async fn database(command: DatabaseCommand) -> CliResult {
             Ok(())
         }
     }
+}
+
+async fn grant(user: &str, right: Right, target: &ClusterArgs) -> CliResult<ApplicationOutcome> {
+    let right = match right {
+        Right::ChangeData => UserRight::ChangeData,
+        Right::XaRecovery => UserRight::XaRecovery,
+    };
+    Ok(connect::to_cluster(target)?.client.grant(&GrantRequest::new(user.to_owned(), right)).await?)
 }
 
 fn print_pairs(head: (&str, &str), rows: impl Iterator<Item = (String, String)>) {

@@ -26,7 +26,7 @@ mod zone;
 
 use clap::{Parser, Subcommand};
 
-pub(crate) use applications::{DatabaseCommand, LoginArgs, NamedArgs, UserCommand};
+pub(crate) use applications::{DatabaseCommand, LoginArgs, NamedArgs, Right, TopArgs, UserCommand};
 pub(crate) use backup::{
     BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
     StoreArgs, VerifyBackupArgs,
@@ -129,6 +129,8 @@ pub(crate) enum CliCommand {
     Notify(NotifyCommand),
     /// Show the cluster's decisions, with the evidence
     Events(EventsArgs),
+    /// Show the sessions of all nodes, what they wait for, and the costliest statements
+    Top(TopArgs),
     /// Show the address of the web console, with a link that logs you in
     #[command(long_about = CONSOLE_HELP)]
     Console(ConsoleArgs),

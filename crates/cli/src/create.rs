@@ -84,7 +84,16 @@ impl ClusterPlan {
         cluster_id: String,
         dir_of: impl Fn(&NodeSpec) -> PathBuf,
     ) -> CliResult<Self> {
-        let mut nodes = Vec::new();
+        // Not in `config_text`, with which a group of one writes its file again at each start.
+        let defaults = match &*trine_config::engine_name(wanted.engine) {
+            "postgres" => "engine.statistics = true",
+            "mariadb" => "engine.statistics = true\nendpoint.account_hosts = true",
+            "mysql" => "endpoint.account_hosts = true",
+            _ => "",
+        };
+        let (mut overrides, mut nodes) = (defaults.parse().unwrap_or_default(), Vec::new());
+        settings::merge(&mut overrides, wanted.overrides.clone());
+        let wanted = &ClusterSpec { overrides: &overrides, ..*wanted };
         for spec in wanted.nodes {
             let text = wanted.config_text(&cluster_id, spec, &dir_of(spec))?;
             let config = settings::check_config(&text, wanted.file)?;

@@ -20,7 +20,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Use the database", &["endpoints", "database", "user", "sql", "import"]),
     ("Configure", &["settings", "set", "unset", "apply"]),
-    ("Watch", &["status", "alarms", "events", "availability", "console", "doctor", "verify", "notify"]),
+    (
+        "Watch",
+        &["status", "alarms", "events", "top", "availability", "console", "doctor", "verify", "notify"],
+    ),
     (
         "Operate",
         &[

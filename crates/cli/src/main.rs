@@ -45,6 +45,7 @@ mod sql;
 mod status;
 mod switchover;
 mod token;
+mod top;
 mod upgrade;
 mod user_data;
 mod verify;
@@ -138,6 +139,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Alarms(args) => alarms::alarms(&args).await,
         CliCommand::Notify(NotifyCommand::Test(args)) => notify::test(&args).await,
         CliCommand::Availability(args) => availability::availability(&args).await,
+        CliCommand::Top(args) => top::top(&args).await,
         CliCommand::Events(args) => events::events(&args).await,
         CliCommand::Console(args) => console::console(&args).await,
         CliCommand::Doctor(args) => doctor::doctor(&args).await,

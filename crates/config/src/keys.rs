@@ -75,8 +75,9 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "the share of the machine's memory, cores and disk from which the defaults are derived. 0: small, \
          fixed defaults. New clusters get 100, unless they are local"),
     key("engine.hba", Texts, "[]", Reload,
-        "your own lines of pg_hba.conf. Endpoints connect over the Unix socket, so they must be local lines, \
-         without trust, peer and ident"),
+        "your own lines of pg_hba.conf. With a host line, each client needs one that fits it"),
+    key("engine.statistics", Switch, "false", Database,
+        "whether PostgreSQL and MariaDB count their statements, for trine top. New clusters get true"),
     key("engine.allowed_extensions", Texts, "[]", Reload,
         "the extensions of PostgreSQL that the owner of a database may create"),
     key("engine.verify_every_h", Number(0, 87_600, Hours), "24", Live,
@@ -131,6 +132,13 @@ pub(crate) static KEYS: &[SettingKey] = &[
     key("endpoint.tls", Word(&["off", "offer", "require"]), "", AgentRestart,
         "whether clients encrypt. By default offer; on a volume off, because its clients would have to begin \
          the connection with TLS"),
+    key("endpoint.cert_file", Path, "", FileOnly,
+        "your own certificate for the endpoints, with its chain, in PEM. By default that of the node"),
+    key("endpoint.key_file", Path, "", FileOnly, "the key of endpoint.cert_file, in PEM"),
+    key("endpoint.client_ca_file", Path, "", FileOnly, "the authorities of clients' certificates, in PEM"),
+    key("endpoint.account_hosts", Switch, "false", Live,
+        "whether the hosts of MariaDB's and MySQL's accounts count. Otherwise each client is at localhost. \
+         New clusters get true"),
     key("endpoint.proxy_protocol", Switch, "false", Live,
         "whether clients come through a proxy that sends a PROXY header"),
     key("endpoint.proxy_from", Texts, "", Live,

@@ -290,6 +290,26 @@ pub struct EndpointConfig {
     pub proxies: Vec<IpNet>,
 }
 
+/// The key that makes the hosts of accounts count. Among the `pg_hba.conf` lines in a store, it stands for
+/// the value `true`.
+pub const ACCOUNT_HOSTS: &str = "endpoint.account_hosts";
+
+impl Config {
+    /// Whether `engine.hba` has rules by address.
+    #[must_use]
+    pub fn has_host_lines(&self) -> bool {
+        self.engine.hba.iter().any(|line| line.replace('"', "").trim_start().starts_with("host"))
+    }
+
+    /// Whether the hosts of MariaDB's and MySQL's accounts count.
+    #[must_use]
+    pub fn keeps_account_hosts(&self) -> bool {
+        const KEY: Setting<bool> = Setting::switch(ACCOUNT_HOSTS);
+        matches!(self.engine.kind, EngineKind::MariaDb | EngineKind::MySql)
+            && (self.get(KEY) || self.engine.hba.iter().any(|line| line == ACCOUNT_HOSTS))
+    }
+}
+
 impl EndpointConfig {
     /// The limits of an endpoint with these settings.
     #[must_use]

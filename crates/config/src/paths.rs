@@ -4,7 +4,13 @@ use std::path::PathBuf;
 
 use trine_platform::{DiskRole, data_home, log_disk, temp_disk};
 
-use super::{Config, EngineKind};
+use super::{Config, EngineKind, Setting};
+
+const CLIENT_TLS_FILES: [Setting<Option<String>>; 3] = [
+    Setting::text("endpoint.cert_file"),
+    Setting::text("endpoint.key_file"),
+    Setting::text("endpoint.client_ca_file"),
+];
 
 impl Config {
     /// The certificate of the cluster's CA, in PEM.
@@ -23,6 +29,12 @@ impl Config {
     #[must_use]
     pub fn node_key(&self) -> PathBuf {
         self.dir.join("tls/node.key")
+    }
+
+    /// The team's own certificate for the endpoints, its key, and the authorities of clients' certificates.
+    #[must_use]
+    pub fn client_tls_files(&self) -> [Option<PathBuf>; 3] {
+        CLIENT_TLS_FILES.map(|key| self.get(key).map(|file| self.dir.join(file)))
     }
 
     /// The RSA key that the user has given to MySQL, for logins without TLS. The endpoints use it, too.

@@ -10,6 +10,8 @@ use crate::{Config, EngineKind, PARAMETERS, Setting};
 pub const MACHINE_PERCENT: &str = "engine.machine_percent";
 const PERCENT: Setting<u64> = Setting::number(MACHINE_PERCENT);
 
+const STATISTICS: Setting<bool> = Setting::switch("engine.statistics");
+
 const ENDPOINT_LIMIT: &str = "endpoint.max_connections";
 const JOURNAL: &str = "volume.journal_mb";
 
@@ -201,7 +203,18 @@ impl Config {
     #[must_use]
     pub fn fitted_parameters(&self) -> BTreeMap<String, String> {
         let free = self.fitted().into_iter().filter(|fitted| !fitted.is_overridden);
+        let statistics = match self.engine.kind {
+            // Such statements may have passwords in them.
+            EngineKind::Postgres => Some(("pg_stat_statements.track_utility", "off")),
+            EngineKind::MariaDb => Some(("performance_schema", "ON")),
+            EngineKind::MySql | EngineKind::Volume => None,
+        };
+        // PostgreSQL's engine takes its default as the order to load the library.
+        let is_free =
+            |name: &str| name.contains('.') || self.engine.parameters.keys().all(|own| plain(own) != name);
+        let statistics = statistics.filter(|(name, _)| self.get(STATISTICS) && is_free(name));
         free.filter_map(|fitted| Some((fitted.key.strip_prefix(PARAMETERS)?.to_owned(), fitted.value)))
+            .chain(statistics.map(|(name, value)| (name.to_owned(), value.to_owned())))
             .collect()
     }
 

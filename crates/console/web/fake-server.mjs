@@ -9,6 +9,7 @@ import { parseArgs } from "node:util";
 
 import { history, seriesNames } from "./fake/history.mjs";
 import { SCENARIOS } from "./fake/scenarios.mjs";
+import { ACTIVITY } from "./fake/activity.mjs";
 import { SPECIFICATION } from "./fake/specification.mjs";
 
 export const TOKEN = "secret";
@@ -255,6 +256,10 @@ export class FakeServer {
                 );
             case "/v1/availability":
                 return cluster.availability(query.get("month"));
+            case "/v1/activity":
+                return ACTIVITY;
+            case "/v1/activity/end":
+                return {};
             case "/v1/drills":
                 return cluster.drills;
             default:

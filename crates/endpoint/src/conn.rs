@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use trine_platform::{BoxStream, Listener, MonitoredStream, MoveToRuntime};
+use trine_protocol::ClientOrigin;
 
 use crate::backlog::BackloggedStream;
 
@@ -45,6 +46,18 @@ impl Conn {
         matches!(self, Self::Tls(_))
     }
 
+    /// What the database should know of the client at `address` that has this connection.
+    pub(crate) fn origin(&self, address: SocketAddr) -> ClientOrigin {
+        let mut origin = ClientOrigin::default();
+        origin.address = Some(SocketAddr::new(address.ip().to_canonical(), address.port()));
+        if let Self::Tls(stream) = self {
+            let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            origin.is_encrypted = true;
+            origin.certificate = shown.map(|der| common_name(der).unwrap_or_default());
+        }
+        origin
+    }
+
     pub(crate) fn poll_read_into(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut buf = ReadBuf::new(buf);
         match Pin::new(self).poll_read(cx, &mut buf) {
@@ -53,6 +66,11 @@ impl Conn {
             Poll::Pending => Poll::Pending,
         }
     }
+}
+
+fn common_name(der: &[u8]) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    certificate.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
 }
 
 impl MoveToRuntime for Conn {

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use trine_protocol::{Epoch, KillOutcome, KillRequest};
+use trine_protocol::{ClientOrigin, Epoch, KillOutcome, KillRequest};
 
-use crate::{Conn, Target};
+use crate::{Conn, PlacedSession, Target};
 
 /// Opens connections to databases.
 #[async_trait]
@@ -79,7 +79,27 @@ pub trait Dialer: Send + Sync + 'static {
         self.dial(target, epoch).await
     }
 
-    /// Says that such a session listens again. Returns whether no client could notify in `epoch` before.
+    /// Like [`dial`](Self::dial) or, if the session `listens`, like
+    /// [`dial_for_listener`](Self::dial_for_listener). Also tells where the client comes from.
+    ///
+    /// # Errors
+    /// As [`dial`](Self::dial).
+    async fn dial_for(
+        &self,
+        target: &Target,
+        epoch: Epoch,
+        _origin: &ClientOrigin,
+        listens: bool,
+    ) -> io::Result<Backend> {
+        if listens { self.dial_for_listener(target, epoch).await } else { self.dial(target, epoch).await }
+    }
+
+    /// The sessions that the endpoints of all nodes have at the database to which this endpoint leads.
+    async fn placed_sessions(&self) -> Vec<PlacedSession> {
+        Vec::new()
+    }
+
+    /// Says that a listener listens again. Returns whether no client could notify in `epoch` before.
     async fn confirm_listener(&self, _target: &Target, _epoch: Epoch) -> bool {
         true
     }

@@ -139,13 +139,15 @@ impl Endpoint {
     ) {
         let shared = &self.shared;
         let sessions = TaskTracker::new();
-        let mut routes = shared.routes.clone();
+        let (mut routes, mut orders) = (shared.routes.clone(), shared.sessions.orders.subscribe());
         let on = incoming.local_addr().map(|a| a.to_string()).unwrap_or_default();
         info!(endpoint = %shared.kind, on, to = %*routes.borrow_and_update(), "endpoint open");
-        loop {
+        let mut is_closing = false;
+        while !is_closing {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
+                _ = orders.changed() => is_closing = orders.borrow().is_closing,
                 changed = routes.changed() => match changed {
                     Ok(()) => {
                         let now = routes.borrow_and_update();
@@ -164,6 +166,9 @@ impl Endpoint {
             }
         }
         drop(incoming);
+        if is_closing {
+            shutdown.cancelled().await;
+        }
         shared.stop.set();
         sessions.close();
         // Each session limits the time for its own last message.

@@ -62,12 +62,12 @@ pub fn mysql_startup(bytes: &[u8]) {
         return;
     };
     let _ = mysql::is_not_ready(&greeting);
-    if !mysql::offer_tls(&mut greeting) {
+    if !mysql::offer(&mut greeting, true) {
         return;
     }
     let client = sent_by(true);
     if let Ok(GreetingReply::Response(mut received)) =
-        run_ready(mysql::send_greeting(&mut Conn::from(stream_of(&client)), &greeting, None))
+        run_ready(mysql::send_greeting(&mut Conn::from(stream_of(&client)), &greeting, None, true))
     {
         assert!(client.starts_with(&received), "a client's bytes are passed on as they came");
         Tracker::greeted(&greeting, false).on_client_bytes(&mut received);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
-use trine_protocol::Moment;
+use trine_protocol::{ClientOrigin, Moment};
 
 use crate::counters::{BusySession, HeldSession};
 use crate::keyed_counter::KeyedCount;
@@ -64,6 +64,7 @@ pub(crate) struct WaitingClient<'a> {
     pub(crate) arrival: Arrival,
     pub(crate) client: &'a mut Conn,
     pub(crate) from: IpAddr,
+    pub(crate) origin: &'a ClientOrigin,
     /// The bytes that the client has sent: its startup packet, and possibly more.
     pub(crate) received: &'a mut Vec<u8>,
     pub(crate) routes: &'a mut watch::Receiver<Route>,
@@ -103,7 +104,7 @@ impl WaitingClient<'_> {
             }
             let Some(turn) = self.wait_for_turn().await? else { continue };
             // The loads of the targets change while the client waits for its turn.
-            let mut order = shared.order_targets(&route);
+            let mut order = shared.order_targets(&route, self.from);
             if self.arrival == Arrival::Moved && self.failed > 0 {
                 // The first choice may accept connections, and yet be too far behind.
                 order.sort();
@@ -145,10 +146,8 @@ impl WaitingClient<'_> {
         }
         let load = shared.loads.increment(target.clone());
         let mut routes = self.routes.clone();
-        let dial = match self.arrival {
-            Arrival::New | Arrival::Moved => shared.dialer.dial(target, route.epoch),
-            Arrival::Listener => shared.dialer.dial_for_listener(target, route.epoch),
-        };
+        let dial =
+            shared.dialer.dial_for(target, route.epoch, self.origin, self.arrival == Arrival::Listener);
         let connecting = timeout(shared.limits().dial_timeout, dial);
         let dialled = tokio::select! {
             biased;

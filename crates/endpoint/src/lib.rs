@@ -58,5 +58,5 @@ pub use forwarded::{ForwardedSession, relay_forwarded};
 pub use limits::EndpointLimits;
 pub use mysql::{heard_passwords, keep_passwords};
 pub use route::{Destination, EndpointKind, Route, RoutedReplica, Target, WireProtocol};
-pub use session_registry::{MoveCounts, SessionVerdict};
+pub use session_registry::{MoveCounts, PlacedSession, SessionVerdict};
 pub use session_state::{SessionIdentity, Unmovable};

@@ -1,9 +1,8 @@
-//! The start of a MySQL session for which the endpoint provides TLS. The server sends the first bytes, so the
-//! client already has a database, and can lose it before the login is complete.
+//! The start of a MySQL session. The server sends the first bytes, so the client already has a database, and
+//! can lose it before the login is complete.
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::AsyncWriteExt;
@@ -41,7 +40,6 @@ pub(crate) struct MySqlLogin<'a, W> {
     pub(crate) shared: &'a EndpointContext,
     pub(crate) from: SocketAddr,
     pub(crate) session_monitor: &'a mut W,
-    pub(crate) tls: &'a Arc<rustls::ServerConfig>,
     /// The endpoint's own number for the session.
     pub(crate) number: Option<u32>,
 }
@@ -63,8 +61,8 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
         if let Some(ended) = self.end_reason() {
             return LoginOutcome::NotStarted(client, ended);
         }
-        let mut offer = greeting;
-        if !mysql::offer_tls(&mut offer) {
+        let (mut offer, tls, from) = (greeting, self.shared.tls.as_ref(), self.from);
+        if !mysql::offer(&mut offer, tls.is_some()) {
             // The packet is an error, after which the database closes the connection.
             let sent = async {
                 client.write_all(&offer).await?;
@@ -76,15 +74,19 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             };
         }
         let tracker = |encrypted| Tracker::greeted(&offer, encrypted);
-        let session = |client, received, encrypted| LoginOutcome::Session {
-            client,
-            received,
-            tracker: Some(tracker(encrypted)),
-            is_greeted: true,
+        let session = |client: Conn, mut received: Vec<u8>| {
+            let origin = client.origin(from);
+            let client = mysql::accept_response(client, &origin, &mut received);
+            LoginOutcome::Session {
+                client,
+                received,
+                tracker: Some(tracker(origin.is_encrypted)),
+                is_greeted: true,
+            }
         };
         let first = unless_ended(
             self.session_monitor,
-            timeout(limit, mysql::send_greeting(&mut client, &offer, self.number)),
+            timeout(limit, mysql::send_greeting(&mut client, &offer, self.number, tls.is_some())),
         )
         .await;
         let first = match first {
@@ -95,12 +97,13 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             Ok(GreetingReply::Response(_)) if self.shared.limits().require_tls => {
                 LoginOutcome::Ended(client, SessionEnd::Unencrypted, Some(tracker(false).state()))
             }
-            Ok(GreetingReply::Response(received)) => session(client, received, false),
+            Ok(GreetingReply::Response(received)) => session(client, received),
             Ok(GreetingReply::Tls) => {
-                let mut encrypted = pin!(timeout(limit, mysql::start_tls(client, self.tls)));
+                let Some(tls) = tls else { return LoginOutcome::Closed };
+                let mut encrypted = pin!(timeout(limit, mysql::start_tls(client, tls)));
                 let begun = unless_ended(self.session_monitor, encrypted.as_mut()).await;
                 let ended = match begun {
-                    Ok(Ok(Ok((client, received)))) => return session(client, received, true),
+                    Ok(Ok(Ok((client, received)))) => return session(client, received),
                     Ok(Ok(Err(e))) => return self.refuse(&e),
                     Ok(Err(_)) => return self.refuse(&timed_out()),
                     Err(ended) => ended,

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 use trine_platform::PendingConnection;
+use trine_protocol::ClientOrigin;
 
 pub(crate) use self::mover::Mover;
 use self::pending_login::PendingLogin;
@@ -26,7 +27,7 @@ use crate::session_log::SessionLog;
 use crate::session_monitor::{Decision, SessionMonitor, unless_ended};
 use crate::session_numbers::SessionNumber;
 use crate::session_refusal::SessionRefusal;
-use crate::tracker::{SessionState, Tracker};
+use crate::tracker::{DumpStep, SessionState, Tracker};
 use crate::{Conn, Dialer, EndpointKind, Unmovable};
 
 /// The maximum size of one read, in bytes. All sessions of a thread read into one shared buffer, and the
@@ -76,9 +77,14 @@ pub(crate) struct Relay<'a> {
     cut: bool,
     /// The client has sent no bytes except `opening` (see [`Relay::new`]).
     only_opening: bool,
-    drain: bool,
+    pub(crate) drain: bool,
     /// The session stops after its transaction, for a step of its move.
     wants_rest: bool,
+    /// At this number of the client's bytes, the session does not stop yet.
+    passes_at: Option<u64>,
+    /// What the client's last request means for a dump.
+    dump_step: Option<DumpStep>,
+    pub(crate) origin: ClientOrigin,
     /// The tracker has recorded what a move needs.
     pub(crate) is_followed: bool,
     /// When the client has last sent bytes after its login.
@@ -136,6 +142,9 @@ impl<'a> Relay<'a> {
             only_opening: true,
             drain: false,
             wants_rest: false,
+            passes_at: None,
+            dump_step: None,
+            origin: ClientOrigin::default(),
             is_followed: false,
             last_request: None,
             half_closed,
@@ -271,6 +280,7 @@ impl<'a> Relay<'a> {
         let mut buf = READ_BUFFER.take().unwrap_or_else(|| vec![0; BUFFER_SIZE].into_boxed_slice());
         let step = self
             .forward_to_server(cx, &mut buf)
+            .and_then(|()| self.note_dump_step())
             .and_then(|()| self.forward_to_client(cx, &mut buf, session_monitor));
         READ_BUFFER.set(Some(buf));
         self.up.count(&self.counters.bytes_in, COUNT_PORTION);
@@ -312,6 +322,11 @@ impl<'a> Relay<'a> {
         if self.up.eof { self.poll_half_closed(cx) } else { Poll::Pending }
     }
 
+    fn note_dump_step(&mut self) -> Result<(), Event> {
+        self.dump_step = self.tracker.as_mut().and_then(Tracker::take_dump_step);
+        self.dump_step.map_or(Ok(()), |_| Err(Event::Check))
+    }
+
     fn drop_lost_tracker(&mut self) {
         if let Some(lost) = self.tracker.take_if(|t| t.is_lost()) {
             self.untracked = if lost.receives_log() { Untracked::Discard } else { Untracked::Refuse };
@@ -337,7 +352,11 @@ impl<'a> Relay<'a> {
             }
             Some(tracker) => tracker.is_idle(),
         };
-        (self.drain || self.wants_rest) && self.up.is_empty() && self.down.is_empty() && is_idle()
+        (self.drain || self.wants_rest)
+            && self.passes_at != Some(self.up.sent)
+            && self.up.is_empty()
+            && self.down.is_empty()
+            && is_idle()
     }
 
     /// Forwards bytes from the database to the client.

@@ -119,6 +119,7 @@ pub(crate) async fn serve(
 fn refusal(shared: &EndpointContext, client: &Conn, received: &[u8]) -> Option<TerminationMessage> {
     match shared.wire {
         WireProtocol::Postgres if postgres::is_reserved(received) => Some(session_end::reserved()),
+        WireProtocol::Postgres if postgres::has_line_break(received) => Some(session_end::line_break()),
         WireProtocol::Postgres if shared.limits().require_tls && !client.is_encrypted() => {
             Some(session_end::unencrypted())
         }
@@ -160,11 +161,13 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
     let (mut failed, mut failure) = (0, None);
     let mut turn_wait_left = shared.limits().login_timeout;
     loop {
+        let origin = client.origin(from);
         let mut waiting = WaitingClient {
             shared,
             arrival: Arrival::New,
             client: &mut client,
             from: from.ip(),
+            origin: &origin,
             received: &mut received,
             routes: &mut routes,
             deadline,
@@ -224,11 +227,10 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             // The client has sent bytes before the server's greeting. They are read after the greeting.
             client = Conn::Boxed(Box::new(PrefixedStream::new(std::mem::take(&mut received), client)));
         }
-        let outcome = match &shared.tls {
-            Some(tls) if shared.wire == WireProtocol::MySql => {
+        let outcome = match shared.wire {
+            WireProtocol::MySql => {
                 let number = number.as_ref().map(|own| own.number);
-                let mysql_login =
-                    MySqlLogin { shared, from, session_monitor: &mut session_monitor, tls, number };
+                let mysql_login = MySqlLogin { shared, from, session_monitor: &mut session_monitor, number };
                 let turn_lost = poll_fn(|cx| turn.as_mut().map_or(Poll::Pending, |t| t.poll_evicted(cx)));
                 tokio::select! {
                     outcome = mysql_login.begin(client, &mut server) => outcome,
@@ -243,7 +245,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 is_greeted: false,
             },
         };
-        let mut unmovable = None;
+        let (mut unmovable, mut was_paused) = (None, false);
         let (ended, has_not_started, state, is_flushed) = match outcome {
             LoginOutcome::Session { client: is, received, mut tracker, is_greeted } => {
                 client = is;
@@ -256,10 +258,10 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                     relay.offer_tls();
                 }
                 relay.face_client(&*shared.dialer, number, shared.kind);
-                relay.is_followed = is_followed;
+                (relay.is_followed, relay.origin) = (is_followed, origin);
                 relay.require_login(login, turn, limit, log.clone());
                 let (ended, why) = Mover::run(&mut relay, shared, &mut session_monitor, from, load).await;
-                unmovable = why;
+                (unmovable, was_paused) = (why, relay.drain);
                 if ended == SessionEnd::BeginsTls {
                     let hello = relay.take_client_hello();
                     drop(relay);
@@ -316,21 +318,31 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             SessionEnd::SyncCancelled => shared.counters.ended_by_sync_cancel.fetch_add(1, Relaxed),
             _ => 0,
         };
-        let last = state.and_then(|state| {
-            let now = shared.routes.borrow();
-            let termination = session_end::termination_message(
-                ended,
-                shared.kind,
-                &session_monitor.target,
-                &session_monitor.began,
-                &now,
-                &state,
-            )?;
-            // The request of a consumer is no transaction.
-            let of_request = termination.detail.filter(|_| unmovable != Some(Unmovable::Replication));
-            let detail = of_request.or(unmovable.map(Unmovable::detail));
-            Some(state.format.encode(&TerminationMessage { detail, ..termination }))
-        });
+        // A plain server that is lost closes an idle connection without a word. Each pool knows this case,
+        // but not each error of MySQL.
+        let is_lost = matches!(
+            ended,
+            SessionEnd::Server | SessionEnd::RouteChanged | SessionEnd::PermitLost | SessionEnd::Stopped
+        );
+        let is_silent = is_lost && unmovable.is_none() && shared.wire == WireProtocol::MySql;
+        let last = state.filter(|state| !is_silent || state.in_request || !state.is_authenticated).and_then(
+            |state| {
+                let now = shared.routes.borrow();
+                let termination = session_end::termination_message(
+                    ended,
+                    shared.kind,
+                    &session_monitor.target,
+                    &session_monitor.began,
+                    &now,
+                    &state,
+                    was_paused,
+                )?;
+                // The request of a consumer is no transaction.
+                let of_request = termination.detail.filter(|_| unmovable != Some(Unmovable::Replication));
+                let detail = of_request.or(unmovable.map(Unmovable::detail));
+                Some(state.format.encode(&TerminationMessage { detail, ..termination }))
+            },
+        );
         if ended != SessionEnd::Client && is_flushed {
             let most = shared.limits().termination_timeout;
             session_end::send_and_close(&mut client, last.as_deref(), most).await;

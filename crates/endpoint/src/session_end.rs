@@ -54,6 +54,7 @@ pub(crate) fn termination_message(
     began: &Route,
     now: &Route,
     state: &SessionState,
+    was_paused: bool,
 ) -> Option<TerminationMessage> {
     let (reason, message) = match ended {
         SessionEnd::Client | SessionEnd::HalfClosed | SessionEnd::NotReady | SessionEnd::BeginsTls => {
@@ -73,7 +74,7 @@ pub(crate) fn termination_message(
             format!("terminating connection: the primary's lease has run out (trine, epoch {})", began.epoch),
         ),
         SessionEnd::RouteChanged | SessionEnd::PermitLost => {
-            (TerminationReason::Shutdown, route_change_text(kind, target, began, now))
+            (TerminationReason::Shutdown, route_change_text(kind, target, began, now, was_paused))
         }
         SessionEnd::LoginTimeout => (
             TerminationReason::Shutdown,
@@ -124,6 +125,12 @@ pub(crate) fn reserved() -> TerminationMessage {
     }
 }
 
+/// The message for a client whose names would forge a line in the database's log.
+pub(crate) fn line_break() -> TerminationMessage {
+    let message = "trine: the name of a user or a database can't have a line break".to_owned();
+    TerminationMessage { message, hint: None, ..reserved() }
+}
+
 /// The message for a replication client that could acknowledge commits in the place of a standby.
 fn replication_refused(why: ReplicationRefusal) -> TerminationMessage {
     let (message, hint) = match why {
@@ -154,7 +161,13 @@ pub(crate) fn unencrypted() -> TerminationMessage {
     }
 }
 
-fn route_change_text(kind: EndpointKind, target: &Target, began: &Route, now: &Route) -> String {
+fn route_change_text(
+    kind: EndpointKind,
+    target: &Target,
+    began: &Route,
+    now: &Route,
+    was_paused: bool,
+) -> String {
     let epoch = now.epoch;
     match (kind, &now.destination) {
         (EndpointKind::Reader, _) => {
@@ -165,6 +178,12 @@ fn route_change_text(kind: EndpointKind, target: &Target, began: &Route, now: &R
         }
         (EndpointKind::Instance, Destination::To(_)) => {
             format!("terminating connection: the role of this database has changed (trine, epoch {epoch})")
+        }
+        (EndpointKind::Writer, _) if was_paused => {
+            format!(
+                "terminating connection: the primary hands over (trine switchover from epoch {})",
+                began.epoch
+            )
         }
         (EndpointKind::Writer, _) if now.epoch != began.epoch => {
             format!("terminating connection: the primary has changed (trine failover to epoch {epoch})")

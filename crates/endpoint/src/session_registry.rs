@@ -1,7 +1,7 @@
 //! The sessions of an endpoint as a whole: the orders that they get before a move, and their answers.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,8 @@ use crate::session_state::{SessionIdentity, SharedAnswers, Unmovable};
 
 /// The number of idle sessions that are captured or restored at a time. Others have clients that wait.
 const BACKGROUND_TURNS: usize = 3;
+/// The same for those others. Thousands at once would starve the database, and the agent's checks of it.
+const URGENT_TURNS: usize = 32;
 
 /// What the agent wants of the sessions, apart from their route.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +25,13 @@ pub(crate) struct Orders {
     pub(crate) release: Option<Epoch>,
     /// For that, a session must have made no request for so long.
     pub(crate) idle_time: std::time::Duration,
+    /// The number of the grace period, in which transactions, cursors and locks may end before a pause
+    /// begins. 0: there is none.
+    pub(crate) grace: u64,
+    /// No pause waits for those that have outlasted the grace period.
+    pub(crate) is_grace_over: bool,
+    /// Each session ends after its transaction.
+    pub(crate) is_closing: bool,
     /// For each new number, paused listeners fetch their last notifications.
     pub(crate) settlement: u64,
     /// Sessions leave these databases, and no new ones go there.
@@ -38,6 +47,20 @@ pub struct SessionVerdict {
     pub identity: SessionIdentity,
     /// `None`: the session can move.
     pub obstacle: Option<Unmovable>,
+}
+
+/// A session of an endpoint at one database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlacedSession {
+    /// The client's address.
+    pub client: SocketAddr,
+    /// Who the client is.
+    pub identity: SessionIdentity,
+    /// The database's number for the session.
+    pub backend: u32,
+    /// The number that the session's first database gave it.
+    pub first_backend: u32,
 }
 
 /// What has become of the sessions that had to leave their database.
@@ -95,6 +118,12 @@ pub(crate) struct SessionRecord {
     pub(crate) is_parked: bool,
     /// The session can't leave a database that it should leave.
     pub(crate) stays: bool,
+    /// The grace period waits for the session.
+    pub(crate) is_late: bool,
+    /// The session has locked its database, or exported a snapshot, for further sessions of its client.
+    pub(crate) leads_dump: bool,
+    /// The numbers that the first and the present database have for the session.
+    pub(crate) backends: (Option<u32>, Option<u32>),
     /// The last settlement of a listener. `None`: the session is no listener, or can't move.
     pub(crate) settlement: Option<u64>,
     /// PostgreSQL's key for cancel requests, as the client and as the database know it.
@@ -112,6 +141,7 @@ pub(crate) struct SessionRegistry {
     pub(crate) orders: watch::Sender<Orders>,
     pub(crate) answers: SharedAnswers,
     pub(crate) turns: Semaphore,
+    pub(crate) urgent_turns: Semaphore,
     records: Mutex<Records>,
 }
 
@@ -121,6 +151,7 @@ impl SessionRegistry {
             orders: watch::Sender::default(),
             answers: SharedAnswers::default(),
             turns: Semaphore::new(BACKGROUND_TURNS),
+            urgent_turns: Semaphore::new(URGENT_TURNS),
             records: Mutex::default(),
         }
     }
@@ -139,6 +170,13 @@ impl SessionRegistry {
         let key = records.next;
         records.open.insert(key, record);
         RegisteredSession { registry: self, key }
+    }
+
+    /// The databases of which sessions from this address lead a dump.
+    pub(crate) fn dumped_by(&self, client: IpAddr) -> Vec<Target> {
+        let records = self.records();
+        let leaders = records.open.values().filter(|r| r.leads_dump && r.verdict.client.ip() == client);
+        leaders.filter_map(|record| record.target.clone()).collect()
     }
 
     /// The database's key of the session whose client has got `key`.

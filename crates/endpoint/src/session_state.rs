@@ -35,6 +35,7 @@ pub enum Unmovable {
     Protocol,
     Disabled,
     Unplanned,
+    Unlogged,
 }
 
 macro_rules! reasons {
@@ -67,7 +68,7 @@ reasons! {
     Lock "lock" "it holds a lock beyond its transactions",
     Temporary "temporary" "it has temporary tables or other temporary objects",
     Cursor "cursor" "it has an open cursor or handler",
-    LastResult "last_result" "it uses a value of its connection, such as lastval or connection_id",
+    LastResult "last_result" "it uses a value of its connection, such as currval or connection_id",
     Setting "setting" "it has a setting or variable that can't be read or set again",
     Statement "statement" "it has a prepared statement that can't be prepared again in the same way",
     Authorization "authorization" "it has changed its user",
@@ -83,6 +84,7 @@ reasons! {
     Protocol "protocol" "trine does not know its protocol",
     Disabled "disabled" "endpoint.move_sessions is off, or was when it began",
     Unplanned "unplanned" "its database has closed it or was lost, without notice",
+    Unlogged "unlogged" "its database has unlogged tables or sequences, which the next primary empties",
 }
 
 /// Why a capture or a restore has failed.

@@ -118,9 +118,14 @@ impl EndpointContext {
 
     /// The order in which to try a route's targets. Targets with the fewest sessions come first, equal
     /// targets take turns, and spare targets come last. With read replicas, the first target is
-    /// [chosen by weight](choose).
-    pub(crate) fn order_targets(&self, route: &Route) -> Vec<Target> {
+    /// [chosen by weight](choose). A client that leads a dump gets that dump's database.
+    pub(crate) fn order_targets(&self, route: &Route, client: IpAddr) -> Vec<Target> {
         let mut order = self.open_targets(route);
+        if order.len() > 1
+            && let Some(dumped) = self.sessions.dumped_by(client).into_iter().find(|one| order.contains(one))
+        {
+            return vec![dumped];
+        }
         if order.len() > 1 {
             let turn = self.next_target.fetch_add(1, Relaxed) % order.len();
             order.rotate_left(turn);

@@ -42,11 +42,24 @@ impl Tracker {
     /// Returns how many bytes may be forwarded. The others must wait for more bytes from either side.
     pub(crate) fn on_client_bytes(&mut self, bytes: &mut [u8]) -> usize {
         match self {
-            Self::Postgres(t) => {
-                t.on_client_bytes(bytes);
-                bytes.len()
-            }
+            Self::Postgres(t) => t.on_client_bytes(bytes),
             Self::MySql(t) => t.on_client_bytes(bytes),
+        }
+    }
+
+    /// Returns whether it is time to replace the first message in `held`.
+    pub(crate) fn intercepts(&self, held: &[u8]) -> bool {
+        match self {
+            Self::Postgres(t) => t.first_intercepted(held) == Some(0),
+            Self::MySql(t) => t.intercepts(held),
+        }
+    }
+
+    /// What the requests since the last call mean for a dump.
+    pub(crate) fn take_dump_step(&mut self) -> Option<DumpStep> {
+        match self {
+            Self::Postgres(t) => t.take_dump_step(),
+            Self::MySql(t) => t.take_dump_step(),
         }
     }
 
@@ -235,6 +248,17 @@ impl Tracker {
             Self::MySql(_) => &[1, 0, 0, 0, 1],
         }
     }
+}
+
+/// A step of a dump with several sessions, which must all be at one database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DumpStep {
+    /// The session locks the database, or exports its snapshot.
+    Lead,
+    /// The session begins a snapshot, and trusts that lock to make it the same as the others'.
+    Join,
+    /// The session gives the lock up.
+    End,
 }
 
 /// The state of a session at one moment.

@@ -5,7 +5,7 @@ use crate::termination::{TerminationMessage, TerminationReason};
 /// What would keep the endpoint from reading a client's commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnreadableSession {
-    /// The client uses compression, although the greeting does not offer it.
+    /// The client uses zstd, although the greeting does not offer it.
     Compression,
     /// The client begins TLS, although the greeting does not offer it.
     Tls,
@@ -31,13 +31,15 @@ pub(crate) enum UnreadableSession {
     LostTypes,
     /// After a move, MariaDB has left out definitions of columns that the client does not have.
     LostColumns,
+    /// The session begins a snapshot on another database than the one that its client has locked.
+    SplitDump,
 }
 
 impl UnreadableSession {
     /// The reason, for the client and for the log.
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Self::Compression => "the endpoint does not support compression",
+            Self::Compression => "the endpoint compresses only with zlib",
             Self::Tls => "the endpoint does not offer TLS (endpoint.tls)",
             Self::OptionalMetadata => "the endpoint does not support optional metadata of result sets",
             Self::UnknownCommand => "the endpoint does not know this command of the protocol",
@@ -52,6 +54,10 @@ impl UnreadableSession {
             Self::LostTypes => "the session has moved, and the types of this statement's parameters are lost",
             Self::LostColumns => {
                 "the statement has run, but its columns have changed while the session moved"
+            }
+            Self::SplitDump => {
+                "another session from this address has locked another standby, so a dump would be \
+                 inconsistent: use the instance endpoint of one node"
             }
             Self::SemiSync => {
                 "the endpoint could not switch semi-synchronous replication off for this session"

@@ -40,7 +40,8 @@ pub fn is_long_log(log_bytes: u64, data_bytes: u64) -> bool {
 }
 
 /// Reads the primary's log after `from`, as far as the store has it. `None`: it has none, or so much that a
-/// new copy is faster. This also ends the attempts of a copy that replays more slowly than the primary writes.
+/// new copy is faster. This also ends the attempts of a copy that replays more slowly than the primary
+/// writes.
 ///
 /// # Errors
 /// The store fails.

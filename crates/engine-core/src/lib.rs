@@ -44,7 +44,10 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::BoxStream;
-use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
+use trine_protocol::{
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, KillOutcome, KillRequest, Moment,
+    NodeName, UserRight,
+};
 pub use trine_protocol::{CopyState, PendingRestart, SyncSetting};
 
 pub use backup_source::{BackupSource, LargeTransaction, LogRead, Snapshot};
@@ -668,6 +671,52 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// The database accepts no connection now.
     async fn connect(&self) -> std::io::Result<BoxStream>;
+
+    /// Like [`connect`](Self::connect), for a client to whom the rules by address and TLS apply.
+    ///
+    /// # Errors
+    /// The database accepts no connection now. A login that the rules refuse gets its error on the stream.
+    async fn connect_client(&self, _origin: ClientOrigin) -> std::io::Result<BoxStream> {
+        self.connect().await
+    }
+
+    /// Finds the accounts whose logins differ from those on a plain server. `keeps_hosts` is that of
+    /// [`ClientOrigin`].
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn misplaced_accounts(&self, _keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
+        Ok(Vec::new())
+    }
+
+    /// The sessions and the costliest statements of this node's database.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+        Err(EngineError::Unsupported { operation: "list the sessions of", kind: self.kind() })
+    }
+
+    /// Ends a session of [`activity`](Self::activity), or only its statement. Returns whether it exists.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn end_session(&self, _id: u64, _only_statement: bool) -> Result<bool, EngineError> {
+        Err(EngineError::Unsupported { operation: "end a session of", kind: self.kind() })
+    }
+
+    /// On a primary: gives a right to a user of these databases. Returns what was done, for people.
+    ///
+    /// # Errors
+    /// As [`change_applications`](Self::change_applications).
+    async fn grant_right(
+        &self,
+        _user: &str,
+        _databases: &[String],
+        _right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        Err(EngineError::Unsupported { operation: "change the users of", kind: self.kind() })
+    }
 
     /// Ends a session or its statement for a client of the reader endpoint, if this client may do so.
     ///

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_platform::BoxStream;
-use trine_protocol::{KillOutcome, KillRequest};
+use trine_protocol::{ClientOrigin, KillOutcome, KillRequest};
 use trine_store::{LogHistory, LogReader};
 
 use crate::EngineError;
@@ -81,6 +81,14 @@ pub trait ReplicaDatabase: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// The database accepts no clients now.
     async fn connect(&self) -> io::Result<BoxStream>;
+
+    /// Like [`connect`](Self::connect), for a client to whom the rules by address and TLS apply.
+    ///
+    /// # Errors
+    /// The database accepts no clients now.
+    async fn connect_client(&self, _origin: ClientOrigin) -> io::Result<BoxStream> {
+        self.connect().await
+    }
 
     /// Ends a session or its statement for a client of the reader endpoint, if this client may do so.
     ///

@@ -1,7 +1,7 @@
 //! The users and databases of applications. A database's owner is the user who may create tables in it.
 
 use trine_engine_core::EngineError;
-use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications};
+use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
 
 use crate::contents::quoted;
 use crate::dialect::Dialect;
@@ -86,7 +86,8 @@ impl Mysql {
             "select user from mysql.proxies_priv",
             // A grantee is written 'user'@'%'.
             "select substring(grantee, 2, char_length(grantee) - 6) from information_schema.user_privileges \
-             where privilege_type not in ('USAGE', 'SHOW DATABASES', 'PROCESS', 'XA_RECOVER_ADMIN')",
+             where privilege_type not in ('USAGE', 'SHOW DATABASES', 'PROCESS', 'XA_RECOVER_ADMIN', \
+             'REPLICATION SLAVE', 'REPLICATION CLIENT', 'BINLOG MONITOR')",
             match self.config.dialect {
                 Dialect::MariaDb => "select user from mysql.roles_mapping",
                 Dialect::MySql => "select to_user from mysql.role_edges",
@@ -135,6 +136,32 @@ impl Mysql {
                 revoke_all(&mut session, name).await
             }
         }
+    }
+
+    pub(crate) async fn grant_right(
+        &self,
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        let (rights, done) = match (right, self.config.dialect) {
+            (UserRight::ChangeData, _) => {
+                ("replication slave, replication client", "may read the binary log, with all databases")
+            }
+            (_, Dialect::MySql) => ("xa_recover_admin", "may list prepared XA transactions"),
+            (_, Dialect::MariaDb) => {
+                return Err(EngineError::Config("on MariaDB, each user may run xa recover".into()));
+            }
+        };
+        let mut session = self.log_in_as(ADMIN).await?;
+        session.run(ACTION, "set session lock_wait_timeout = 5, names utf8mb4").await?;
+        session.run(ACTION, &format!("grant {rights} on *.* to {}", account(user))).await?;
+        // A consumer's first snapshot locks the tables while it reads their definitions.
+        for database in databases.iter().filter(|_| right == UserRight::ChangeData) {
+            let grant = format!("grant lock tables on {}.* to {}", quoted(&pattern(database)), account(user));
+            session.run(ACTION, &grant).await?;
+        }
+        Ok(vec![format!("{user} {done}")])
     }
 
     async fn set_user_password(

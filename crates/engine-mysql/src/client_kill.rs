@@ -12,15 +12,13 @@ impl Mysql {
         const ACTION: &str = "end a session for a client";
         let KillRequest { session: id, user, only_query } = request;
         let user: String = user.bytes().map(|byte| format!("{byte:02X}")).collect();
-        // All clients come from localhost. Of the accounts that fit, the database takes the most specific.
-        let account = format!(
-            "select hex(concat('''', user, '''@''', host, '''')) from mysql.user where hex(user) in \
-             ('{user}', '') and 'localhost' like host order by length(host) desc, user desc limit 1"
-        );
+        // The name does not say which of its accounts the client has, so each of them needs the privilege.
         let may = format!(
-            "select hex(user) = '{user}' or exists (select 1 from information_schema.user_privileges where \
-             hex(grantee) = ({account}) and privilege_type in ('SUPER', 'CONNECTION ADMIN', \
-             'CONNECTION_ADMIN')) from {} where id = {id}",
+            "select hex(user) = '{user}' or (select min(hex(concat('''', u.user, '''@''', u.host, '''')) in \
+             (select hex(grantee) from information_schema.user_privileges where privilege_type in ('SUPER', \
+             'CONNECTION ADMIN', 'CONNECTION_ADMIN'))) from mysql.user u where hex(u.user) = '{user}') is \
+             true \
+             from {} where id = {id}",
             self.info().process_list
         );
         let mut session = self.session().await?;

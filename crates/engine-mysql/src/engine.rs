@@ -20,8 +20,11 @@ use trine_engine_core::{
     ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
     Versions, WriterProbe,
 };
-use trine_platform::{BoxStream, Clock, LocalStream};
-use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
+use trine_platform::{BoxStream, Clock};
+use trine_protocol::{
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, KillOutcome, KillRequest, Moment,
+    NodeName, UserRight,
+};
 
 use super::backup::{MysqlBackups, MysqlReplica};
 use super::binaries::MysqlBinaries;
@@ -428,9 +431,33 @@ impl Engine for MysqlEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
-        let stream = LocalStream::connect(self.inner.paths.socket()).await?;
-        let database = self.inner.database_pid().map_err(std::io::Error::other)?;
-        Ok(self.inner.gate.guard(database, Box::new(stream)))
+        self.connect_client(ClientOrigin::default()).await
+    }
+
+    async fn connect_client(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
+        self.inner.connect_client(origin).await
+    }
+
+    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
+        self.run(|this| async move { this.misplaced_accounts(keeps_hosts).await }).await
+    }
+
+    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+        self.run(|this| async move { this.activity().await }).await
+    }
+
+    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.end_session(id, only_statement).await }).await
+    }
+
+    async fn grant_right(
+        &self,
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        let (user, databases) = (user.to_owned(), databases.to_vec());
+        self.run(|this| async move { this.grant_right(&user, &databases, right).await }).await
     }
 
     async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {

@@ -14,6 +14,7 @@
 //! | `contents/` | the content of a copy, to compare it with the other copies |
 //! | `diagnose.rs`, `variables.rs` | findings for a person |
 //! | `writer_probe.rs`, `probe_tls.rs` | the client that checks whether a writer endpoint serves |
+//! | `client_login.rs`, `client_accounts.rs`, `socket_tls.rs` | accounts' rules by host and TLS |
 //! | `session_moves.rs` | what an endpoint needs to move a session, and only the agent can read |
 //! | `dialect/`, `dialect_info.rs` | the differences between MariaDB and MySQL |
 //! | `binlog_format.rs` | the numbers of the binary log's format |
@@ -41,7 +42,9 @@ mod applications;
 mod backup;
 mod binaries;
 mod binlog_format;
+mod client_accounts;
 mod client_kill;
+mod client_login;
 mod config;
 mod contents;
 mod copy;
@@ -68,6 +71,7 @@ mod semisync;
 mod session;
 mod session_moves;
 mod settings;
+mod socket_tls;
 mod standby_registry;
 mod state;
 #[cfg(test)]

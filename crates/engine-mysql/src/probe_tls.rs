@@ -15,7 +15,7 @@ const MAX_LENGTH: usize = 4096;
 /// A request for TLS consists of this many bytes of the client's response.
 const REQUEST_LENGTH: usize = 32;
 /// `CLIENT_SSL`, in the second byte of the client's response.
-const SSL_BIT: u8 = 0x08;
+pub(super) const SSL_BIT: u8 = 0x08;
 /// The first bytes of the packets that end a login.
 const OK: u8 = 0;
 const ERROR: u8 = 0xff;
@@ -42,15 +42,24 @@ async fn request_tls(driver: &mut TcpStream, endpoint: &mut BoxStream) -> io::Re
         return Err(io::Error::other(String::from_utf8_lossy(message).into_owned()));
     }
     write_packet(driver, number, &greeting).await?;
-    let (number, mut response) = read_packet(driver).await?;
-    let request = response.first_chunk_mut::<REQUEST_LENGTH>().ok_or(io::ErrorKind::InvalidData)?;
-    request[1] |= SSL_BIT;
-    write_packet(endpoint, number, request).await?;
+    let (_, mut response) = read_packet(driver).await?;
+    send_request(endpoint, &mut response).await?;
     Ok(response)
 }
 
+/// Asks for TLS with the beginning of `response`.
+pub(super) async fn send_request(endpoint: &mut BoxStream, response: &mut [u8]) -> io::Result<()> {
+    let request = response.first_chunk_mut::<REQUEST_LENGTH>().ok_or(io::ErrorKind::InvalidData)?;
+    request[1] |= SSL_BIT;
+    write_packet(endpoint, 1, request).await
+}
+
 /// Sends the response, and forwards packets until the server accepts or refuses the login.
-async fn authenticate(driver: &mut TcpStream, endpoint: &mut BoxStream, response: &[u8]) -> io::Result<()> {
+pub(super) async fn authenticate(
+    driver: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    endpoint: &mut BoxStream,
+    response: &[u8],
+) -> io::Result<()> {
     write_packet(endpoint, 2, response).await?;
     loop {
         let (number, packet) = read_packet(endpoint).await?;

@@ -84,6 +84,8 @@ pub(super) struct Mysql {
     pub(super) barriers: Barriers,
     pub(super) gate: PrimaryGate,
     pub(super) logins: LoginCheck,
+    /// Held during a query for a client, so that a crowd of clients takes one connection.
+    pub(super) client_lock: AsyncMutex<()>,
     /// These count, not the passwords of `config`.
     pub(super) credentials: SharedCredentials,
     /// The standbys that this node lets in while it is the primary.
@@ -194,6 +196,7 @@ impl Mysql {
             barriers: Barriers::default(),
             gate: PrimaryGate::default(),
             logins: LoginCheck::default(),
+            client_lock: AsyncMutex::default(),
             standby_registry: StandbyRegistry::default(),
             unacknowledged_since: Mutex::default(),
             foreign_acks: Mutex::default(),

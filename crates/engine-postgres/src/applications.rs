@@ -2,7 +2,7 @@
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::password_hash::scram;
-use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications};
+use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
 
 use crate::Postgres;
 use crate::session::PgSession;
@@ -15,7 +15,7 @@ const USERS: &str = "select r.rolname::text, \
         (select grantee from aclexplode(datacl)) order by datdba <> r.oid, 1), \
     coalesce('default_transaction_read_only=on' = any(r.rolconfig), false), \
     exists (select from pg_roles g where pg_has_role(r.oid, g.oid, 'member') and \
-        (g.rolsuper or g.rolcreaterole or g.rolreplication or g.rolname ~ '^pg_.*(_server_|_all_data)')) \
+        (g.rolsuper or g.rolcreaterole or g.rolname ~ '^pg_.*(_server_|_all_data)')) \
     from pg_roles r order by 1";
 
 const DATABASES: &str = "select datname::text, pg_get_userbyid(datdba)::text, datacl is null \
@@ -46,6 +46,13 @@ const DEPENDENCIES: &str = "select coalesce(datname::text, 'postgres'), \
     bool_or(deptype = 'o' and classid <> 'pg_default_acl'::regclass) from pg_shdepend \
     left join pg_database d on d.oid = dbid join pg_roles r on r.oid = refobjid \
     where refclassid = 'pg_authid'::regclass and rolname = $1::text group by 1";
+
+/// In a publication, these tables would refuse each update and delete.
+const WITHOUT_IDENTITY: &str = "select c.oid::regclass::text from pg_class c where relkind = 'r' and \
+    relpersistence = 'p' and c.oid >= 16384 and relreplident <> 'f' and not exists (select from pg_index \
+    where \
+    indrelid = c.oid and (indisreplident or indisprimary and indimmediate and relreplident = 'd')) \
+    order by 1 limit 10";
 
 fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
@@ -92,6 +99,44 @@ impl Postgres {
                 self.run_in("postgres", &format!("drop database {} with (force)", quoted(name))).await
             }
         }
+    }
+
+    pub(crate) async fn grant_right(
+        &self,
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        if right != UserRight::ChangeData {
+            return Err(EngineError::Config("on PostgreSQL, each user can read pg_prepared_xacts".into()));
+        }
+        for database in databases {
+            let session = self.changing_session(database).await?;
+            let rows = session.client.query(WITHOUT_IDENTITY, &[]).await.map_err(EngineError::sql(ACTION))?;
+            let tables: Vec<&str> = rows.iter().map(|row| row.get(0)).collect();
+            if !tables.is_empty() {
+                return Err(EngineError::Config(format!(
+                    "a publication would make updates and deletes fail in {} of {database}: give each a \
+                     primary key, or run `alter table … replica identity full`",
+                    tables.join(", ")
+                )));
+            }
+        }
+        let (role, mut done) = (quoted(user), vec![format!("{user} may read the stream of changes")]);
+        self.run_in("postgres", &format!("alter role {role} replication")).await?;
+        for database in databases {
+            let session = self.changing_session(database).await?;
+            let present =
+                session.client.query("select from pg_publication where pubname = $1::text", &[&user]).await;
+            if present.map_err(EngineError::sql(ACTION))?.is_empty() {
+                session.run(ACTION, &format!("create publication {role} for all tables")).await?;
+                done.push(format!("the publication {user} has all tables of {database}"));
+            }
+        }
+        if self.database_pid().is_ok_and(|pid| !self.may_decode(pid)) {
+            done.push("before the first consumer, run: trine set engine.parameters.wal_level=logical".into());
+        }
+        Ok(done)
     }
 
     /// A session that does not keep clients waiting behind it, and leaves no hash in the statistics.

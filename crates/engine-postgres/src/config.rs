@@ -40,10 +40,12 @@ pub(super) const FIXED: &[(&str, &str, &str)] = &[
     ("password_encryption", "scram-sha-256", "passwords are stored as SCRAM secrets"),
     ("lc_messages", "C", "the agent reads the messages"),
     ("logging_collector", "off", "the guard keeps the log, in log/database.log"),
-    ("log_destination", "stderr", "the guard keeps the log, in log/database.log"),
-    ("log_line_prefix", "%m [%p] %b ", "the agent reads the log"),
     ("update_process_title", "on", "the agent finds the database's processes by their titles"),
 ];
+
+/// What the agent needs at the beginning of each line of the log.
+const LOG_PREFIX: &str = "%m [%p] %b ";
+const DESTINATIONS: [&str; 3] = ["stderr", "stderr,syslog", "syslog,stderr"];
 
 /// Settings whose value the engine computes, or that would undo the work of the engine, and what decides
 /// instead.
@@ -138,8 +140,19 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
             _ => Err(format!("it must be a number of at least {least}: the nodes themselves need that many")),
         };
     }
+    if key == "log_line_prefix"
+        && !value.strip_prefix(LOG_PREFIX).is_some_and(|rest| rest.is_empty() || rest.starts_with("%q"))
+    {
+        return Err(format!(
+            "the agent reads the log, so it must begin with {LOG_PREFIX}%q, as in \"{LOG_PREFIX}%q%u@%d %a \""
+        ));
+    }
     let value = &*value.to_ascii_lowercase();
     match key {
+        "log_destination" if !DESTINATIONS.contains(&&*value.replace(' ', "")) => {
+            Err("it must be stderr or stderr,syslog, because the guard keeps the log, in \
+                log/database.log".into())
+        }
         "wal_level" if !["replica", "logical"].contains(&value) => {
             Err("it must be replica or logical: standbys need it".into())
         }
@@ -201,6 +214,7 @@ pub(super) fn strip_auto_conf(text: &str) -> (String, Vec<String>) {
 fn has_bounds(key: &str) -> bool {
     MINIMUMS.iter().any(|(k, _)| *k == key)
         || ["wal_level", "synchronous_commit", "max_slot_wal_keep_size", "log_min_messages"].contains(&key)
+        || ["log_line_prefix", "log_destination"].contains(&key)
 }
 
 fn value_of(line: &str) -> &str {

@@ -51,7 +51,8 @@ impl Postgres {
     }
 
     pub(crate) async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
-        let statement = "select rolpassword from pg_authid where rolname = $1::text::name";
+        let statement = "select rolpassword from pg_authid where rolname = $1::text::name \
+            and coalesce(rolvaliduntil > now(), true)";
         let session = self.session().await?;
         let rows =
             session.client.query(statement, &[&user]).await.map_err(EngineError::sql("show a role"))?;

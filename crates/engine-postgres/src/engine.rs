@@ -28,7 +28,9 @@ use trine_engine_core::{
     WriterProbe,
 };
 use trine_platform::{BoxStream, Clock, LocalStream};
-use trine_protocol::{ApplicationChange, Applications, Epoch, Moment, NodeName};
+use trine_protocol::{
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, Moment, NodeName, UserRight,
+};
 
 use super::backup::{PostgresBackups, PostgresReplica, altered};
 use super::binaries::{PgBinaries, data_major};
@@ -104,6 +106,7 @@ impl PostgresEngine {
             gate: PrimaryGate::default(),
             logical: LogicalState::default(),
             logins: LoginCheck::default(),
+            role_lock: AsyncMutex::default(),
             closed: Mutex::default(),
             subscription_lock: AsyncMutex::default(),
             archive_lock: AsyncMutex::default(),
@@ -172,7 +175,7 @@ impl Engine for PostgresEngine {
     }
 
     fn replica(&self, _options: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
-        Some(Arc::new(PostgresReplica::new(self.inner())))
+        Some(Arc::new(PostgresReplica::new(self.inner(), self.threads.clone())))
     }
 
     fn major_upgrade(&self) -> Option<Arc<dyn trine_engine_core::MajorUpgrade>> {
@@ -518,10 +521,34 @@ impl Engine for PostgresEngine {
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
+        self.connect_client(ClientOrigin::default()).await
+    }
+
+    async fn connect_client(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
         let stream = LocalStream::connect(self.client_socket()).await?;
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;
-        let stream = self.inner.guard_consumer(&self.threads, database, Box::new(stream));
+        let stream = self.inner.filter_login(&self.threads, database, origin, Box::new(stream));
         Ok(self.inner.gate.guard(database, stream))
+    }
+
+    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.activity().await }).await
+    }
+
+    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.end_session(id, only_statement).await }).await
+    }
+
+    async fn grant_right(
+        &self,
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        let (this, user, databases) = (self.inner(), user.to_owned(), databases.to_vec());
+        self.threads.run(async move { this.grant_right(&user, &databases, right).await }).await
     }
 
     fn outside_folders(&self) -> BTreeSet<PathBuf> {

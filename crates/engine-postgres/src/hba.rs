@@ -3,6 +3,8 @@
 
 use trine_engine_core::EngineError;
 
+use crate::host_rules::{HostRule, split_fields};
+
 /// The authentication methods that are allowed in a user's line: methods that ask for a password, and
 /// `reject`.
 const METHODS: [&str; 8] = ["scram-sha-256", "md5", "password", "ldap", "pam", "radius", "bsd", "reject"];
@@ -20,17 +22,15 @@ fn check_line(line: &str) -> Result<(), String> {
     if line.contains(['\n', '\r', '\0']) || line.trim_end().ends_with('\\') {
         return Err("each entry must be one line".into());
     }
-    let fields = split_fields(line).ok_or("a quotation mark is missing")?;
-    match fields.first().map(String::as_str) {
-        Some("local") => {}
-        Some("host" | "hostssl" | "hostnossl" | "hostgssenc" | "hostnogssenc") => {
-            return Err(
-                "clients connect through the endpoints, over the unix socket: write a local line".into()
-            );
-        }
-        _ => return Err("a line must begin with local".into()),
+    if HostRule::parse(line)?.is_some() {
+        return Ok(());
     }
-    match fields.get(3).map(String::as_str) {
+    let fields = split_fields(line).unwrap_or_default();
+    let mut words = fields.iter().map(|field| field.replace('"', ""));
+    if words.next().as_deref() != Some("local") {
+        return Err("a line must begin with local, host, hostssl or hostnossl".into());
+    }
+    match words.nth(2).as_deref() {
         None => Err("it needs a database, a user and a method: local app app scram-sha-256".into()),
         Some(method) if METHODS.contains(&method) => Ok(()),
         Some(method @ ("trust" | "peer" | "ident")) => Err(format!(
@@ -42,38 +42,6 @@ fn check_line(line: &str) -> Result<(), String> {
     }
 }
 
-/// The fields of a line, split in the same way as in PostgreSQL: a list continues after a comma, everything
-/// in quotation marks is text, and a comment ends the line. `None`: a quotation mark is missing.
-fn split_fields(line: &str) -> Option<Vec<String>> {
-    let mut fields: Vec<String> = Vec::new();
-    let (mut field, mut quoted, mut begun, mut listed) = (String::new(), false, false, false);
-    for c in line.chars() {
-        match c {
-            '"' => {
-                quoted = !quoted;
-                begun = true;
-                listed = false;
-            }
-            '#' if !quoted => break,
-            c if c.is_ascii_whitespace() && !quoted => {
-                if begun && !listed {
-                    fields.push(std::mem::take(&mut field));
-                    begun = false;
-                }
-            }
-            c => {
-                listed = c == ',' && !quoted;
-                begun = true;
-                field.push(c);
-            }
-        }
-    }
-    if begun {
-        fields.push(field);
-    }
-    (!quoted).then_some(fields)
-}
-
 /// The text of `pg_hba.conf`. The first matching line counts, so the user's lines can't lock out the agent.
 ///
 /// `admin` is the operating system user who may log in as `trine_admin` without a password: the database's
@@ -82,7 +50,22 @@ fn split_fields(line: &str) -> Option<Vec<String>> {
 /// a password.
 pub(super) fn render(lines: &[String], admin: Option<&str>) -> String {
     let method = if admin.is_some() { "peer map=trine_admin" } else { "scram-sha-256" };
-    let own = lines.iter().map(|l| format!("{}\n", l.trim())).collect::<String>();
+    let local = lines.iter().filter(|line| !matches!(HostRule::parse(line), Ok(Some(_))));
+    let mut own = local.map(|l| format!("{}\n", l.trim())).collect::<String>();
+    // PostgreSQL must admit what the host lines admit. `client_login.rs` refuses the rest. The method md5
+    // uses SCRAM where it can.
+    let rules = HostRule::all(lines);
+    let takes_md5 = rules.iter().any(HostRule::takes_md5);
+    if rules.iter().any(HostRule::is_for_replication) {
+        own.push_str(if takes_md5 {
+            "local replication all md5\n"
+        } else {
+            "local replication all scram-sha-256\n"
+        });
+    }
+    if takes_md5 {
+        own.push_str("local all all md5\n");
+    }
     format!(
         "# Written by trine at every start. Your own lines: engine.hba in trine.toml.\n\
          local all trine scram-sha-256\n\
@@ -135,7 +118,7 @@ mod tests {
             check(&[line.into()]).unwrap_or_else(|e| panic!("{e}"));
         }
         for (line, why) in [
-            ("host all all 0.0.0.0/0 md5", "unix socket"),
+            ("host all all 0.0.0.0/0 trust", "is not allowed"),
             ("local all", "needs a database"),
             ("local all all # scram-sha-256", "needs a database"),
             ("include other.conf", "must begin with local"),

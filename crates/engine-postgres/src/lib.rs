@@ -7,6 +7,7 @@
 mod applications;
 mod backup;
 mod binaries;
+mod client_login;
 mod commit_times;
 mod config;
 mod control_data;
@@ -15,6 +16,7 @@ mod engine;
 mod extensions;
 mod hba;
 mod home_database;
+mod host_rules;
 mod libraries;
 mod lifecycle;
 mod logical;
@@ -88,7 +90,7 @@ pub struct PostgresConfig {
     pub user: Option<String>,
     /// The user's own settings, until the engine is reconfigured.
     pub parameters: BTreeMap<String, String>,
-    /// The user's own lines for `pg_hba.conf`. Only `local` lines are allowed.
+    /// The user's own lines for `pg_hba.conf`.
     pub hba: Vec<String>,
     /// The password of the roles `trine` and `trine_admin`.
     pub superuser_password: String,
@@ -159,6 +161,8 @@ struct Postgres {
     gate: PrimaryGate,
     logical: logical::LogicalState,
     logins: LoginCheck,
+    /// Locked while a client's role is looked up, so that a crowd of clients takes one connection.
+    role_lock: AsyncMutex<()>,
     closed: Mutex<Option<replication::closed::ClosedRun>>,
     /// These count, not the passwords of `config`.
     credentials: SharedCredentials,

@@ -76,6 +76,17 @@ pub enum ApplicationChange {
     },
 }
 
+/// A right beyond the rows of a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum UserRight {
+    /// To read the stream of changes.
+    ChangeData,
+    /// On MySQL: to list prepared XA transactions.
+    XaRecovery,
+}
+
 impl Applications {
     /// Returns the user with this name.
     #[must_use]

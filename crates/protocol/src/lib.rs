@@ -4,7 +4,9 @@
 //! [`Moment`]. docs/internals/protocol.md gives the safety argument. The tests run these same functions
 //! through any order of messages, crashes and lost packets.
 
+mod activity;
 mod applications;
+mod client_origin;
 mod command;
 mod controller;
 mod drill_rows;
@@ -38,7 +40,9 @@ mod trouble;
 mod troubles;
 mod voter;
 
-pub use applications::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications};
+pub use activity::{DatabaseActivity, DatabaseSession, StatementCost};
+pub use applications::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
+pub use client_origin::ClientOrigin;
 pub use command::{
     Actor, ActorRole, Change, ClusterSettings, Command, Durability, Event, EventKind, Evidence, Member,
     OperatorRequest,

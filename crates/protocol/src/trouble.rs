@@ -93,6 +93,12 @@ pub struct NodeProblem {
     pub text: String,
 }
 
+impl NodeProblem {
+    /// The beginning of the text of a problem whose kind is [`ProblemKind::Other`], because that enum can't
+    /// grow.
+    pub const EXPOSED_ACCOUNTS: &str = "accounts for localhost can log in from the network";
+}
+
 /// The kind of a node's problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

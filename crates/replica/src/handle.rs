@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use trine_endpoint::WireProtocol;
 use trine_engine_core::ReplicaDatabase;
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{KillOutcome, KillRequest, Moment, Position};
+use trine_protocol::{ClientOrigin, KillOutcome, KillRequest, Moment, Position};
 use trine_store::{LogHistory, LogTail};
 
 use crate::freshness::Freshness;
@@ -92,15 +92,19 @@ impl ReplicaHandle {
     /// # Errors
     /// The replica takes no sessions now. The error says why.
     pub async fn open_session(&self) -> io::Result<ReplicaSession> {
+        self.open_client(ClientOrigin::default()).await
+    }
+
+    pub(crate) async fn open_client(&self, origin: ClientOrigin) -> io::Result<ReplicaSession> {
         let cancel = self.facts().sessions.child_token();
-        Ok(ReplicaSession::new(self.connect().await?, self.0.wire, cancel, self.0.forwarded.clone()))
+        Ok(ReplicaSession::new(self.connect(origin).await?, self.0.wire, cancel, self.0.forwarded.clone()))
     }
 
     pub(crate) async fn kill_session(&self, request: KillRequest) -> io::Result<KillOutcome> {
         self.0.database.kill_session(request).await.map_err(io::Error::other)
     }
 
-    pub(crate) async fn connect(&self) -> io::Result<BoxStream> {
+    pub(crate) async fn connect(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
         let refusal = {
             let mut facts = self.facts();
             let draining = || "this read replica is being stopped".to_owned();
@@ -108,7 +112,7 @@ impl ReplicaHandle {
         };
         match refusal {
             Some(why) => Err(io::Error::other(why)),
-            None => self.0.database.connect().await,
+            None => self.0.database.connect_client(origin).await,
         }
     }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use trine_config::{ClientTls, Config};
 use trine_endpoint::{Backend, Dialer, Endpoint, EndpointKind, Route, Target};
 use trine_platform::{Clock, Listener, Network, RelayThreads, TcpNetwork};
-use trine_protocol::Epoch;
+use trine_protocol::{ClientOrigin, Epoch};
 use trine_transport::Identity;
 
 use crate::{ReplicaError, ReplicaHandle};
@@ -43,6 +43,9 @@ impl ClientPort {
         let address = config.listen_address(config.ports.reader);
         let listener = TcpNetwork.listen(address).await;
         let listener = listener.map_err(|source| ReplicaError::Listen { address, source })?;
+        let tls = identity.for_clients(config.client_tls_files());
+        let tls =
+            tls.map_err(|source| ReplicaError::File { action: "use", path: config.file.clone(), source })?;
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let relays = RelayThreads::start(threads.min(MAX_THREADS)).map_err(ReplicaError::Threads)?;
         let routes = watch::Sender::new(route(&handle, 0));
@@ -51,10 +54,14 @@ impl ClientPort {
             EndpointKind::Instance,
             config.engine.kind.wire(),
             config.endpoint.limits(),
-            Arc::new(LocalDialer { handle: handle.clone(), rsa_key_file: config.rsa_key_file() }),
+            Arc::new(LocalDialer {
+                handle: handle.clone(),
+                rsa_key_file: config.rsa_key_file(),
+                keeps_hosts: config.keeps_account_hosts(),
+            }),
             routes.subscribe(),
             clock,
-            (config.endpoint.tls != ClientTls::Off).then(|| identity.https()),
+            (config.endpoint.tls != ClientTls::Off).then_some(tls),
         );
         Ok(Self { handle, listener, relays, endpoint, routes })
     }
@@ -91,12 +98,19 @@ fn route(handle: &ReplicaHandle, sessions: usize) -> Route {
 struct LocalDialer {
     handle: ReplicaHandle,
     rsa_key_file: Option<PathBuf>,
+    keeps_hosts: bool,
 }
 
 #[async_trait]
 impl Dialer for LocalDialer {
-    async fn dial(&self, _: &Target, _: Epoch) -> io::Result<Backend> {
-        self.handle.connect().await.map(Backend::without_permit)
+    async fn dial(&self, target: &Target, epoch: Epoch) -> io::Result<Backend> {
+        self.dial_for(target, epoch, &ClientOrigin::default(), false).await
+    }
+
+    async fn dial_for(&self, _: &Target, _: Epoch, origin: &ClientOrigin, _: bool) -> io::Result<Backend> {
+        let mut origin = origin.clone();
+        origin.keeps_hosts = self.keeps_hosts;
+        self.handle.connect(origin).await.map(Backend::without_permit)
     }
 
     fn rsa_key_file(&self) -> Option<PathBuf> {

@@ -12,6 +12,7 @@
 
 mod authority;
 mod certificate;
+mod client_port;
 mod errors;
 #[doc(hidden)]
 pub mod fuzzing;

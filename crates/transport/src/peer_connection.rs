@@ -28,6 +28,7 @@ use trine_platform::{BoxStream, HostPort, Resolver, patient};
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, issued_ms, peer_name};
+use crate::client_port::{ALPN_PROBE, NoCertificate};
 use crate::errors::{ConnectError, is_protocol_mismatch};
 use crate::{Identity, MAX_BODY};
 
@@ -237,7 +238,8 @@ impl Identity {
         protocols: &[&[u8]],
     ) -> Result<BoxStream, ConnectError> {
         let mut config = (*self.stream).clone();
-        config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+        config.alpn_protocols = protocols.iter().chain(&[ALPN_PROBE]).map(|name| name.to_vec()).collect();
+        config.client_auth_cert_resolver = Arc::new(NoCertificate);
         // The tickets of `stream` belong to another protocol.
         config.resumption = Resumption::disabled();
         Ok(Box::new(handshake(stream, Arc::new(config), self, node).await?))

@@ -2,7 +2,8 @@
 //!
 //! After the handshake, the node sends one byte: [`SESSION`], [`KILL`] or [`PROBE`]. The replica answers
 //! [`ACCEPTED`] or [`REFUSED`]. The bytes of an accepted session follow. For a kill, each side sends one JSON
-//! value and closes its direction.
+//! value and closes its direction. [`CLIENT`] is a session whose [`ClientOrigin`] follows, as JSON after its
+//! length.
 
 use std::fmt;
 use std::io;
@@ -17,6 +18,7 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 use trine_platform::{BoxStream, expect_keepalive};
+use trine_protocol::ClientOrigin;
 
 use crate::certificate::{CertificateInfo, peer_name};
 use crate::shown_certificate::ShownCertificate;
@@ -25,6 +27,7 @@ use crate::{ALPN_REPLICA, CertificateError};
 /// The name in a replica's certificate. Nodes do not check it.
 pub(crate) const SERVER_NAME: &str = "replica";
 pub(crate) const SESSION: u8 = b'S';
+pub(crate) const CLIENT: u8 = b'O';
 pub(crate) const KILL: u8 = b'K';
 pub(crate) const PROBE: u8 = b'P';
 pub(crate) const ACCEPTED: u8 = b'+';
@@ -43,7 +46,7 @@ pub struct ReplicaAcceptor {
 }
 
 /// A node asks for a session, and waits for the answer.
-pub struct RequestedSession(BoxStream, u8);
+pub struct RequestedSession(BoxStream, u8, ClientOrigin);
 
 /// Why a replica can't accept connections of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -112,8 +115,14 @@ impl ReplicaAcceptor {
         peer_name(tls.get_ref().1.peer_certificates(), &self.cluster_id).map_err(io::Error::other)?;
         expect_keepalive(&mut **tls.get_mut().0);
         let purpose = tls.read_u8().await?;
-        let request = RequestedSession(Box::new(tls), purpose);
-        if matches!(purpose, SESSION | KILL) {
+        let mut origin = ClientOrigin::default();
+        if purpose == CLIENT {
+            let mut text = vec![0; tls.read_u16().await?.into()];
+            tls.read_exact(&mut text).await?;
+            origin = serde_json::from_slice(&text)?;
+        }
+        let request = RequestedSession(Box::new(tls), purpose, origin);
+        if matches!(purpose, SESSION | CLIENT | KILL) {
             return Ok(Some(request));
         }
         request.refuse().await;
@@ -145,6 +154,12 @@ impl RequestedSession {
     #[must_use]
     pub fn is_kill(&self) -> bool {
         self.1 == KILL
+    }
+
+    /// Where the client comes from, as far as the node has told.
+    #[must_use]
+    pub fn origin(&self) -> ClientOrigin {
+        self.2.clone()
     }
 
     /// Accepts the session, and returns the stream of its bytes.

@@ -13,8 +13,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 use trine_platform::{BoxStream, Network, expect_keepalive};
+use trine_protocol::ClientOrigin;
 
-use crate::replica_acceptor::{ACCEPTED, KILL, PROBE, SERVER_NAME, SESSION};
+use crate::replica_acceptor::{ACCEPTED, CLIENT, KILL, PROBE, SERVER_NAME, SESSION};
 use crate::{ALPN_REPLICA, CertificateError, Identity};
 
 /// Opens connections to one read replica.
@@ -54,7 +55,22 @@ impl ReplicaLink {
     /// # Errors
     /// The replica can't be reached, has another certificate, or refuses that of this node.
     pub async fn open_session(&self, network: &dyn Network) -> io::Result<Option<BoxStream>> {
-        self.open(network, SESSION).await
+        self.open(network, &[SESSION]).await
+    }
+
+    /// Like [`open_session`](Self::open_session), and tells where the client comes from. `None` also if the
+    /// replica's version does not know this.
+    ///
+    /// # Errors
+    /// The same as for [`open_session`](Self::open_session).
+    pub async fn open_client(
+        &self,
+        network: &dyn Network,
+        origin: &ClientOrigin,
+    ) -> io::Result<Option<BoxStream>> {
+        let text = serde_json::to_vec(origin)?;
+        let length = u16::try_from(text.len()).map_err(io::Error::other)?;
+        self.open(network, &[&[CLIENT][..], &length.to_be_bytes(), &text].concat()).await
     }
 
     /// Opens a connection for a client's `KILL`. `None`: the replica's version does not know this.
@@ -62,7 +78,7 @@ impl ReplicaLink {
     /// # Errors
     /// The same as for [`open_session`](Self::open_session).
     pub async fn open_kill(&self, network: &dyn Network) -> io::Result<Option<BoxStream>> {
-        self.open(network, KILL).await
+        self.open(network, &[KILL]).await
     }
 
     /// Checks that the replica and this node accept each other. The caller sets the deadline.
@@ -70,15 +86,15 @@ impl ReplicaLink {
     /// # Errors
     /// The same as for [`open_session`](Self::open_session).
     pub async fn probe(&self, network: &dyn Network) -> io::Result<()> {
-        self.open(network, PROBE).await.map(drop)
+        self.open(network, &[PROBE]).await.map(drop)
     }
 
-    async fn open(&self, network: &dyn Network, purpose: u8) -> io::Result<Option<BoxStream>> {
+    async fn open(&self, network: &dyn Network, request: &[u8]) -> io::Result<Option<BoxStream>> {
         let mut tcp = network.connect(self.address).await?;
         expect_keepalive(&mut *tcp);
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         let mut tls = TlsConnector::from(self.tls.clone()).connect(name, tcp).await?;
-        tls.write_u8(purpose).await?;
+        tls.write_all(request).await?;
         tls.flush().await?;
         Ok(if tls.read_u8().await? == ACCEPTED { Some(Box::new(tls)) } else { None })
     }

@@ -65,13 +65,15 @@ pub(super) fn serve(
 ) -> Result<(), AgentError> {
     let config = &node.config();
     let limits = config.endpoint.limits();
+    let for_clients =
+        identity.for_clients(config.client_tls_files()).map_err(|e| AgentError::Api(e.to_string()))?;
     for (kind, port, routes, known_as) in [
         (EndpointKind::Writer, listeners.writer, &node.routes.writer, &node.endpoints.writer),
         (EndpointKind::Reader, listeners.reader, &node.routes.reader, &node.endpoints.reader),
         (EndpointKind::Instance, listeners.instance, &node.routes.instance, &node.endpoints.instance),
     ] {
         let dialer = Arc::new(NodeDialer { node: node.clone(), kind });
-        let tls = (config.endpoint.tls != ClientTls::Off).then(|| identity.https());
+        let tls = (config.endpoint.tls != ClientTls::Off).then(|| for_clients.clone());
         let (routes, clock) = (routes.subscribe(), node.clock.clone());
         let endpoint = Endpoint::new(kind, wire(node), limits.clone(), dialer, routes, clock, tls);
         let _ = known_as.set(endpoint.clone());

@@ -1,8 +1,12 @@
-//! The users, databases and extensions of applications.
+//! The users, databases, extensions and sessions of applications.
 
+mod accounts;
+mod activity;
 mod extensions;
 mod plan;
 mod requests;
 
+pub(crate) use accounts::{misplaced_accounts, run_account_check};
+pub(crate) use activity::{activity, end_session, end_session_here, own_activity};
 pub(crate) use extensions::run_extension_list;
-pub(crate) use requests::{change, change_here, list, list_here};
+pub(crate) use requests::{change, change_here, grant, grant_here, list, list_here};

@@ -112,7 +112,10 @@ fn check_mysql_database(name: &str, owner: &str) -> Result<(), String> {
 }
 
 /// A token must not lead to the rights of a superuser, who can run programs on the nodes.
-fn ordinary_user<'a>(present: &'a Applications, name: &str) -> Result<&'a ApplicationUser, String> {
+pub(super) fn ordinary_user<'a>(
+    present: &'a Applications,
+    name: &str,
+) -> Result<&'a ApplicationUser, String> {
     check_unreserved(name)?;
     match present.user(name) {
         None => Err(format!("there is no user {name}: see `trine user list` and `trine user create`")),

@@ -6,14 +6,14 @@ use std::time::Duration;
 use rand::distr::{Alphanumeric, SampleString};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trine_api::{ApiError, ApplicationOutcome, ApplicationRequest, Uris};
+use trine_api::{ApiError, ApplicationOutcome, ApplicationRequest, GrantRequest, Uris};
 use trine_config::{ClientTls, EngineKind};
 use trine_engine_core::EngineError;
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
 use trine_protocol::{Actor, ApplicationChange, Applications, Change, EventKind, Evidence, FeatureLevel};
 use trine_transport::CallError;
 
-use super::plan::{is_reserved, plan};
+use super::plan::{is_reserved, ordinary_user, plan};
 use crate::node::Node;
 
 /// Shorter than the API's own limit, so that the caller hears where to look.
@@ -32,6 +32,14 @@ pub(crate) async fn change(
     actor: Actor,
 ) -> Result<ApplicationOutcome, ApiError> {
     ask_primary(node, "applications/change", &(request, actor)).await
+}
+
+pub(crate) async fn grant(
+    node: &Node,
+    request: GrantRequest,
+    actor: Actor,
+) -> Result<ApplicationOutcome, ApiError> {
+    ask_primary(node, "applications/grant", &(request, actor)).await
 }
 
 async fn ask_primary<T: DeserializeOwned>(
@@ -86,10 +94,7 @@ pub(crate) async fn change_here(
     // A caller who gives up must leave neither half a change, nor a change without its event.
     let work = tokio::spawn(async move {
         for step in steps {
-            engine.change_applications(&step, &secret).await.map_err(|error| match error {
-                EngineError::Config(why) => ApiError::wrong_use(why),
-                other => ApiError::unknown(format!("{}: {LOOK}", other.chain())),
-            })?;
+            engine.change_applications(&step, &secret).await.map_err(change_failed)?;
             let (kind, text) = (EventKind::ConfigurationChange, step.to_string());
             tracing::info!(actor = actor.name, "{text}");
             let event = Change::RecordEvent { kind, text, evidence: Evidence::default() };
@@ -115,6 +120,32 @@ pub(crate) async fn change_here(
         _ => None,
     };
     Ok(ApplicationOutcome { password, ..outcome })
+}
+
+pub(crate) async fn grant_here(
+    node: &Node,
+    (GrantRequest { user, right, .. }, actor): (GrantRequest, Actor),
+) -> Result<ApplicationOutcome, ApiError> {
+    let engine = node.administering.lock().await;
+    let present = list_here(node).await?;
+    let databases = &ordinary_user(&present, &user).map_err(ApiError::wrong_use)?.databases;
+    if user == "app" && right == trine_protocol::UserRight::ChangeData {
+        return Err(ApiError::wrong_use(
+            "a consumer needs a user of its own: trine user create cdc --database app --read-only --grant \
+             change-data",
+        ));
+    }
+    let steps = engine.grant_right(&user, databases, right).await.map_err(change_failed)?;
+    let (kind, text) = (EventKind::ConfigurationChange, steps.first().cloned().unwrap_or_default());
+    node.propose_as(Some(actor), Change::RecordEvent { kind, text, evidence: Evidence::default() }).await;
+    Ok(ApplicationOutcome { steps, ..Default::default() })
+}
+
+fn change_failed(error: EngineError) -> ApiError {
+    match error {
+        EngineError::Config(why) => ApiError::wrong_use(why),
+        other => ApiError::unknown(format!("{}: {LOOK}", other.chain())),
+    }
 }
 
 /// `None`: these steps set no password.

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use trine_endpoint::{Endpoint, EndpointKind, SessionVerdict, Target};
+use trine_endpoint::{Endpoint, EndpointKind, PlacedSession, SessionVerdict, Target};
 use trine_engine_core::EngineError;
 use trine_protocol::{Epoch, NodeName};
 use trine_transport::{CallRefused, parse, response_body};
@@ -19,6 +19,9 @@ use crate::node::{HandOverNotice, Node};
 
 /// How long sessions may take to get ready for a pause, or to leave a standby. Writes go on meanwhile.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a switchover waits, while writes go on, for the transactions, cursors and locks that are open.
+const GRACE: Duration = Duration::from_secs(5);
 
 /// How long a node may take for an answer that needs no work.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +34,8 @@ const STANDBY_NOTICE: Duration = Duration::from_secs(7);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SessionCall {
-    /// The steps of a hand-over, in their order. `Pause` is answered with the number of listeners.
+    /// The steps of a hand-over, in their order. `Prepare` is answered with the number of sessions that have
+    /// outlasted their grace. `Pause` is answered with the number of listeners.
     Announce {
         epoch: Epoch,
         is_switchover: bool,
@@ -51,6 +55,8 @@ pub(crate) enum SessionCall {
     CancelKey(Vec<u8>),
     /// The sessions of these nodes' databases.
     Survey(Vec<NodeName>),
+    /// The addresses and numbers of the sessions at the database of that node.
+    Placed(NodeName),
     /// The counts since the agent's start, or since the hand-over of this epoch began.
     Moves(Option<Epoch>),
 }
@@ -92,6 +98,12 @@ pub(super) fn members(node: &Node) -> Vec<NodeName> {
     node.state().members.keys().cloned().collect()
 }
 
+/// The sessions that the endpoints of all nodes have at the database of `name`.
+pub(crate) async fn placed_sessions(node: &Node, name: &NodeName) -> Vec<PlacedSession> {
+    let call = SessionCall::Placed(name.clone());
+    ask_all::<Vec<PlacedSession>>(node, &members(node), &call, ANSWER_TIMEOUT).await.1.concat()
+}
+
 pub(crate) async fn answer_session_call(
     node: &Node,
     from: &NodeName,
@@ -113,10 +125,18 @@ pub(crate) async fn answer_session_call(
             note_hand_over(node, from, epoch, is_switchover).await?
         }
         SessionCall::Prepare(epoch) => {
-            let leaving: Vec<Target> =
-                announced(epoch)?.nodes.iter().map(|name| target(node, name)).collect();
+            let notice = announced(epoch)?;
+            let leaving: Vec<Target> = notice.nodes.iter().map(|name| target(node, name)).collect();
             let readers = join_all(leaving.iter().map(|target| reader.left(target)));
-            let _ = tokio::join!(writer.prepare(epoch), timeout(PREPARE_TIMEOUT, readers));
+            let is_urgent = notice.until.is_some() || node.state().is_slow(from);
+            let prepared = writer.prepare_with_grace(epoch, if is_urgent { Duration::ZERO } else { GRACE });
+            return response_body(&tokio::join!(prepared, timeout(PREPARE_TIMEOUT, readers)).0);
+        }
+        SessionCall::Placed(name) => {
+            let at = target(node, &name);
+            return response_body(
+                &[writer, reader, instance].map(|endpoint| endpoint.placed_at(&at)).concat(),
+            );
         }
         SessionCall::Pause(epoch) => {
             announced(epoch)?;

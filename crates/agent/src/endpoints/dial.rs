@@ -2,20 +2,22 @@
 //! agent, and to read replicas.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use trine_endpoint::{Backend, Dialer, EndpointKind, ForwardedSession, Permit, Target};
+use trine_endpoint::{Backend, Dialer, EndpointKind, ForwardedSession, Permit, PlacedSession, Target};
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, KillOutcome, KillRequest, NodeName};
+use trine_protocol::{ClientOrigin, Epoch, KillOutcome, KillRequest, NodeName};
 
-use super::calls::{ANSWER_TIMEOUT, PREPARE_TIMEOUT, SessionCall, ask, members};
+use super::calls::{ANSWER_TIMEOUT, PREPARE_TIMEOUT, SessionCall, ask, members, placed_sessions};
 use super::listeners::wait_for_listeners;
 use super::routes::{coordinates_moves, wire};
 use crate::node::{Node, weight_of_lag};
@@ -28,6 +30,8 @@ pub(crate) struct SessionPreface {
     /// The session is a listener that moves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) listens: bool,
+    #[serde(default)]
+    pub(crate) origin: ClientOrigin,
 }
 
 /// The endpoint that a session came in through.
@@ -51,13 +55,32 @@ pub(crate) struct NodeDialer {
 }
 
 impl NodeDialer {
-    async fn open(&self, target: &Target, epoch: Epoch, listens: bool) -> io::Result<Backend> {
+    /// Whether `ip` may be that of a node's probe or drill.
+    async fn is_member(&self, ip: IpAddr) -> bool {
+        let own =
+            join_all(self.node.state().members.keys().map(|name| self.node.peers.ip_address(name))).await;
+        ip.is_loopback() || own.into_iter().flatten().any(|own| own == ip)
+    }
+
+    async fn open(
+        &self,
+        target: &Target,
+        epoch: Epoch,
+        mut origin: ClientOrigin,
+        listens: bool,
+    ) -> io::Result<Backend> {
+        let config = self.node.config();
+        let has_host_lines = config.has_host_lines();
+        origin.keeps_hosts = config.keeps_account_hosts();
+        if let Some(address) = origin.address.filter(|_| has_host_lines) {
+            origin.is_member = self.is_member(address.ip()).await;
+        }
         let source = match self.kind {
             EndpointKind::Writer => SourceEndpoint::Writer,
             // The instance endpoint leads only to this node, and this node's role may be either.
             EndpointKind::Reader | EndpointKind::Instance => SourceEndpoint::Reader,
         };
-        let preface = SessionPreface { endpoint: source, epoch, listens };
+        let preface = SessionPreface { endpoint: source, epoch, listens, origin };
         let node = match target {
             Target::Local => {
                 let permit = admit(&self.node, &preface).await?;
@@ -65,11 +88,16 @@ impl NodeDialer {
                 // PostgreSQL keeps the sessions of a standby that it promotes. They have no lease, so the
                 // endpoint must end them.
                 let permit = permit.unwrap_or_else(|| Arc::new(move || serving.lease_until().is_none()));
-                return Ok(Backend::with_permit(self.node.connections.connect().await?, permit));
+                return Ok(Backend::with_permit(
+                    self.node.connections.connect_client(preface.origin).await?,
+                    permit,
+                ));
             }
             Target::Remote(node) => node,
             Target::Replica(name) => {
-                return self.node.replicas.open_session(name).await.map(Backend::without_permit);
+                let has_rules = has_host_lines || preface.origin.keeps_hosts;
+                let opened = self.node.replicas.open_session(name, &preface.origin, has_rules).await;
+                return opened.map(Backend::without_permit);
             }
         };
         let mut stream = self.node.peers.open_stream(node, &preface).await.map_err(io::Error::other)?;
@@ -95,11 +123,24 @@ impl NodeDialer {
 #[async_trait]
 impl Dialer for NodeDialer {
     async fn dial(&self, target: &Target, epoch: Epoch) -> io::Result<Backend> {
-        self.open(target, epoch, false).await
+        self.open(target, epoch, ClientOrigin::default(), false).await
     }
 
-    async fn dial_for_listener(&self, target: &Target, epoch: Epoch) -> io::Result<Backend> {
-        self.open(target, epoch, true).await
+    async fn dial_for(
+        &self,
+        target: &Target,
+        epoch: Epoch,
+        origin: &ClientOrigin,
+        listens: bool,
+    ) -> io::Result<Backend> {
+        self.open(target, epoch, origin.clone(), listens).await
+    }
+
+    async fn placed_sessions(&self) -> Vec<PlacedSession> {
+        match self.node.state().primary().filter(|_| self.kind == EndpointKind::Writer) {
+            Some(primary) => placed_sessions(&self.node, primary).await,
+            None => Vec::new(),
+        }
     }
 
     async fn confirm_listener(&self, target: &Target, epoch: Epoch) -> bool {
@@ -164,7 +205,7 @@ impl Dialer for NodeDialer {
 /// Serves a session that the endpoint of another node has forwarded to this node.
 pub(crate) async fn serve(node: &Arc<Node>, from: &NodeName, preface: SessionPreface, mut stream: BoxStream) {
     let opened = match admit(node, &preface).await {
-        Ok(permit) => node.connections.connect().await.map(|s| (permit, s)),
+        Ok(permit) => node.connections.connect_client(preface.origin.clone()).await.map(|s| (permit, s)),
         Err(why) => Err(why),
     };
     let (permit, backend) = match opened {
@@ -235,7 +276,7 @@ pub(crate) fn primary_permit(node: &Node, epoch: Epoch) -> Option<Arc<dyn Permit
 /// Checks whether this node may serve the session. A session on the primary gets a permit; a session on a
 /// standby gets `None`.
 async fn admit(node: &Node, preface: &SessionPreface) -> io::Result<Option<Arc<dyn Permit>>> {
-    let SessionPreface { endpoint: source, epoch, listens } = *preface;
+    let SessionPreface { endpoint: source, epoch, listens, .. } = *preface;
     if primary_permit(node, epoch).is_some() {
         if !listens {
             wait_for_listeners(&node.routes, epoch).await;

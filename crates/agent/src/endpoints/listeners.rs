@@ -17,7 +17,7 @@ const LISTENER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn wait_for_listeners(routes: &RouteTable, epoch: Epoch) {
     let mut awaited = routes.awaited_listeners.subscribe();
     while awaited.borrow_and_update().is_some_and(|(of, left)| of == epoch && left > 0) {
-        if timeout(LISTENER_TIMEOUT, awaited.changed()).await.is_err() {
+        if timeout(trine_platform::patient(LISTENER_TIMEOUT), awaited.changed()).await.is_err() {
             routes.awaited_listeners.send_replace(None);
         }
     }

@@ -9,8 +9,10 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use calls::answer_session_call;
+pub(crate) use calls::{answer_session_call, placed_sessions};
 pub(crate) use dial::{NodeDialer, primary_permit, serve};
 pub(crate) use kill::kill_reader;
-pub(crate) use moves::{drain_sessions, survey_sessions, switchover_moves, total_moves, vacate_database};
+pub(crate) use moves::{
+    close_endpoints, drain_sessions, survey_sessions, switchover_moves, total_moves, vacate_database,
+};
 pub(crate) use routes::{is_relieved_of_readers, run_router, target, wire};

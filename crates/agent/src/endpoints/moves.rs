@@ -4,11 +4,13 @@
 //! that misses them end with their database.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use trine_endpoint::MoveCounts;
+use trine_endpoint::{Endpoint, MoveCounts};
 use trine_protocol::{Epoch, NodeName};
 
 use super::calls::{
@@ -27,9 +29,14 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a primary whose agent stops waits for open transactions.
 const STOP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long an agent that stops waits for the transactions of its own endpoints. Writes go on meanwhile.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The sessions of all endpoints are paused.
 pub(crate) struct PausedSessions {
     pub(crate) since: Instant,
+    /// Whether the pause has left out sessions whose transactions had used up their time before it.
+    pub(crate) is_partial: bool,
     epoch: Epoch,
     told: Vec<NodeName>,
     listeners: usize,
@@ -57,11 +64,12 @@ async fn drain(node: &Node, epoch: Epoch, is_switchover: bool, limit: Duration) 
     let (told, _) = ask_all::<()>(node, asked, &announce, ANSWER_TIMEOUT).await;
     let is_urgent = !is_switchover || node.state().is_slow(node.me());
     let patience = if is_urgent { PREPARE_TIMEOUT } else { RELEASE_TIMEOUT };
-    ask_all::<()>(node, &told, &SessionCall::Prepare(epoch), patience).await;
+    let (_, late) = ask_all::<Option<usize>>(node, &told, &SessionCall::Prepare(epoch), patience).await;
+    let is_partial = late.into_iter().flatten().any(|sessions| sessions > 0);
     let paused = join_all(all.iter().map(|name| pause(node, name, epoch, told.contains(name), limit)));
     let since = Instant::now();
     let listeners = timeout(limit, paused).await.ok()?.into_iter().fold(0, usize::saturating_add);
-    Some(PausedSessions { since, epoch, told, listeners })
+    Some(PausedSessions { since, is_partial, epoch, told, listeners })
 }
 
 /// Pauses the sessions of one node's endpoints, and returns the number of their listeners.
@@ -83,14 +91,26 @@ async fn pause(node: &Node, name: &NodeName, epoch: Epoch, is_told: bool, limit:
     0
 }
 
-/// Moves the sessions off this node's database before it stops.
-pub(crate) async fn vacate_database(node: &Node) {
+/// Fails the health checks, closes the endpoints' ports, and ends each of their sessions between two
+/// transactions. Returns whether there were sessions.
+pub(crate) async fn close_endpoints(node: &Node) -> bool {
+    let all = &node.endpoints;
+    all.is_closing.store(true, Ordering::Relaxed);
+    let open = || [&all.writer, &all.reader, &all.instance].into_iter().filter_map(OnceLock::get);
+    let had_sessions = open().any(|endpoint| endpoint.counters().snapshot().open > 0);
+    let _ = timeout(CLOSE_TIMEOUT, join_all(open().map(Endpoint::close))).await;
+    had_sessions
+}
+
+/// Moves the sessions off this node's database before it stops. With `expects_clients`, those of the closed
+/// endpoints are on their way to other nodes.
+pub(crate) async fn vacate_database(node: &Node, expects_clients: bool) {
     if !coordinates_moves(node) {
         return;
     }
     if let Some(epoch) = node.serving.epoch() {
-        // The sessions of this node's own endpoints end with its agent.
-        if node.routes.forwarded.borrow().values().any(|sessions| sessions.drain.receiver_count() > 0)
+        if (expects_clients
+            || node.routes.forwarded.borrow().values().any(|sessions| sessions.drain.receiver_count() > 0))
             && let Some(paused) = drain(node, epoch, false, STOP_DRAIN_TIMEOUT).await
         {
             paused.settle(node).await;

@@ -45,7 +45,12 @@ async fn forward(node: &Arc<Node>, epoch: u64) -> u8 {
     let (mut near, far) = tokio::io::duplex(64);
     let (node, preface) = (
         node.clone(),
-        SessionPreface { endpoint: SourceEndpoint::Writer, epoch: Epoch(epoch), listens: false },
+        SessionPreface {
+            endpoint: SourceEndpoint::Writer,
+            epoch: Epoch(epoch),
+            listens: false,
+            origin: Default::default(),
+        },
     );
     tokio::spawn(async move { serve(&node, &name("n2"), preface, Box::new(far)).await });
     finish(near.read_u8()).await.unwrap()

@@ -15,7 +15,10 @@ use trine_engine_core::{
     WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{ApplicationChange, Applications, Epoch, KillOutcome, KillRequest, Moment, NodeName};
+use trine_protocol::{
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, KillOutcome, KillRequest, Moment,
+    NodeName, UserRight,
+};
 
 /// Declares a handle that has only the listed methods of the engine: first the plain ones, then the `async`.
 macro_rules! duty {
@@ -71,6 +74,8 @@ duty! {
     async fn switchover_blocker() -> Result<Option<String>, EngineError>;
     async fn running_ddl(min_age: std::time::Duration) -> Result<Option<String>, EngineError>;
     async fn diagnose() -> Result<Vec<Finding>, EngineError>;
+    async fn activity() -> Result<DatabaseActivity, EngineError>;
+    async fn misplaced_accounts(keeps_hosts: bool) -> Result<Vec<Finding>, EngineError>;
     async fn altered_settings() -> Result<BTreeMap<String, String>, EngineError>;
     async fn versions() -> Versions;
     async fn client_login_error() -> Option<String>;
@@ -110,7 +115,8 @@ duty! {
     /// Lets clients and other nodes use the database. For the endpoints and the calls of peers.
     Connections:
     async fn delay_commits(delay: std::time::Duration) -> Result<(), EngineError>;
-    async fn connect() -> io::Result<BoxStream>;
+    async fn connect_client(origin: ClientOrigin) -> io::Result<BoxStream>;
+    async fn end_session(id: u64, only_statement: bool) -> Result<bool, EngineError>;
     async fn drill_rows(
         request: trine_protocol::DrillRowsRequest,
     ) -> Result<trine_protocol::DrillRows, EngineError>;
@@ -172,6 +178,11 @@ duty! {
     /// Changes what applications have and may do.
     Administering:
     async fn change_applications(change: &ApplicationChange, password: &str) -> Result<(), EngineError>;
+    async fn grant_right(
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError>;
     async fn allow_extensions(names: &[String]) -> Result<(), EngineError>;
 }
 

@@ -26,6 +26,9 @@ pub(crate) struct Investigation {
     /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for
     /// people.
     pub(crate) dns_problem: watch::Sender<Option<String>>,
+    /// Set while this node is a primary with accounts for localhost that anybody can reach: a text for
+    /// people.
+    pub(crate) exposed_accounts: watch::Sender<Option<String>>,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }

@@ -192,6 +192,8 @@ pub(crate) struct Endpoints {
     pub(crate) reader: OnceLock<Endpoint>,
     /// The instance endpoint, once it is open.
     pub(crate) instance: OnceLock<Endpoint>,
+    /// Whether the agent stops, and takes no more clients.
+    pub(crate) is_closing: std::sync::atomic::AtomicBool,
     /// An offset after the last long write that a switchover has waited for. `u64::MAX`: not known yet.
     pub(crate) long_write_end: AtomicU64,
 }

@@ -128,11 +128,21 @@ impl ReplicaRegistry {
 
     /// Opens a connection to a replica's database. After a failure, the replica gets no sessions until a
     /// [probe](Self::probe) succeeds. So only the first clients wait for a replica whose machine is lost.
-    pub(crate) async fn open_session(&self, name: &NodeName) -> io::Result<BoxStream> {
+    ///
+    /// With `has_rules`, a replica of a release that can't apply rules by address gets no session.
+    pub(crate) async fn open_session(
+        &self,
+        name: &NodeName,
+        origin: &trine_protocol::ClientOrigin,
+        has_rules: bool,
+    ) -> io::Result<BoxStream> {
         let usable =
             self.registered().get(name).filter(|r| r.contact == Some(Ok(()))).map(|r| r.link.clone());
         let link = usable.ok_or_else(|| io::Error::other(format!("the replica {name} can't be reached")))?;
-        let opened = self.connect(name, link.open_session(&*self.network)).await?;
+        let opened = match self.connect(name, link.open_client(&*self.network, origin)).await? {
+            None if !has_rules => self.connect(name, link.open_session(&*self.network)).await?,
+            opened => opened,
+        };
         opened.ok_or_else(|| io::Error::other(format!("the replica {name} serves no sessions now")))
     }
 

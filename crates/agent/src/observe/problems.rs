@@ -161,6 +161,7 @@ pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding>
     let is_new = |problem: &NodeProblem| {
         // These kinds have findings of their own.
         !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Settings | Store)
+            && !problem.text.starts_with(NodeProblem::EXPOSED_ACCOUNTS)
             // The good end of a link has no problem.
             && (problem.kind != ProblemKind::Link || !problem.other.as_ref().is_some_and(has_bad_links))
             && (problem.kind != ProblemKind::DiskMissing || problem.other.is_none())
@@ -304,6 +305,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     }
     if let Some(text) = node.store.problems.borrow().values().next() {
         all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
+    }
+    if let Some(text) = node.investigation.exposed_accounts.borrow().clone() {
+        all.push(NodeProblem { kind: ProblemKind::Other, other: None, text });
     }
     all.extend(node.rotation.problems.borrow().iter().cloned());
     all.extend(node.files.problems());

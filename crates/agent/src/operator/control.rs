@@ -164,6 +164,22 @@ impl Control for NodeControl {
         crate::applications::change(&self.0, request, actor).await
     }
 
+    async fn grant(
+        &self,
+        request: trine_api::GrantRequest,
+        actor: Actor,
+    ) -> Result<trine_api::ApplicationOutcome, ApiError> {
+        crate::applications::grant(&self.0, request, actor).await
+    }
+
+    async fn activity(&self) -> Result<trine_api::Activity, ApiError> {
+        crate::applications::activity(&self.0).await
+    }
+
+    async fn end_session(&self, request: trine_api::EndSessionRequest, actor: Actor) -> Result<(), ApiError> {
+        crate::applications::end_session(&self.0, request, actor).await
+    }
+
     async fn examine(&self) -> Result<Findings, ApiError> {
         doctor::examine_cluster(&self.0).await
     }

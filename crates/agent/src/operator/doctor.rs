@@ -76,6 +76,9 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
         Err(_) => (Vec::new(), Some("its database does not answer".to_owned())),
     };
     found.extend(disk.unwrap_or_default());
+    if problem.is_none() {
+        found.extend(crate::applications::misplaced_accounts(node).await.unwrap_or_default());
+    }
     let folder = node.config().data_home().join("kept");
     let kept = trine_platform::Blocking::Threads.run(move || kept_entries(&folder));
     found.extend(timeout(DISK_TIMEOUT, kept).await.ok().and_then(Result::ok).and_then(rewound_data));

@@ -35,17 +35,20 @@ fn health(node: &Node) -> HealthView {
     let database_runs = seen.process == ProcessState::Running && process != ProcessState::Stopped;
     let epoch = node.state().epoch;
     let is_primary = || primary_permit(node, epoch).is_some();
+    let is_open = !node.endpoints.is_closing.load(std::sync::atomic::Ordering::Relaxed);
     HealthView {
         zone: node.config().me.zone.clone(),
         is_alive: has_pulse(node),
         database_runs,
         role: match seen.role {
+            _ if !is_open => ServingRole::None,
             _ if database_runs && is_primary() => ServingRole::Primary,
             Some(Role::Standby) if database_runs => ServingRole::Standby(standby_health(node, &seen)),
             _ => ServingRole::None,
         },
-        writer_leads: leads(node, &node.routes.writer.borrow(), is_primary),
-        reader_leads: leads(node, &node.routes.reader.borrow(), || is_primary() || is_readable(node)),
+        writer_leads: is_open && leads(node, &node.routes.writer.borrow(), is_primary),
+        reader_leads: is_open
+            && leads(node, &node.routes.reader.borrow(), || is_primary() || is_readable(node)),
     }
 }
 

@@ -176,13 +176,14 @@ pub(crate) async fn wait_drained(node: &Node, epoch: Epoch) -> Result<(), String
     {
         return Err(format!("the switchover was given up: {why}"));
     }
-    if let Some(paused) = paused {
-        paused.settle(node).await;
-    } else {
+    if paused.as_ref().is_none_or(|paused| paused.is_partial) {
         if let Some(why) = work_to_spare(node).await {
             return Err(why);
         }
         tracing::info!("transactions are still open after the time limit: their sessions end");
+    }
+    if let Some(paused) = paused {
+        paused.settle(node).await;
     }
     Ok(())
 }

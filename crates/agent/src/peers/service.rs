@@ -151,6 +151,9 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         }
         "applications/list" => response_body(&crate::applications::list_here(node).await),
         "applications/change" => response_body(&crate::applications::change_here(node, parse(&body)?).await),
+        "applications/grant" => response_body(&crate::applications::grant_here(node, parse(&body)?).await),
+        "activity/own" => response_body(&crate::applications::own_activity(node).await),
+        "activity/end" => response_body(&crate::applications::end_session_here(node, parse(&body)?).await),
         "availability/minutes" => {
             let request: MinutesRequest = parse(&body)?;
             let page = minutes_for_peer(node, &request).await;

@@ -166,7 +166,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
 async fn stop_for_restart(node: &Node, goal: &Goal, changes: &mut ChangeWatcher) {
     if matches!(goal, Goal::Follow { .. }) && node.serving.epoch().is_none() {
         tokio::select! {
-            () = crate::endpoints::vacate_database(node) => {}
+            () = crate::endpoints::vacate_database(node, false) => {}
             () = changes.wait_other_goal(node, goal) => {}
         }
         node.update_reconciler(|r| (r.following, r.work) = (None, Some("restarting the database")));

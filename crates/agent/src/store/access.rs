@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_config::ClientTls;
+use trine_config::{ACCOUNT_HOSTS, ClientTls};
 use trine_platform::{Clock, error_chain};
 use trine_protocol::{Epoch, Moment, NodeSpecification};
 use trine_store::PrimarySettings;
@@ -78,7 +78,11 @@ async fn look(cx: &Context) -> Option<PrimarySettings> {
         ..state.specification_for(cx.node.me())
     });
     Some(PrimarySettings {
-        hba: config.engine.hba.clone(),
+        hba: if config.keeps_account_hosts() {
+            vec![ACCOUNT_HOSTS.to_owned()]
+        } else {
+            config.engine.hba.clone()
+        },
         requires_tls: config.endpoint.tls == ClientTls::Require,
         since: Some(end.offset),
         bin_dir: config.engine.bin_dir.as_ref().map(|dir| dir.display().to_string()),

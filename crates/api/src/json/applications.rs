@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trine_protocol::ApplicationChange;
+use trine_protocol::{ApplicationChange, UserRight};
 
 use crate::Uris;
 
@@ -18,6 +18,25 @@ pub struct ApplicationRequest {
     /// Only checks the change, and says what it does.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// A request to give a user a right.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct GrantRequest {
+    /// The user.
+    pub user: String,
+    /// The right.
+    pub right: UserRight,
+}
+
+impl GrantRequest {
+    /// Creates the request.
+    #[must_use]
+    pub fn new(user: String, right: UserRight) -> Self {
+        Self { user, right }
+    }
 }
 
 /// What a change of users or databases does.

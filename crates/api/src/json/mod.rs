@@ -1,5 +1,6 @@
 //! The JSON of the API's requests and answers.
 
+pub(crate) mod activity;
 pub(crate) mod applications;
 pub(crate) mod backups;
 pub(crate) mod drill_report;

@@ -60,6 +60,12 @@ impl Described for Viewer {
     }
 }
 
+impl Described for crate::permission::ViewerOrAdmin {
+    fn describe(operation: &mut Operation<'_>) {
+        Viewer::describe(operation);
+    }
+}
+
 impl Described for Operator {
     fn describe(operation: &mut Operation<'_>) {
         operation.allow(json!([{ "token": [] }]), TokenRole::Operator, "");

@@ -92,6 +92,12 @@ fn routes() -> Routes {
             "/v1/applications",
             post(applications::change, "changeApplications", "Change a user or database"),
         )
+        .route("/v1/applications/grant", post(applications::grant, "grantRight", "Give a user a right"))
+        .route("/v1/activity", get(applications::activity, "getActivity", "The sessions and statements"))
+        .route(
+            "/v1/activity/end",
+            post(applications::end_session, "endSession", "End a session or statement"),
+        )
         .route("/v1/backup", post(backups::start, "startBackup", "Begin a base backup on this node"))
         .route("/v1/backups", get(backups::catalog, "listBackups", "What the store can restore"))
         .route("/v1/backups/plan", get(backups::plan, "planRestore", "What a restore would read"))

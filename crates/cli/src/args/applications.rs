@@ -16,8 +16,20 @@ pub(crate) enum UserCommand {
         /// The user only reads that database
         #[arg(long, requires = "database")]
         read_only: bool,
+        /// A further right
+        #[arg(long, value_name = "RIGHT", requires = "database")]
+        grant: Option<Right>,
         #[command(flatten)]
         args: LoginArgs,
+    },
+    /// Give a user a further right
+    Grant {
+        /// The user
+        name: String,
+        /// The right
+        right: Right,
+        #[command(flatten)]
+        target: ClusterArgs,
     },
     /// Show the users, and their databases
     List(ClusterArgs),
@@ -62,6 +74,29 @@ pub(crate) struct NamedArgs {
     /// Do not ask for a confirmation
     #[arg(long)]
     pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: ClusterArgs,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Right {
+    /// Read the stream of changes: logical replication, or the binary log
+    ChangeData,
+    /// On MySQL: list prepared XA transactions
+    XaRecovery,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Also show idle sessions
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Cancel the statement of a session, such as n1/4711
+    #[arg(long, value_name = "SESSION", conflicts_with = "end")]
+    pub(crate) cancel: Option<String>,
+    /// End a session, and roll its transaction back
+    #[arg(long, value_name = "SESSION")]
+    pub(crate) end: Option<String>,
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
 }

@@ -125,6 +125,10 @@ const ADVICE: Record<string, Advice> = {
         todo: "Read the log of the read replica that the text names. The page Nodes shows its state.",
     },
     autoscaling: { todo: "Check the hooks of [autoscaling] on NODE. The cluster tries again by itself." },
+    "exposed-accounts": {
+        todo: "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count.",
+        command: "trine set endpoint.account_hosts=true",
+    },
     "notifications-waiting": {
         todo: "Check the target that the text names. The agent tries again by itself.",
         command: "trine notify test",

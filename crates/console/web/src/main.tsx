@@ -11,6 +11,7 @@ import { LoginPage } from "./pages/login";
 import { NodesPage } from "./pages/nodes";
 import { OverviewPage } from "./pages/overview";
 import { PerformancePage } from "./pages/performance";
+import { SessionsPage } from "./pages/sessions";
 import { SettingsPage } from "./pages/settings";
 import { TimelinePage } from "./pages/timeline";
 import { status } from "./state/cluster";
@@ -25,6 +26,7 @@ const PAGES: Record<Page, () => JSX.Element | null> = {
     overview: OverviewPage,
     timeline: TimelinePage,
     performance: PerformancePage,
+    sessions: SessionsPage,
     nodes: NodesPage,
     backups: BackupsPage,
     drills: DrillsPage,

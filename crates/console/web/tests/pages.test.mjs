@@ -211,3 +211,14 @@ test("without backups, not all is well", async (t) => {
     const { page } = await open(t, { prepare: ({ cluster }) => delete cluster.status.store });
     assert.equal(await page.locator("h1").innerText(), "Writes work. No backup is known.");
 });
+
+test("the sessions show a blocker, keep statements as text, and end one after a second click", async (t) => {
+    const { page } = await open(t, { place: "sessions" });
+    await page.getByRole("heading", { name: "Locks hold up 1 session." }).waitFor();
+    const blocker = page.getByRole("row", { name: /idle in transaction/ });
+    await blocker.getByText("<img src=x").waitFor();
+    await blocker.getByRole("button", { name: "End …" }).click();
+    const sent = page.waitForRequest("**/v1/activity/end");
+    await blocker.getByRole("button", { name: "End the session" }).click();
+    assert.deepEqual((await sent).postDataJSON(), { node: "n1", id: 41, only_statement: false });
+});

@@ -9,7 +9,7 @@ import { launch } from "./browser.mjs";
 /** How long the page may take to show something. An alarm needs a minute, and the machine may be busy. */
 export const PATIENCE_MS = 180_000;
 
-export const PAGES = ["overview", "timeline", "performance", "nodes", "backups", "drills", "settings"];
+export const PAGES = "overview timeline performance sessions nodes backups drills settings".split(" ");
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 

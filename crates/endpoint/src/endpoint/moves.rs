@@ -1,12 +1,13 @@
 //! The steps by which the agent moves an endpoint's sessions. The caller limits the time of each.
 
+use std::mem::take;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use trine_protocol::Epoch;
 
 use super::Endpoint;
-use crate::session_registry::{MoveCounts, SessionRecord, SessionVerdict};
+use crate::session_registry::{MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict};
 use crate::{Target, Unmovable};
 
 /// How long a survey waits for transactions to end, and for the database's answers.
@@ -57,18 +58,34 @@ impl Endpoint {
     /// primary. Each of these comes back with its next request, with the next epoch, or after
     /// [`Self::call_off`].
     pub async fn prepare(&self, epoch: Epoch) {
-        let sessions = &self.shared.sessions;
+        self.prepare_with_grace(epoch, Duration::ZERO).await;
+    }
+
+    /// Like [`Self::prepare`]. Also waits for at most `grace` until each transaction, cursor and lock that is
+    /// open now has ended. The pause then waits for those that begin later, but not for these. Returns the
+    /// number of sessions that still have one.
+    pub async fn prepare_with_grace(&self, epoch: Epoch, grace: Duration) -> usize {
+        let (sessions, began) = (&self.shared.sessions, Instant::now());
         let more = u32::try_from(sessions.count(|_| true).saturating_sub(FEW_SESSIONS)).unwrap_or(u32::MAX);
         sessions.orders.send_if_modified(|orders| {
             orders.idle_time = PREPARE_TIME * more;
+            (orders.grace, orders.is_grace_over) =
+                (if grace.is_zero() { 0 } else { orders.survey + 1 }, false);
             false
         });
         self.capture_all((more > 0).then_some(epoch), Duration::from_millis(20)).await;
+        let late = || sessions.count(|record| record.is_late);
+        if timeout(grace.saturating_sub(began.elapsed()), until(|| late() == 0)).await.is_ok() {
+            return 0;
+        }
+        sessions.orders.send_modify(|orders| orders.is_grace_over = true);
+        late()
     }
 
     /// Undoes [`Self::prepare`].
     pub fn call_off(&self) {
-        self.shared.sessions.orders.send_if_modified(|orders| orders.release.take().is_some());
+        let undo = |orders: &mut Orders| orders.release.take().is_some() | (take(&mut orders.grace) > 0);
+        self.shared.sessions.orders.send_if_modified(undo);
     }
 
     async fn capture_all(&self, release: Option<Epoch>, patience: Duration) -> u64 {
@@ -120,6 +137,34 @@ impl Endpoint {
         let stays = |record: &SessionRecord| record.stays && record.target.as_ref() == Some(target);
         let is_closed = || self.shared.sessions.orders.borrow().leaving.contains(target);
         until(|| is_closed() && self.sessions_of(target) <= self.shared.sessions.count(stays)).await;
+    }
+
+    /// Closes the port, and ends each session after its transaction. Returns when all have ended.
+    pub async fn close(&self) {
+        let sessions = &self.shared.sessions;
+        sessions.orders.send_modify(|orders| orders.is_closing = true);
+        until(|| self.shared.loads.counts().is_empty()).await;
+    }
+
+    /// The sessions that have logged in at `target`.
+    #[must_use]
+    pub fn placed_at(&self, target: &Target) -> Vec<PlacedSession> {
+        let placed = |record: &SessionRecord| {
+            let SessionVerdict { client, identity, .. } = record.verdict.clone();
+            Some(PlacedSession {
+                client,
+                identity,
+                first_backend: record.backends.0?,
+                backend: record.backends.1?,
+            })
+        };
+        let records = self.shared.sessions.records();
+        records
+            .open
+            .values()
+            .filter(|record| record.target.as_ref() == Some(target))
+            .filter_map(placed)
+            .collect()
     }
 
     /// The number of sessions that are connected to `target`.

@@ -84,11 +84,14 @@ impl Capabilities {
     /// [`Self::CLIENT_SSL`] in the second byte of the flags.
     pub(super) const SSL_BIT: u8 = 1 << 3;
 
-    /// The byte of a greeting that contains [`Self::SSL_BIT`]. `None`: this is not a greeting of protocol 10.
-    pub(super) fn ssl_offer(greeting: &mut [u8]) -> Option<&mut u8> {
+    /// [`Self::CLIENT_COMPRESS`] in the first byte of the flags.
+    pub(super) const COMPRESS_BIT: u8 = 1 << 5;
+
+    /// The first two bytes of the flags in a greeting. `None`: this is not a greeting of protocol 10.
+    pub(super) fn first_flags(greeting: &mut [u8]) -> Option<&mut [u8; 2]> {
         Self::offered(greeting)?;
         let version = memchr::memchr(0, greeting)?;
-        greeting.get_mut(version + 1 + 13 + 1)
+        greeting.get_mut(version + 1 + 13..)?.first_chunk_mut()
     }
 
     /// The capabilities that a server's greeting offers. `None`: this is not a greeting of protocol 10.

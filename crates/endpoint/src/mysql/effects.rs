@@ -10,6 +10,7 @@ use aho_corasick::AhoCorasick;
 
 use super::tokens::{CONDITIONAL, is_one_of, tokens, unquote};
 use crate::session_state::Unmovable;
+use crate::tracker::DumpStep;
 
 /// The maximum number of tokens in a command that has effects.
 const MAX_TOKENS: usize = 1 << 16;
@@ -53,6 +54,8 @@ pub(super) enum Effect {
     /// The session can't move until it has released the object with this name.
     Hold(Unmovable, Vec<u8>),
     Release(Unmovable, Vec<u8>),
+    /// The first parameter of a prepared statement is the name of a lock.
+    LockParameter,
     Rename,
     Schema(Vec<u8>),
     /// A change of the settings by which statements are prepared. Has the statement if repeating it changes
@@ -80,6 +83,22 @@ pub(super) enum Effect {
 /// Returns whether the text may replace the value of `FOUND_ROWS()`.
 pub(super) fn may_select(text: &[u8], escapes: bool) -> bool {
     tokens(text, escapes).any(|(_, token)| is_one_of(token, &["select", "call", "execute", "table"]))
+}
+
+/// What a statement means for a dump, if it is one with which tools make their sessions see the same data.
+pub(super) fn dump_step(text: &[u8]) -> Option<DumpStep> {
+    let mut words = tokens(text, true).map(|(_, word)| word).filter(|word| *word != CONDITIONAL);
+    let first = words.next()?;
+    let mut is = |firsts: &[&str], later: &[&str]| {
+        is_one_of(first, firsts) && words.any(|word| is_one_of(word, later))
+    };
+    if is(&["flush", "lock", "backup"], &["read", "instance", "start"]) {
+        Some(DumpStep::Lead)
+    } else if is(&["start"], &["consistent"]) {
+        Some(DumpStep::Join)
+    } else {
+        is(&["unlock"], &["table", "tables"]).then_some(DumpStep::End)
+    }
 }
 
 pub(super) fn effects_of(text: &[u8], escapes: bool) -> Vec<Effect> {
@@ -158,6 +177,11 @@ fn simple_name(token: &[u8]) -> Option<String> {
         .filter(|name| name.len() <= MAX_NAME && name.as_bytes().iter().all(is_simple))
 }
 
+/// The name of a lock, if a capture can ask for it.
+pub(super) fn lock_name(value: &[u8]) -> Option<String> {
+    simple_name(value).filter(|name| name.as_bytes() == value)
+}
+
 /// The name at the start of `written`, with its schema if it has one.
 fn qualified(written: &[&[u8]]) -> Option<Vec<u8>> {
     let name = match written {
@@ -199,6 +223,11 @@ impl EffectScan {
                 [[b'@', name @ ..], ..] => variable(name),
                 [b"get_lock", b"(", [b'\'', ..], b",", ..] => {
                     named(NameKind::Lock, written.get(at + 2)?, Unmovable::Lock)
+                }
+                [b"get_lock", b"(", b"?", b",", ..]
+                    if !self.is_nested && words.iter().position(|word| *word == b"?") == Some(at + 2) =>
+                {
+                    Effect::LockParameter
                 }
                 [b"get_lock" | b"`get_lock`" | b"\"get_lock\"", b"(", ..]
                 | [b"service_get_read_locks" | b"service_get_write_locks", b"(", ..] => {

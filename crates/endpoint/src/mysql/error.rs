@@ -3,8 +3,10 @@
 use super::reply;
 use crate::termination::{TerminationMessage, TerminationReason};
 
-/// `ER_SERVER_SHUTDOWN`: drivers drop the connection and open a new one.
+/// `ER_SERVER_SHUTDOWN`, for a client that gets no database.
 const SERVER_SHUTDOWN: u16 = 1053;
+/// MariaDB's `ER_CONNECTION_KILLED`. Pools drop the connection at this error, but some keep it at 1053.
+const CONNECTION_KILLED: u16 = 1927;
 /// `ER_CON_COUNT_ERROR`.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// `ER_ACCESS_DENIED_ERROR`.
@@ -38,9 +40,8 @@ impl ErrorPlacement {
 /// Encodes an ERR packet, the last packet of a session.
 pub(crate) fn error(termination: &TerminationMessage, place: ErrorPlacement) -> Vec<u8> {
     let (number, state) = match termination.reason {
-        TerminationReason::Shutdown | TerminationReason::CannotConnect | TerminationReason::Unresolved => {
-            (SERVER_SHUTDOWN, b"08S01")
-        }
+        TerminationReason::Shutdown | TerminationReason::Unresolved => (CONNECTION_KILLED, b"08S01"),
+        TerminationReason::CannotConnect => (SERVER_SHUTDOWN, b"08S01"),
         TerminationReason::TooManyConnections => (TOO_MANY_CONNECTIONS, b"08004"),
         TerminationReason::Forbidden => (ACCESS_DENIED, b"28000"),
     };

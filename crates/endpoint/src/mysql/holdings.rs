@@ -121,7 +121,7 @@ impl Holdings {
                 Effect::Ambiguous => self.ambiguous_since = self.ambiguous_since.or(Some(self.syntax)),
                 Effect::LastValue(_) => self.block(Unmovable::LastResult),
                 Effect::Definition if outcome.is_multiple => self.block(Unmovable::HiddenState),
-                Effect::Definition | Effect::Read(_) | Effect::CountRows => {}
+                Effect::Definition | Effect::Read(_) | Effect::CountRows | Effect::LockParameter => {}
                 // It is unknown which statement has failed.
                 _ if has_failed && outcome.is_multiple => self.block(Unmovable::HiddenState),
                 // It may have closed the statement that had this name.

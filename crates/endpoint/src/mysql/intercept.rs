@@ -29,7 +29,7 @@ impl MySqlTracker {
     pub(crate) fn face_client(&mut self, number: Option<u32>, kind: EndpointKind) {
         self.is_reader = kind == EndpointKind::Reader;
         (self.faces_client, self.number) = (true, number);
-        self.numbering = number.map(super::GreetingFilter::numbering);
+        self.protocol.looks_for_dumps = self.is_reader;
     }
 
     /// Returns whether the client's next `bytes` begin a packet that may have to be replaced.

@@ -11,6 +11,7 @@ mod account;
 mod capabilities;
 mod command;
 mod command_response;
+mod compression;
 mod ddl;
 mod effects;
 mod error;
@@ -47,7 +48,7 @@ pub(crate) use error::{ErrorPlacement, error, is_not_ready};
 pub(crate) use fuzzing::fuzz_move;
 pub use passwords_heard::{heard_passwords, keep_passwords};
 pub(crate) use startup::{
-    GreetingReply, MySqlStartupError, offer_tls, read_packet, send_greeting, start_tls,
+    GreetingReply, MySqlStartupError, accept_response, offer, read_packet, send_greeting, start_tls,
 };
 
 use command::code;
@@ -58,6 +59,7 @@ use renumber::Renumber;
 use reply::status;
 
 use crate::session_refusal::SessionRefusal;
+use crate::tracker::DumpStep;
 
 /// Follows both directions of one session, packet by packet.
 #[derive(Debug, Default)]
@@ -72,9 +74,8 @@ pub(crate) struct MySqlTracker {
     /// The session comes from a client, not from another node's endpoint.
     faces_client: bool,
     is_encrypted: bool,
-    /// The endpoint's own number for the session, and the filter that puts it into the greeting.
+    /// The endpoint's own number for the session.
     number: Option<u32>,
-    numbering: Option<GreetingFilter>,
     /// The client has seen this database's own numbers, so its `KILL` may mean one of them.
     has_listed: bool,
     /// The client's next packet is a replacement already.
@@ -237,17 +238,13 @@ impl MySqlTracker {
 
     fn read_server_bytes(&mut self, bytes: &mut [u8]) {
         let Self { server, protocol, greeting, shift, .. } = self;
-        let is_greeting = protocol.phase == Phase::Greeting;
-        if is_greeting {
+        if protocol.phase == Phase::Greeting {
             greeting.apply(bytes);
         }
         if let Some(shift) = shift {
             shift.server.add(shift.by.0, bytes);
         }
         server.scan(bytes, |packet| protocol.process(|d| d.server(packet)));
-        if is_greeting && let Some(numbering) = &mut self.numbering {
-            numbering.apply(bytes);
-        }
         if shift.is_some() && !matches!(protocol.phase, Phase::Response | Phase::Authentication) {
             *shift = None;
         }
@@ -257,6 +254,11 @@ impl MySqlTracker {
     /// unknown packets. The other methods then return meaningless values.
     pub(crate) fn is_lost(&self) -> bool {
         self.protocol.phase == Phase::Lost
+    }
+
+    /// What the commands since the last call mean for a dump.
+    pub(crate) fn take_dump_step(&mut self) -> Option<DumpStep> {
+        self.protocol.dump_step.take()
     }
 
     /// Returns why the session must end.

@@ -19,6 +19,9 @@ use crate::session_state::{MoveContext, MoveError, SessionIdentity, Unmovable};
 /// Removes the warnings of the endpoint's own statements. MariaDB needs a table for that.
 const CLEAR_WARNINGS: &str = "SELECT 1 FROM (SELECT 1) t LIMIT 1";
 
+/// The errors for a missing table, column or function, and for a count of columns that no longer fits.
+const INVALID_STATEMENT: [u16; 4] = [1146, 1054, 1305, 1136];
+
 /// The commands that restore a session after its login.
 #[derive(Debug)]
 pub(super) struct Replay {
@@ -221,15 +224,23 @@ impl MySqlTracker {
         }
         for (at, answer) in answers.iter().enumerate() {
             if let Some(error) = answer.summary.outcome.error {
+                // A statement that is no longer valid fails when the client uses it, as it did before.
                 let prepares = replay.statements.iter().any(|(place, _)| *place == at);
-                return Err(refusal(error, if prepares { Unmovable::Statement } else { Unmovable::Replay }));
+                if !prepares || !INVALID_STATEMENT.contains(&error) {
+                    return Err(refusal(
+                        error,
+                        if prepares { Unmovable::Statement } else { Unmovable::Replay },
+                    ));
+                }
             }
         }
         for (at, key) in &replay.statements {
             if let (Some(answer), Some(statement)) =
                 (answers.get(*at), recorder.holdings.statements.get_mut(key))
-                && let Some((number, parameters)) = answer.summary.prepared
+                && matches!(key, StatementKey::Number(_))
             {
+                // No statement has the number 0.
+                let (number, parameters) = answer.summary.prepared.unwrap_or((0, statement.parameters));
                 if parameters != statement.parameters {
                     return Err(Unmovable::Statement.into());
                 }

@@ -87,6 +87,16 @@ impl PreparedStatement {
         Some(())
     }
 
+    /// The first parameter in a command whose types are noted, if it is a text that the command has.
+    pub(super) fn first_text<'a>(&self, command: &'a [u8], attributes: bool) -> Option<&'a [u8]> {
+        let place =
+            self.types_place(command, attributes).filter(|_| command.first() == Some(&code::EXECUTE))?;
+        let is_null = command.get(place.flag.0.checked_sub(place.count.div_ceil(8))?)? & 1 == 1;
+        let is_text = matches!(self.types.1.first()?, 0x0f | 0xf9..=0xfe) && !is_null && !self.has_long_data;
+        let values = command.get(place.start + if place.are_present { self.types.1.len() } else { 0 }..)?;
+        reply::text(values).map(|(text, _)| text).filter(|_| is_text)
+    }
+
     /// Puts the types into the beginning of a command that has none. `None`: they don't fit.
     pub(super) fn with_types(&self, command: &[u8], attributes: bool) -> Option<Vec<u8>> {
         let place = self.types_place(command, attributes).filter(|place| place.count == self.types.0)?;

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use super::UnreadableSession;
 use super::account::may_be_reserved;
 use super::capabilities::{self, Capabilities, ServerFlavor};
-use super::command::{MySqlCommand, REGISTER_REPLICA, Request, code};
+use super::command::{MySqlCommand, REGISTER_REPLICA, Request, code, query_text};
 use super::command_response::CommandResponse;
+use super::effects::dump_step;
 use super::login::{ClientLogin, LoginSecret, take_text};
 use super::own_command::OwnCommand;
 use super::packets::Packet;
@@ -15,6 +16,7 @@ use super::passwords_heard::{keeps_forwarded, remember};
 use super::recorder::{MAX_COMMAND, Recorder};
 use super::reply::{self, FAST_AUTH_DONE, FULL_AUTH, status};
 use crate::session_refusal::SessionRefusal;
+use crate::tracker::DumpStep;
 
 /// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
 pub(super) const MAX_UNANSWERED: usize = 1 << 14;
@@ -91,6 +93,8 @@ pub(super) struct ProtocolState {
     /// The password of the current authentication, if the client has sent it.
     sent_password: LoginSecret,
     pub(super) flavor: ServerFlavor,
+    pub(super) looks_for_dumps: bool,
+    pub(super) dump_step: Option<DumpStep>,
     /// Set if the session may move.
     pub(super) recorder: Option<Box<Recorder>>,
 }
@@ -285,6 +289,10 @@ impl ProtocolState {
         let code = packet.head.first().copied();
         self.is_replica |= code == Some(REGISTER_REPLICA);
         self.is_asynchronous = false;
+        if self.looks_for_dumps {
+            self.dump_step =
+                query_text(packet.head, self.capabilities).and_then(dump_step).or(self.dump_step);
+        }
         match code.and_then(Request::of) {
             Some(Request::Command(command)) => self.await_answer(Some(command), packet),
             // Both contain the number of a statement. Long data has the number of a parameter, too.

@@ -7,7 +7,7 @@ use std::mem::take;
 use super::capabilities::Capabilities;
 use super::command::{code, query_text};
 use super::command_response::{AfterDefinitions, CommandResponse, Step};
-use super::effects::{Effect, NameKind, effects_of, may_select};
+use super::effects::{Effect, NameKind, effects_of, lock_name, may_select};
 use super::holdings::{CommandOutcome, Holdings};
 use super::leftovers::{Leftovers, needs_database};
 use super::login::{ClientLogin, LoginSecret};
@@ -321,13 +321,20 @@ impl Recorder {
             Some(code::FETCH) => statement.has_cursor = has_cursor,
             Some(code::RESET_STATEMENT) => (statement.has_cursor, statement.has_long_data) = (false, false),
             _ => {
+                let are_noted = statement.note_types(command, capabilities.query_attributes()).is_some();
+                let lock = statement.effects.contains(&Effect::LockParameter).then(|| {
+                    let name =
+                        statement.first_text(command, capabilities.query_attributes()).and_then(lock_name);
+                    name.map_or(Effect::Block(Unmovable::Lock), |name| Effect::Name(NameKind::Lock, name))
+                });
                 (statement.has_cursor, statement.has_long_data) = (has_cursor, false);
                 if answer.columns != 0 {
                     (statement.client_columns, statement.backend_columns) = (answer.columns, answer.columns);
                 }
-                if statement.note_types(command, capabilities.query_attributes()).is_none() {
+                if !are_noted {
                     self.holdings.block(Unmovable::Statement);
                 }
+                self.holdings.apply(lock.as_slice(), answer.outcome);
                 self.holdings.execute(key, answer.outcome);
             }
         }

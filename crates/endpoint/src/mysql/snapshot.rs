@@ -13,7 +13,7 @@ use super::leftovers::Leftovers;
 use crate::session_state::Unmovable;
 
 /// The limits for one user variable and for all of them, in bytes.
-const MAX_VALUE: usize = 32 << 10;
+const MAX_VALUE: usize = 1 << 20;
 const MAX_VALUES: usize = 1 << 20;
 
 /// The types of columns.
@@ -26,8 +26,20 @@ const TINY_BLOB: u8 = 249;
 const VAR_STRING: u8 = 253;
 const STRING: u8 = 254;
 
-/// Settings that move even if the session has not set them, because drivers read them only once.
-const ALWAYS: [&str; 8] = [
+/// Settings that move even if the session has not set them, because drivers read them only once, or because
+/// they change results. A session keeps the global values of its login.
+const ALWAYS: [&str; 19] = [
+    "auto_increment_offset",
+    "default_week_format",
+    "div_precision_increment",
+    "foreign_key_checks",
+    "group_concat_max_len",
+    "lc_time_names",
+    "max_sort_length",
+    "sql_auto_is_null",
+    "sql_safe_updates",
+    "sql_select_limit",
+    "unique_checks",
     "autocommit",
     "auto_increment_increment",
     "character_set_client",
@@ -248,6 +260,10 @@ impl Questions {
             let literal = match (name, value) {
                 ("character_set_client", _) if holdings.ambiguous_since.is_some_and(is_misread) => {
                     return Err(Unmovable::HiddenState);
+                }
+                // The row that it finds is known only to this connection.
+                ("sql_auto_is_null", _) if !["0", "OFF"].contains(&plain.as_str()) => {
+                    return Err(Unmovable::LastResult);
                 }
                 ("timestamp", _) if plain != time => continue,
                 ("insert_id", _) if plain == "0" => continue,

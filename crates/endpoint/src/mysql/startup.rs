@@ -1,12 +1,13 @@
-//! The start of a MySQL session for which the endpoint provides TLS, up to the first bytes of the client's
-//! response.
+//! The start of a MySQL session, up to the first bytes of the client's response.
 
 use std::io;
 use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use trine_protocol::ClientOrigin;
 
 use super::capabilities::Capabilities;
+use super::compression::CompressedStream;
 use super::greeting::GreetingFilter;
 use crate::Conn;
 use crate::conn::{PrefixedStream, accept_tls};
@@ -56,15 +57,28 @@ pub(crate) async fn read_packet(from: &mut Conn) -> io::Result<Vec<u8>> {
     Ok(packet)
 }
 
-/// Changes a greeting so that it offers TLS, and nothing that the endpoint can't read. False: the packet is
-/// not a greeting.
-pub(crate) fn offer_tls(greeting: &mut [u8]) -> bool {
+/// Changes a greeting so that it offers what the endpoint provides, and nothing that it can't read. False:
+/// the packet is not a greeting.
+pub(crate) fn offer(greeting: &mut [u8], has_tls: bool) -> bool {
     GreetingFilter::default().apply(greeting);
-    greeting
-        .get_mut(4..)
-        .and_then(Capabilities::ssl_offer)
-        .map(|byte| *byte |= Capabilities::SSL_BIT)
-        .is_some()
+    let Some([first, second]) = greeting.get_mut(4..).and_then(Capabilities::first_flags) else {
+        return false;
+    };
+    *first |= Capabilities::COMPRESS_BIT;
+    *second |= if has_tls { Capabilities::SSL_BIT } else { 0 };
+    true
+}
+
+/// Notes in the first part of a response how the client is connected, and takes over its compression.
+pub(crate) fn accept_response(client: Conn, origin: &ClientOrigin, response: &mut [u8]) -> Conn {
+    if let Some(mark) = response.get_mut(ClientOrigin::MYSQL_MARK) {
+        *mark = u8::from(origin.is_encrypted) + u8::from(origin.certificate.is_some());
+    }
+    let Some(flags) = response.get_mut(4).filter(|flags| **flags & Capabilities::COMPRESS_BIT != 0) else {
+        return client;
+    };
+    *flags &= !Capabilities::COMPRESS_BIT;
+    Conn::Boxed(Box::new(CompressedStream::new(client)))
 }
 
 /// Sends the greeting to a client, and reads the first part of the response. No byte after the response is
@@ -76,6 +90,7 @@ pub(crate) async fn send_greeting(
     client: &mut Conn,
     greeting: &[u8],
     number: Option<u32>,
+    has_tls: bool,
 ) -> Result<GreetingReply, MySqlStartupError> {
     let mut greeting = greeting.to_vec();
     if let Some(number) = number {
@@ -84,7 +99,7 @@ pub(crate) async fn send_greeting(
     client.write_all(&greeting).await.map_err(MySqlStartupError::Disconnected)?;
     client.flush().await.map_err(MySqlStartupError::Disconnected)?;
     let head = response(client).await?;
-    let asks = head.get(5).is_some_and(|byte| byte & Capabilities::SSL_BIT != 0);
+    let asks = has_tls && head.get(5).is_some_and(|byte| byte & Capabilities::SSL_BIT != 0);
     match length(&head) {
         RESPONSE_HEAD if asks => Ok(GreetingReply::Tls),
         length if asks => Err(MySqlStartupError::Invalid(length)),

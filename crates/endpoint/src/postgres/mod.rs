@@ -11,15 +11,18 @@ mod startup;
 pub(crate) use message::fatal;
 pub(crate) use moving::fuzzing;
 pub(crate) use replication_filter::ReplicationRefusal;
-pub(crate) use startup::{PostgresStartupError, StartupRequest, is_reserved, read_startup};
+pub(crate) use startup::{PostgresStartupError, StartupRequest, has_line_break, is_reserved, read_startup};
 
 use client::ClientScanner;
 use moving::FollowedSession;
 use replication_filter::ReplicationFilter;
 use server::ServerScanner;
 
-use crate::Conn;
+use trine_protocol::ClientOrigin;
+
 use crate::session_state::{MoveContext, MoveError, SessionIdentity, Unmovable};
+use crate::tracker::DumpStep;
+use crate::{Conn, Dialer};
 
 /// Returns whether a server's first message says that the server refuses connections for now, because it is
 /// starting up or shutting down.
@@ -71,8 +74,43 @@ impl PostgresTracker {
         self.replication.as_ref()?.refusal()
     }
 
-    /// Reads bytes on their way to the server.
-    pub(crate) fn on_client_bytes(&mut self, bytes: &[u8]) {
+    /// The offset of the first message in the client's next bytes that must wait for [`Self::replace`].
+    pub(crate) fn first_intercepted(&self, bytes: &[u8]) -> Option<usize> {
+        let session =
+            self.followed.as_ref().filter(|_| self.is_authenticated() && self.client.between_messages())?;
+        session.first_intercepted(bytes, !self.in_request() && self.status != b'E' && self.between_messages())
+    }
+
+    /// Makes up for a move in the first message of `held`. `for_client` gets the messages that the client
+    /// must see.
+    pub(crate) async fn replace(
+        &mut self,
+        held: &mut Vec<u8>,
+        backend: &mut Conn,
+        dialer: &dyn Dialer,
+        origin: &ClientOrigin,
+        for_client: &mut Vec<u8>,
+    ) -> Result<(), MoveError> {
+        let is_ready = !self.in_request() && self.status != b'E' && self.between_messages();
+        let session = self.followed.as_mut().ok_or(Unmovable::Disabled)?;
+        if is_ready {
+            session.give_last_value(held, backend, for_client).await?;
+        }
+        session.translate_signal(held, dialer, origin).await;
+        Ok(())
+    }
+
+    /// What the requests since the last call mean for a dump.
+    pub(crate) fn take_dump_step(&mut self) -> Option<DumpStep> {
+        self.followed.as_mut()?.take_export().then_some(DumpStep::Lead)
+    }
+
+    /// Reads bytes on their way to the server. Returns how many of them may be forwarded.
+    pub(crate) fn on_client_bytes(&mut self, bytes: &[u8]) -> usize {
+        let (bytes, _) = bytes.split_at(self.first_intercepted(bytes).unwrap_or(bytes.len()));
+        if let Some(session) = self.followed.as_mut().filter(|_| !bytes.is_empty()) {
+            session.is_replaced = false;
+        }
         let Self { client, queries, syncs, unsynced, copy_in, terminated, replication, followed, .. } = self;
         let seen = |kind, length| {
             if let Some(filter) = replication {
@@ -88,7 +126,8 @@ impl PostgresTracker {
                     *syncs += 1;
                     *unsynced = false;
                 }
-                b'P' | b'B' | b'E' | b'D' | b'C' | b'H' => *unsynced = true,
+                // A `Flush` alone begins nothing.
+                b'P' | b'B' | b'E' | b'D' | b'C' => *unsynced = true,
                 b'c' | b'f' => *copy_in = false,
                 b'X' => *terminated = true,
                 _ => {}
@@ -99,6 +138,7 @@ impl PostgresTracker {
                 session.recorder.on_client_piece(kind, piece, is_last);
             }
         });
+        bytes.len()
     }
 
     /// Reads bytes from the server *before* they are forwarded. `Some(n)`: a wait for the standbys was
@@ -299,6 +339,14 @@ mod tests {
         assert!(!t.is_idle());
         t.on_client_bytes(&msg(b'S', b""));
         assert!(!t.is_idle());
+        t.on_server_bytes(&msg(b'Z', b"I"));
+        assert!(t.is_idle());
+    }
+
+    #[test]
+    fn a_flush_after_the_sync_begins_no_request() {
+        let mut t = started();
+        t.on_client_bytes(&[msg(b'E', b"x"), msg(b'S', b""), msg(b'H', b"")].concat());
         t.on_server_bytes(&msg(b'Z', b"I"));
         assert!(t.is_idle());
     }

@@ -149,6 +149,11 @@ pub(crate) fn is_reserved(packet: &[u8]) -> bool {
     parameters(packet).any(|(name, value)| name == b"user" && reserved::is_reserved(value))
 }
 
+/// Returns whether a name in this startup packet would begin a new line in the prefix of the database's log.
+pub(crate) fn has_line_break(packet: &[u8]) -> bool {
+    parameters(packet).any(|(name, value)| matches!(name, b"user" | b"database") && value.contains(&b'\n'))
+}
+
 /// Returns whether this startup packet may ask for a replication session. An unusual spelling of "false"
 /// counts as such a request.
 pub(super) fn is_replication(packet: &[u8]) -> bool {

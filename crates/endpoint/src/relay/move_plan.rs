@@ -33,6 +33,10 @@ pub(super) struct MovePlan {
     pub(super) survey: u64,
     pub(super) settlement: u64,
     is_settled: bool,
+    /// The last grace periods in which the session was between two transactions, and without a cursor or a
+    /// lock, too.
+    rested: u64,
+    cleared: u64,
     pub(super) is_paused: bool,
     pub(super) is_leaving: bool,
 }
@@ -40,7 +44,30 @@ pub(super) struct MovePlan {
 impl MovePlan {
     /// The plan of a session that begins under these orders.
     pub(super) fn new(orders: &Orders) -> Self {
-        Self { survey: orders.survey, settlement: orders.settlement, ..Self::default() }
+        Self {
+            survey: orders.survey,
+            settlement: orders.settlement,
+            cleared: orders.grace,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the last capture has found what clients hold for the length of a task, like a transaction.
+    pub(super) fn is_holding(&self) -> bool {
+        matches!(self.capture, Some((Captured::Stuck(Unmovable::Cursor | Unmovable::Lock), _)))
+    }
+
+    /// Notes that the session is between two transactions.
+    pub(super) fn rest(&mut self, sent: u64, orders: &Orders) {
+        self.rested = orders.grace;
+        if self.captured(sent).is_some() && !self.is_holding() {
+            self.cleared = orders.grace;
+        }
+    }
+
+    /// Whether the session has had a transaction, a cursor or a lock since the grace period began.
+    pub(super) fn is_late(&self, orders: &Orders) -> bool {
+        self.cleared < orders.grace && (self.rested < orders.grace || self.is_holding())
     }
 
     pub(super) fn captured(&self, sent: u64) -> Option<Captured> {
@@ -69,6 +96,7 @@ impl MovePlan {
     pub(super) fn next(&self, sent: u64, orders: &Orders) -> Option<MoveStep> {
         match self.captured(sent) {
             _ if self.survey < orders.survey => Some(MoveStep::Capture),
+            None if self.is_late(orders) => Some(MoveStep::Capture),
             _ if !self.is_paused && !self.is_leaving => None,
             None => Some(MoveStep::Capture),
             Some(Captured::Stuck(_)) => None,

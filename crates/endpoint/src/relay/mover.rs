@@ -16,10 +16,12 @@ use crate::hold::{Arrival, HoldError, WaitingClient};
 use crate::keyed_counter::KeyedCount;
 use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
+use crate::session_refusal::SessionRefusal;
 use crate::session_registry::{Orders, RegisteredSession, SessionRecord, SessionVerdict};
 use crate::session_state::MoveError;
 use crate::shared::EndpointContext;
-use crate::tracker::Tracker;
+use crate::tracker::{DumpStep, Tracker};
+use crate::unreadable_session::UnreadableSession;
 use crate::{Conn, EndpointKind, Target, Unmovable};
 
 /// How long a database may take to end a session that leaves it.
@@ -42,6 +44,8 @@ pub(crate) struct Mover<'a, 'r> {
     plan: MovePlan,
     /// Why a restore has failed.
     failure: Option<Unmovable>,
+    /// The number of the client's bytes at which a capture had no turn.
+    put_off_at: Option<u64>,
 }
 
 impl<'a, 'r> Mover<'a, 'r> {
@@ -60,6 +64,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         }
         let identity = relay.tracker.as_ref().map(Tracker::identity).unwrap_or_default();
         let key = relay.tracker.as_ref().map(Tracker::cancel_key).unwrap_or_default();
+        let backend = relay.tracker.as_ref().and_then(Tracker::backend_id);
         let plan = MovePlan::new(&monitor.orders.borrow());
         let record = shared.sessions.register(SessionRecord {
             verdict: SessionVerdict { client, identity: identity.clone(), obstacle: None },
@@ -69,11 +74,23 @@ impl<'a, 'r> Mover<'a, 'r> {
             is_resting: false,
             is_parked: false,
             stays: false,
+            is_late: false,
+            leads_dump: false,
+            backends: (backend, backend),
             settlement: None,
             cancel_keys: (key.clone(), key),
         });
-        let mut mover =
-            Self { relay, shared, monitor, client, load: Some(load), record, plan, failure: None };
+        let mut mover = Self {
+            relay,
+            shared,
+            monitor,
+            client,
+            load: Some(load),
+            record,
+            plan,
+            failure: None,
+            put_off_at: None,
+        };
         let ended = loop {
             if let Err(ended) = mover.step().await {
                 break ended;
@@ -127,28 +144,41 @@ impl<'a, 'r> Mover<'a, 'r> {
             Decision::End(ended) => return Err(ended),
         };
         let orders = self.monitor.orders.borrow().clone();
+        self.join_dump()?;
+        if orders.is_closing {
+            return self.close().await;
+        }
         self.plan.observe(drain, orders.leaving.contains(&self.monitor.target), &orders);
         if let Some(why) = self.obstacle() {
             self.plan.record(Captured::Stuck(why), sent, &orders);
         }
+        let is_idle = self.relay.is_replication() || self.relay.tracker.as_ref().is_none_or(Tracker::is_idle);
+        if is_idle {
+            self.plan.rest(sent, &orders);
+        }
+        let is_late = self.plan.is_late(&orders);
+        let is_overdue = is_late && orders.is_grace_over;
+        // A cursor or a lock keeps the session going, as a transaction does.
+        let goes_on = self.plan.is_holding()
+            && self.plan.captured(sent).is_some()
+            && if drain { orders.grace > 0 && !is_overdue } else { is_late };
         // A session that can't move waits, too. Otherwise the database's last words would hide the reason.
         let waits = drain && self.relay.is_followed && !self.relay.is_replication();
         let next = self.plan.next(sent, &orders).or(waits.then_some(MoveStep::Park));
         // An obstacle may end with the present transaction.
-        let looks_again = self.plan.is_leaving
-            && self.relay.is_followed
-            && !self.relay.tracker.as_ref().is_none_or(Tracker::is_idle);
-        (self.relay.drain, self.relay.wants_rest) = (drain, next.is_some() || looks_again);
-        let step = next.filter(|_| self.relay.is_resting());
+        let looks_again = !is_idle && (is_late || (self.plan.is_leaving && self.relay.is_followed));
+        (self.relay.drain, self.relay.wants_rest) = (drain, next.is_some() || looks_again || goes_on);
+        self.relay.passes_at = goes_on.then_some(sent).or(self.put_off_at.filter(|_| !drain));
+        let step = match next.filter(|_| self.relay.is_resting()) {
+            None if drain && is_overdue && !is_idle && self.relay.awaits_client() => Some(MoveStep::Park),
+            step => step,
+        };
         self.publish(step, &orders);
-        if !drain || next.is_some() {
+        if !drain || next.is_some() || step.is_some() {
             self.relay.busy.set(step != Some(MoveStep::Park));
         }
         match step {
-            None => match self.relay.forward(self.monitor).await {
-                Event::End(ended) => Err(ended),
-                Event::Check | Event::Intercept => Ok(()),
-            },
+            None => self.forward().await,
             Some(MoveStep::Park) => {
                 self.monitor.changed().await;
                 Ok(())
@@ -156,6 +186,40 @@ impl<'a, 'r> Mover<'a, 'r> {
             Some(MoveStep::Capture) => Box::pin(self.capture(&orders)).await,
             Some(MoveStep::Leave) => Box::pin(self.leave(None)).await,
         }
+    }
+
+    async fn forward(&mut self) -> Result<(), SessionEnd> {
+        match self.relay.forward(self.monitor).await {
+            Event::End(ended) => Err(ended),
+            Event::Check | Event::Intercept => Ok(()),
+        }
+    }
+
+    /// Ends the session if it is between two transactions, or else lets it go on until then.
+    async fn close(&mut self) -> Result<(), SessionEnd> {
+        (self.relay.drain, self.relay.wants_rest, self.relay.passes_at) = (true, true, None);
+        if self.relay.is_resting() || self.relay.is_replication() {
+            return Err(SessionEnd::Stopped);
+        }
+        self.forward().await
+    }
+
+    /// Keeps the sessions of a parallel dump on one database. No answer to the step has been forwarded yet.
+    fn join_dump(&mut self) -> Result<(), SessionEnd> {
+        match self.relay.dump_step.take().filter(|_| self.shared.kind == EndpointKind::Reader) {
+            Some(DumpStep::Lead) => self.record.update(|record| record.leads_dump = true),
+            Some(DumpStep::Join) => {
+                let dumped = self.shared.sessions.dumped_by(self.client.ip());
+                if !dumped.is_empty() && !dumped.contains(&self.monitor.target) {
+                    return Err(SessionEnd::Refused(SessionRefusal::Unreadable(
+                        UnreadableSession::SplitDump,
+                    )));
+                }
+            }
+            Some(DumpStep::End) => self.record.update(|record| record.leads_dump = false),
+            None => {}
+        }
+        Ok(())
     }
 
     fn publish(&self, step: Option<MoveStep>, orders: &Orders) {
@@ -168,6 +232,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             }
             (record.survey, record.seen_survey) = (plan.survey, orders.survey);
             (record.is_resting, record.is_parked) = (step.is_some(), step == Some(MoveStep::Park));
+            record.is_late = plan.is_late(orders);
             record.stays = plan.is_leaving && matches!(captured, Some(Captured::Stuck(_)));
             record.settlement =
                 (plan.is_paused && captured == Some(Captured::Listener)).then_some(plan.settlement);
@@ -182,6 +247,19 @@ impl<'a, 'r> Mover<'a, 'r> {
             () = self.monitor.changed() => return Ok(()),
             asked = relay.next_request() => asked.map(|()| None)?,
             turn = shared.sessions.turns.acquire() => turn.ok(),
+        };
+        let _urgent = match &turn {
+            Some(_) => None,
+            None if self.plan.is_paused || self.plan.is_leaving => {
+                unless_ended(self.monitor, shared.sessions.urgent_turns.acquire()).await?.ok()
+            }
+            None => {
+                let Ok(urgent) = shared.sessions.urgent_turns.try_acquire() else {
+                    self.put_off_at = Some(relay.up.sent);
+                    return Ok(());
+                };
+                Some(urgent)
+            }
         };
         let (context, mut for_client) = (shared.move_context(&target), Vec::new());
         let tracker = relay.tracker.as_mut().ok_or(SessionEnd::Server)?;
@@ -230,7 +308,8 @@ impl<'a, 'r> Mover<'a, 'r> {
         relay.backend = Conn::Boxed(Box::new(tokio::io::duplex(1).0));
         relay.busy.set(false);
         relay.number.iter().for_each(|number| number.set_place(&self.monitor.target, None));
-        self.record.update(|record| (record.target, record.verdict.obstacle) = (None, None));
+        self.record
+            .update(|record| (record.target, record.verdict.obstacle, record.is_late) = (None, None, false));
         self.load = None;
         let _turn = tokio::select! {
             biased;
@@ -253,6 +332,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         self.relay.number.iter().for_each(|number| number.set_place(database, backend));
         self.record.update(|record| {
             (record.target, record.cancel_keys.1) = (Some(database.clone()), tracker.cancel_key());
+            record.backends.1 = backend;
         });
         self.plan = MovePlan::new(&next.orders.borrow());
         *self.monitor = next;
@@ -269,6 +349,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             arrival,
             client: relay.client,
             from: self.client.ip(),
+            origin: &relay.origin,
             received: &mut relay.held,
             routes: &mut routes,
             deadline: shared.clock.now() + shared.hold_timeout(),
@@ -353,8 +434,19 @@ impl Relay<'_> {
         matches!(read, Poll::Ready(Ok(1))) && !matches!(kind, [b'E' | b'N'])
     }
 
+    /// Returns whether all requests are answered, and the client has the answers.
+    fn awaits_client(&self) -> bool {
+        let state = self.tracker.as_ref().map(Tracker::state);
+        self.up.is_empty()
+            && self.down.is_empty()
+            && state.is_some_and(|s| !s.in_request && s.between_messages)
+    }
+
     /// Queues whole messages for the client. They need the permit like all others.
-    fn pass_on(&mut self, messages: &[u8]) {
+    pub(super) fn pass_on(&mut self, messages: &[u8]) {
+        if !self.down.unsent.is_empty() {
+            return self.down.unsent.extend_from_slice(messages);
+        }
         self.state_before = self.tracker.as_ref().map(Tracker::state);
         self.down.withhold(messages);
     }

@@ -72,7 +72,7 @@ impl Relay<'_> {
                 }
                 if let Some(command) = self.tracker.as_mut().and_then(|t| t.own_command(&self.held)) {
                     self.up.withhold(&command);
-                } else if matches!(&self.tracker, Some(Tracker::MySql(t)) if t.intercepts(&self.held)) {
+                } else if self.tracker.as_ref().is_some_and(|t| t.intercepts(&self.held)) {
                     return Err(Event::Intercept);
                 } else if !self.read_ahead(cx, buf)? {
                     return Ok(());
@@ -106,6 +106,16 @@ impl Relay<'_> {
 
     /// Lets the tracker replace the first of the held packets. The limits of the login hold meanwhile.
     pub(super) async fn intercept(&mut self) -> Event {
+        if let (Some(Tracker::Postgres(tracker)), Some(dialer)) = (&mut self.tracker, self.dialer) {
+            let mut for_client = Vec::new();
+            let replaced = tracker
+                .replace(&mut self.held, &mut self.backend, dialer, &self.origin, &mut for_client)
+                .await;
+            if !for_client.is_empty() {
+                self.pass_on(&for_client);
+            }
+            return replaced.map_or(Event::End(SessionEnd::Server), |()| Event::Check);
+        }
         let Self { tracker: Some(Tracker::MySql(tracker)), dialer: Some(dialer), login, .. } = self else {
             return Event::End(SessionEnd::Server);
         };

@@ -225,13 +225,12 @@ async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
     env.routes.send_replace(Route::local(Epoch(1)));
     assert_eq!((cli.line().await, idle.line().await), ("held".into(), "held".into()));
 
-    // The client reads the endpoint's last message as the answer to its next statement.
+    // An idle session ends as on a plain server.
     env.routes.send_replace(Route::local(Epoch(1)).with_generation(1));
     env.closed().await;
     cli.run("select 'too late';").await;
     let error_output = cli.error_output().await;
-    assert!(error_output.contains("ERROR 1053 (08S01)"), "{error_output}");
-    assert!(error_output.contains("terminating connection: the primary has changed"), "{error_output}");
+    assert!(error_output.contains("ERROR 2013"), "{error_output}");
 
     // A client that waits for an answer when the route changes is told that its request was not answered.
     let mut cli = Cli::start(env.port);
@@ -248,7 +247,7 @@ async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
     env.routes.send_replace(Route::hold(Epoch(1), "the lease has run out"));
     let error_output = cli.error_output().await;
     assert!(
-        error_output.contains("ERROR 1053 (08S01)") && error_output.contains("had not been answered"),
+        error_output.contains("ERROR 1927 (08S01)") && error_output.contains("had not been answered"),
         "{error_output}"
     );
 }
@@ -283,7 +282,7 @@ async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
         env.closed().await;
         cli.run("select 'too late';").await;
         let error_output = cli.error_output().await;
-        assert!(error_output.contains("ERROR 1053 (08S01)"), "{options:?}: {error_output}");
+        assert!(error_output.contains("ERROR 2013"), "{options:?}: {error_output}");
     }
     let mut cli = Cli::with(env.port, &["--ssl", "-ue", "-pwrong"]);
     let error_output = cli.error_output().await;
@@ -291,24 +290,32 @@ async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_asks_for_compression_continues_without_it() {
+async fn the_endpoint_compresses_for_a_client_that_asks() {
     for (tls, option) in [(None, "--skip-ssl"), (Some(certificate().0), "--ssl")] {
         let env = MariaDbEnv::start(tls).await;
         let mut cli = Cli::with(env.port, &[option, "--compress", "-uroot"]);
         cli.run("show status like 'Compression';").await;
         assert_eq!(cli.line().await, "Compression\tOFF", "{option}");
-        // Only a session that the endpoint follows ends with a message.
-        env.routes.send_replace(Route::local(Epoch(1)).with_generation(1));
-        env.closed().await;
-        cli.run("select 'too late';").await;
-        let error_output = cli.error_output().await;
-        assert!(error_output.contains("ERROR 1053 (08S01)"), "{option}: {error_output}");
+        cli.run("status\nselect 'flushed';").await;
+        let mut lines = String::new();
+        while !lines.ends_with("flushed") {
+            lines += &cli.line().await;
+        }
+        assert!(lines.contains("Compressed"), "{lines}");
+        // Both sides send more than fits into one packet.
+        cli.run(&format!("select repeat('y', length('{}'));", "z".repeat(17_000_000))).await;
+        assert_eq!(cli.line().await, "y".repeat(17_000_000));
+        let file = env.db.dir.path().join("rows");
+        std::fs::write(&file, (0..900_000).map(|n| format!("{n}\n")).collect::<String>()).unwrap();
+        cli.run("create database d; use d; create table t (i int) engine = aria;").await;
+        cli.run(&format!("load data local infile {file:?} into table t; select count(*) from t;")).await;
+        assert_eq!(cli.line().await, "900000");
     }
 }
 
 /// Tests what the command-line client does not use: every form of answer, with and without EOF packets, and
-/// with and without MariaDB's omission of column definitions. The session ends in an error message only if
-/// the endpoint could follow it to the end.
+/// with and without MariaDB's omission of column definitions. The last request gets an error message only
+/// if the endpoint could follow the session to the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_are_followed_with_all_that_can_be_agreed_on() {
     let env = MariaDbEnv::start(None).await;
@@ -349,7 +356,11 @@ async fn statements_are_followed_with_all_that_can_be_agreed_on() {
         c.change_user("root").await;
         // The client sends a statement and its execution at once, without knowing the statement's number yet.
         c.pipeline(&[b"\x16select 1", b"\x17\xff\xff\xff\xff\0\x01\0\0\0", b"\x03select 2", b"\x0e"]).await;
-        env.busy(1).await;
+        c.begin_query(&format!("do sleep(60), {round}")).await;
+        let mut watcher = Client::login(env.port, false, 0).await;
+        let sleeps =
+            &format!("select 1 from information_schema.processlist where info = 'do sleep(60), {round}'");
+        within(async { while watcher.query(sleeps).await == 0 {} }).await;
         env.routes.send_replace(Route::local(Epoch(1)).with_generation(round as u64 + 1));
         let text = c.last_error().await;
         assert!(text.starts_with("#08S01terminating connection"), "{round}: {text}");

@@ -26,7 +26,7 @@ pub(crate) fn packet(sequence: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// The capabilities that an endpoint without TLS passes on: all except MariaDB's and those that hide packets.
-const READABLE: u32 = !(1 << 5 | 1 << 11 | 1 << 25 | 1 << 26);
+const READABLE: u32 = !(1 << 11 | 1 << 25 | 1 << 26);
 
 /// A greeting that an endpoint without TLS does not change.
 pub(crate) fn greeting() -> Vec<u8> {
@@ -72,8 +72,14 @@ fn error(bytes: &[u8], sequence: u8, code: u16, state: &str) -> String {
 }
 
 impl Peer {
+    /// The beginning of a login may arrive before the endpoint has the name, but never all of it.
+    async fn expect_no_packet(&mut self) {
+        let got = self.rest().await;
+        assert!(got.first().is_none_or(|length| got.len() < 4 + usize::from(*length)), "{}", show(&got));
+    }
+
     async fn expect_error(&mut self, sequence: u8) -> String {
-        error(&self.rest().await, sequence, 1053, "#08S01")
+        error(&self.rest().await, sequence, 1927, "#08S01")
     }
 }
 
@@ -126,18 +132,13 @@ async fn sessions_stop_between_transactions_and_go_on_after() {
 }
 
 #[tokio::test]
-async fn an_idle_session_gets_its_end_as_the_next_answer() {
+async fn an_idle_session_is_closed_as_by_a_plain_server() {
     let env = setup().run(Route::local(Epoch(1))).await;
     let db = env.database(Target::Local).await;
     let (mut client, mut server) = session(&env, &db).await;
     ask(&mut client, &mut server, "insert", 2).await;
     env.routes.send_replace(n2(2));
-    let text = client.expect_error(1).await;
-    assert!(
-        text.starts_with("terminating connection: the primary has changed (trine failover to epoch 2)."),
-        "{text}"
-    );
-    assert!(!text.contains("A request had not been answered"), "{text}");
+    assert_eq!(client.rest().await, b"");
     server.expect_gone().await;
 }
 
@@ -194,7 +195,9 @@ async fn in_the_middle_of_a_packet_the_session_is_just_closed() {
 async fn a_database_that_dies_ends_in_an_error_and_one_that_refuses_does_not() {
     let env = setup().run(n2(1)).await;
     let db = env.database(node("n2")).await;
-    let (mut client, server) = session(&env, &db).await;
+    let (mut client, mut server) = session(&env, &db).await;
+    client.send(&query("select")).await;
+    server.expect(&query("select")).await;
     drop(server);
     let text = client.expect_error(1).await;
     assert!(text.contains("the database on n2 closed the connection"), "{text}");
@@ -230,7 +233,7 @@ async fn an_authentication_can_end_in_an_error() {
     known.send(&response(0)).await;
     known_db.expect(&response(0)).await;
     env.routes.send_replace(n2(2));
-    assert!(error(&greeted.rest().await, 2, 1053, "terminating").contains("epoch 2"));
+    assert!(error(&greeted.rest().await, 2, 1927, "terminating").contains("epoch 2"));
     known.expect_error(2).await;
 }
 
@@ -295,6 +298,28 @@ async fn the_log_is_passed_on() {
 }
 
 #[tokio::test]
+async fn the_sessions_of_a_dump_share_a_standby_or_fail() {
+    let both = Route::to(Epoch(1), vec![node("n2"), node("n3")]);
+    let env = Setup { kind: trine_endpoint::EndpointKind::Reader, ..setup() }.run(both).await;
+    let n3 = env.database(node("n3")).await;
+    let (mut early, mut early_db) = session(&env, &n3).await;
+    let n2 = env.database(node("n2")).await;
+    let (mut leader, mut leader_db) = session(&env, &n2).await;
+    ask(&mut leader, &mut leader_db, "FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK", 2).await;
+    let (join, mut workers) = ("START TRANSACTION /*!40108 WITH CONSISTENT SNAPSHOT */", Vec::new());
+    for _ in 0..4 {
+        let (mut worker, mut worker_db) = session(&env, &n2).await;
+        ask(&mut worker, &mut worker_db, join, 3).await;
+        workers.push((worker, worker_db));
+    }
+    early.send(&query(join)).await;
+    assert!(error(&early.rest().await, 1, 1045, "#28000").contains("dump"));
+    early_db.rest().await;
+    ask(&mut leader, &mut leader_db, "unlock tables", 2).await;
+    session(&env, &n3).await;
+}
+
+#[tokio::test]
 async fn the_clusters_own_accounts_can_not_be_used() {
     let env = setup().run(Route::local(Epoch(1))).await;
     let db = env.database(Target::Local).await;
@@ -306,7 +331,7 @@ async fn the_clusters_own_accounts_can_not_be_used() {
         client.send(&packet(1, &login)).await;
         let text = error(&client.rest().await, 2, 1045, "#28000");
         assert!(text.contains("trine sql"), "{text}");
-        server.expect_gone().await;
+        server.expect_no_packet().await;
 
         let (mut client, mut server) = session(&env, &db).await;
         client.send(&packet(0, format!("\x11{name}\0\0").as_bytes())).await;

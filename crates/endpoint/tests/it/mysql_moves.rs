@@ -232,6 +232,7 @@ async fn what_can_not_move_ends_the_session(port: &Port, is_mysql: bool) {
         ("handler t open as h", Cursor, "handler h close"),
         ("set timestamp = 1000", Setting, "set timestamp = default"),
         ("set insert_id = 7", Setting, ""),
+        ("set sql_auto_is_null = 1", LastResult, "set sql_auto_is_null = 0"),
         ("set transaction read only", Setting, "begin"),
         ("prepare s from 'do 1'; set sql_mode = upper('ansi')", Statement, "drop prepare s"),
         ("set @q = 'do 1'; prepare s from @q", HiddenState, ""),
@@ -240,7 +241,7 @@ async fn what_can_not_move_ends_the_session(port: &Port, is_mysql: bool) {
         ("select row_count() > 0", LastResult, ""),
         ("prepare s from 'select sql_calc_found_rows 1'; drop prepare s", LastResult, ""),
         ("select @@warning_count", LastResult, ""),
-        ("set @a = repeat('x', 40000)", TooLarge, "set @a = 1"),
+        ("set @a = repeat('x', 1100000)", TooLarge, "set @a = 1"),
     ] {
         let mut session = port.client("root").await;
         session.run("use app").await;
@@ -302,6 +303,19 @@ async fn the_last_statements_results_stay(port: &Port) {
     assert!(session.query("select row_count() + 1").await.contains("a value that was lost"));
 }
 
+async fn a_session_keeps_its_defaults_and_its_stale_statements(port: &Port, root: &mut Session) {
+    let mut session = port.client("app").await;
+    session.run("create table gone (s text)").await;
+    let (third, statement) =
+        (session.run("select 1 / 3").await, session.prepare("select length(?) from gone").await);
+    root.run("drop table app.gone; set global div_precision_increment = 9").await;
+    port.expect_move(&mut session).await;
+    root.run("set global div_precision_increment = default").await;
+    assert_eq!(session.run("select 1 / 3").await, third);
+    assert!(session.execute(statement, 0, true, 1).await.starts_with("error"));
+    port.expect_move(&mut session).await;
+}
+
 async fn logins_are_repeated_only_with_proof(moving: &Port, fixed: &Port, root: &mut Session) {
     // The other endpoint has heard the full authentication of `app` and `stranger`.
     drop([fixed.client("app").await, fixed.client("stranger").await]);
@@ -345,6 +359,7 @@ fn sessions_move(server: &MariaDb) {
         logins_are_repeated_only_with_proof(&moving, &fixed, &mut root).await;
         what_can_not_move_ends_the_session(&moving, root.is_mysql).await;
         the_last_statements_results_stay(&moving).await;
+        a_session_keeps_its_defaults_and_its_stale_statements(&moving, &mut root).await;
         if !root.is_mysql {
             mariadb_gives_no_wrong_answer(&moving).await;
         }

@@ -3,7 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use postgres_protocol::authentication::md5_hash;
@@ -47,6 +48,9 @@ const SCHEMA: &str = "
     create function evil.pg_backend_pid() returns int language sql as 'select 0';
     create domain evil.text as int";
 
+/// The ID of a session's process. With `pg_backend_pid`, the session would no longer move.
+const PROCESS: &str = "select pid from pg_stat_activity where pid = pg_catalog.pg_backend_pid()";
+
 /// Shows a session's state. It gives the endpoint no hint at the names of the custom settings.
 /// `pg_settings` lists those of PL/pgSQL only once the process has used it.
 const STATE: &str = "
@@ -61,6 +65,7 @@ struct Database {
     socket: PathBuf,
     /// Another endpoint of the server, whose sessions stay. `None`: this is that endpoint.
     fixed: Option<SocketAddr>,
+    endpoint: Arc<OnceLock<Endpoint>>,
 }
 
 #[async_trait]
@@ -78,6 +83,10 @@ impl Dialer for Database {
         Ok(vec![Client::log_in(self.fixed.unwrap(), "app").await.value(&sql).await])
     }
 
+    async fn placed_sessions(&self) -> Vec<trine_endpoint::PlacedSession> {
+        self.endpoint.get().unwrap().placed_at(&Target::Local)
+    }
+
     async fn confirm_listener(&self, _: &Target, _: Epoch) -> bool {
         true
     }
@@ -90,11 +99,14 @@ struct Port {
 }
 
 impl Port {
-    async fn open(database: Database) -> Self {
+    async fn open(socket: PathBuf, fixed: Option<SocketAddr>) -> Self {
+        let own = Arc::new(OnceLock::new());
+        let database = Database { socket, fixed, endpoint: own.clone() };
         let (routes, rx) = watch::channel(Route::local(Epoch(1)));
         let (limits, dialer, clock) = (EndpointLimits::default(), Arc::new(database), Arc::new(BootClock));
         let endpoint =
             Endpoint::new(EndpointKind::Writer, WireProtocol::Postgres, limits, dialer, rx, clock, None);
+        own.get_or_init(|| endpoint.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (on, running) = (listener.local_addr().unwrap(), endpoint.clone());
         tokio::spawn(async move { running.run(listener, &RelayThreads::inline(), Default::default()).await });
@@ -132,8 +144,8 @@ struct Site {
 impl Site {
     async fn start() -> Self {
         let server = tokio::task::spawn_blocking(Postgres::start).await.unwrap();
-        let fixed = Port::open(Database { socket: server.socket(), fixed: None }).await;
-        let moving = Port::open(Database { socket: server.socket(), fixed: Some(fixed.on) }).await;
+        let fixed = Port::open(server.socket(), None).await;
+        let moving = Port::open(server.socket(), Some(fixed.on)).await;
         let mut admin = fixed.client("app").await;
         admin.run("set password_encryption = 'scram-sha-256'").await;
         admin.run(SCHEMA).await;
@@ -276,7 +288,7 @@ enum Step {
 /// Takes the steps with a session, and only the requests with its twin. All answers must be the same.
 async fn compare(site: &Site, user: &str, steps: &[Step]) {
     let (mut moved, mut twin) = (site.moving.client(user).await, site.fixed.client(user).await);
-    let first = moved.value("select pg_backend_pid()").await;
+    let first = moved.value(PROCESS).await;
     let mut ask_both = async |request: &[u8]| {
         let answers = [moved.ask(request).await, twin.ask(request).await].map(|answer| {
             // The server reports parameters in no fixed order.
@@ -306,7 +318,7 @@ async fn compare(site: &Site, user: &str, steps: &[Step]) {
         ask_both(&query(sql)).await;
     }
     moved.run(STATE).await;
-    assert_ne!(moved.value("select pg_backend_pid()").await, first, "the session has moved");
+    assert_ne!(moved.value(PROCESS).await, first, "the session has moved");
 }
 
 #[test]
@@ -334,15 +346,14 @@ fn a_moved_session_equals_an_unmoved_one() {
 async fn a_session_that_can_not_move_is_told_why() {
     let site = Site::start().await;
     let mut admin = site.fixed.client("app").await;
-    admin
-        .run("create table altered (); create table dropped (); create table locked (); create table late ()")
-        .await;
+    admin.run("create table locked (); create table late ()").await;
     let cases = [
         ("app", "set search_path = evil, pg_catalog; select pg_advisory_lock(1)", Unmovable::Lock),
         ("app", "set search_path = evil, pg_catalog; create temp table x ()", Unmovable::Temporary),
         ("app", "create domain pg_temp.d as int", Unmovable::Temporary),
         ("app", "declare c cursor with hold for select 1", Unmovable::Cursor),
-        ("app", "insert into t default values; select lastval()", Unmovable::LastResult),
+        ("app", "insert into t default values; select currval('t_i_seq')", Unmovable::LastResult),
+        ("app", "select pg_backend_pid()", Unmovable::LastResult),
         ("app", "select put('a.b')", Unmovable::Setting),
         ("app", "set dynamic_library_path = '/x'; set role web", Unmovable::Setting),
         ("app", "select setseed(0)", Unmovable::HiddenState),
@@ -351,8 +362,6 @@ async fn a_session_that_can_not_move_is_told_why() {
         ("app", "select length(set_config('a.b', repeat('x', 5000000), false))", Unmovable::TooLarge),
         ("app", "prepare p as select date '1/2/2000'; set datestyle = dmy", Unmovable::Statement),
         ("app", "prepare p as select '\\n'; set standard_conforming_strings = off", Unmovable::Statement),
-        ("app", "prepare p as table altered", Unmovable::Statement),
-        ("app", "prepare p as table dropped", Unmovable::Statement),
         ("app", "prepare p as table locked", Unmovable::Inspection),
         ("scram", "alter role scram password 'other'", Unmovable::Login),
         ("md5", "set password_encryption = md5; alter role md5 password 'other'", Unmovable::Login),
@@ -369,7 +378,6 @@ async fn a_session_that_can_not_move_is_told_why() {
     sessions.push((client, "a skipped Parse", Unmovable::Statement));
     let mut late = site.moving.client("app").await;
     late.run("prepare p as table late").await;
-    admin.run("alter table altered add i int; drop table dropped").await;
     admin.run("begin; lock locked").await;
 
     let verdicts = within(site.moving.endpoint.survey()).await;
@@ -394,8 +402,84 @@ async fn a_moved_session_goes_on() {
     keeps_the_defaults_of_its_login(&site.moving, admin).await;
     keeps_statements_and_runs_none(&site.moving).await;
     keeps_settings_that_disturb_a_capture(&site.moving).await;
+    keeps_stale_statements_and_those_of_tenants(&site.moving, admin).await;
+    keeps_its_last_value(&site.moving, admin).await;
+    is_idle_after_a_lone_flush(&site.moving).await;
     gets_notifications_and_cancels(&site.moving, admin).await;
     assert_eq!(site.moving.endpoint.moves().ended_total(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_gets_its_time_before_the_pause_while_others_go_on() {
+    let site = Site::start().await;
+    let port = &site.moving;
+    let [mut migration, mut forgotten, mut other] =
+        [port.client("app").await, port.client("app").await, port.client("app").await];
+    migration.run("select pg_advisory_lock(1)").await;
+    let mut prepared = std::pin::pin!(port.endpoint.prepare_with_grace(Epoch(1), Duration::from_secs(600)));
+    let work = async {
+        for _ in 0..20 {
+            migration.run("select pg_sleep(0.01)").await;
+            other.run("insert into t values (1)").await;
+        }
+    };
+    tokio::select! {
+        _ = &mut prepared => panic!("the lock is still held"),
+        () = work => {}
+    }
+    migration.run("select pg_advisory_unlock(1)").await;
+    assert_eq!(within(prepared).await, 0);
+    port.switch_over().await;
+    migration.run("select 1").await;
+
+    // A transaction that outlasts its time does not hold up the pause.
+    forgotten.run("begin; select 1").await;
+    assert_eq!(port.endpoint.prepare_with_grace(Epoch(2), Duration::from_secs(2)).await, 1);
+    port.switch_over().await;
+    other.run("select 1").await;
+    forgotten.expect_end(Unmovable::Busy).await;
+}
+
+async fn keeps_stale_statements_and_those_of_tenants(port: &Port, admin: &mut Client) {
+    admin
+        .run("create table altered (i int); create table dropped (i int); create schema a; create schema b")
+        .await;
+    admin.run("create table a.own as select 'a' as v; create table b.own as select 'b' as v").await;
+    let mut client = port.client("app").await;
+    for name in ["altered", "dropped"] {
+        client.succeed(&synced(&[parse(name, &format!("select * from {name} where i = $1"))])).await;
+    }
+    client.run("begin; set local search_path = a").await;
+    client.succeed(&synced(&[parse("s", "select v || $1 from own")])).await;
+    client.run("commit").await;
+    admin.run("alter table altered add j int; drop table dropped").await;
+    for _ in 0..2 {
+        port.switch_over().await;
+        for name in ["altered", "dropped"] {
+            let answer = client.ask(&synced(&[execute(name, "1")])).await;
+            assert!(answer.iter().any(|message| message[0] == b'E'), "{name}: {}", show(&answer.concat()));
+        }
+        assert_eq!(client.value("begin; set local search_path = b; execute s('!'); commit").await, "b!");
+    }
+}
+
+async fn keeps_its_last_value(port: &Port, admin: &mut Client) {
+    let mut client = port.client("scram").await;
+    admin.run("grant all on t_i_seq to public").await;
+    for _ in 0..2 {
+        let key = client.value("insert into t default values returning i").await;
+        admin.run("insert into t default values").await;
+        port.switch_over().await;
+        assert_eq!(client.value("select lastval()").await, key);
+    }
+}
+
+/// As after psycopg's `executemany`.
+async fn is_idle_after_a_lone_flush(port: &Port) {
+    let mut client = port.client("app").await;
+    client.succeed(&[synced(&[parse("", "select $1"), execute("", "1")]), msg(b'H', b"")].concat()).await;
+    port.switch_over().await;
+    client.run("select 1").await;
 }
 
 async fn keeps_the_defaults_of_its_login(port: &Port, admin: &mut Client) {
@@ -449,9 +533,9 @@ async fn keeps_settings_that_disturb_a_capture(port: &Port) {
 
 async fn gets_notifications_and_cancels(port: &Port, admin: &mut Client) {
     let mut client = port.client("app").await;
-    let first = client.value("listen c; select pg_backend_pid()").await;
+    let first = client.value(&format!("listen c; {PROCESS}")).await;
     port.switch_over().await;
-    let second = client.value("select pg_backend_pid()").await;
+    let second = client.value(PROCESS).await;
     assert_ne!(first, second);
     admin.run("notify c, 'after'").await;
     assert!(client.message().await.unwrap().ends_with(b"c\0after\0"));
@@ -462,5 +546,11 @@ async fn gets_notifications_and_cancels(port: &Port, admin: &mut Client) {
     within(async { while admin.value(&sleeps).await == "0" {} }).await;
     let mut canceller = TcpStream::connect(port.on).await.unwrap();
     canceller.write_all(&client.cancel).await.unwrap();
+    assert!(show(&client.until_ready().await).contains("C57014"));
+
+    // Rails and others cancel with the ID from the login.
+    client.send(&query("select pg_sleep(60)")).await;
+    within(async { while admin.value(&sleeps).await == "0" {} }).await;
+    assert_eq!(port.client("app").await.value(&format!("select pg_cancel_backend({first})")).await, "t");
     assert!(show(&client.until_ready().await).contains("C57014"));
 }

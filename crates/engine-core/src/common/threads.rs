@@ -51,6 +51,14 @@ impl Threads {
         self.0.as_ref().map(|runtime| runtime.spawn::<BoxFuture<'static, ()>>(Box::pin(work)))
     }
 
+    /// Like [`run`](Self::run), but `work` goes on to its end without the caller.
+    pub async fn finish<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
+        let (sender, result) = tokio::sync::oneshot::channel();
+        self.spawn(async move { drop(sender.send(work.await)) });
+        let Ok(value) = result.await else { return std::future::pending().await };
+        value
+    }
+
     /// Runs `work` on these threads and returns its result. When the caller drops this future, `work` is
     /// dropped at its next await.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {

@@ -14,8 +14,8 @@ use async_trait::async_trait;
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::files::{remove_file, sync_all};
 use trine_engine_core::{EngineError, ReplicaDatabase, ReplicaProgress};
-use trine_platform::{BoxStream, LocalStream};
-use trine_protocol::{KillOutcome, KillRequest};
+use trine_platform::BoxStream;
+use trine_protocol::{ClientOrigin, KillOutcome, KillRequest};
 use trine_store::LogReader;
 
 use super::recover::{LENIENT, SERVER_ID};
@@ -39,7 +39,7 @@ pub(crate) struct MysqlReplica {
 
 #[derive(Debug)]
 struct OpenCopy {
-    /// The only connection of the replica. The log may change the password of its user.
+    /// The replica can't count on a later login: the log may change the password of its user.
     session: MysqlSession,
     /// No client may see a state before this transaction.
     backup_end: u64,
@@ -103,6 +103,8 @@ impl ReplicaDatabase for MysqlReplica {
         mysql.guard.spawn(&mysql.launch_spec(arguments.collect())?).await?;
         mysql.wait_until_up().await?;
         let mut session = mysql.session().await?;
+        // For the accounts of clients.
+        mysql.return_session(mysql.new_session().await?);
         session.run(ACTION, applier.reset).await?;
         mysql.make_placeholders(&mut session).await?;
         if let Err(error) = mysql.cache_password("app", &mysql.credentials.get().app).await {
@@ -164,7 +166,11 @@ impl ReplicaDatabase for MysqlReplica {
     }
 
     async fn connect(&self) -> io::Result<BoxStream> {
-        Ok(Box::new(LocalStream::connect(self.mysql.paths.socket()).await?))
+        self.connect_client(ClientOrigin::default()).await
+    }
+
+    async fn connect_client(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
+        self.mysql.connect_client(origin).await
     }
 
     async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {

@@ -279,8 +279,8 @@ impl DirectoryContent {
         );
         say(
             &self.elsewhere,
-            "can't log in: clients connect through the endpoints, so the database sees them as coming from \
-             localhost. Create these users for '%'",
+            "can't log in on MySQL, which sees all clients at localhost: create these users for '%'. MariaDB \
+             needs endpoint.account_hosts",
         );
         say(
             &self.by_system,

@@ -254,6 +254,7 @@ impl Mysql {
         }
         let mut args = vec![format!("--defaults-file={}", self.paths.settings().display())];
         args.push(format!("--init-file={}", self.paths.init_file().display()));
+        args.extend(self.make_socket_certificate()?);
         args.extend(self.disk_arguments());
         args.extend(more);
         if self.has_store.load(Ordering::Relaxed) {

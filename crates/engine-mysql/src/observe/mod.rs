@@ -1,5 +1,6 @@
 //! What the agent reads from a running database: inspections and metrics.
 
+mod activity;
 mod applier_work;
 mod flush_time;
 pub(super) mod inspect;

@@ -1,5 +1,6 @@
 //! Applies a log that was set aside with MariaDB's own applier, on the channel `saved`. Only this applier can
-//! change the rows of a placeholder (`memory_tables/`). The log from the store has a channel of the same kind.
+//! change the rows of a placeholder (`memory_tables/`). The log from the store has a channel of the same
+//! kind.
 
 use std::fs;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -21,6 +22,7 @@ use crate::state::Mysql;
 
 const ACTION: &str = "apply the log that was set aside";
 const LOG: &str = "received-saved.000001";
+const INDEX: &str = "received-saved.index";
 const SAVED_CHANNEL: &str = "saved";
 /// The channel for the log from the store.
 pub(crate) const FETCHED_CHANNEL: &str = "restore";
@@ -37,10 +39,8 @@ impl Mysql {
         to: u64,
     ) -> Result<(), EngineError> {
         let mut session = self.new_session().await?;
-        self.account.write(
-            &self.channel_index(SAVED_CHANNEL),
-            format!("{}/{LOG}\n", self.paths.relative_logs()).as_bytes(),
-        )?;
+        self.account
+            .write(&self.log_file(INDEX), format!("{}/{LOG}\n", self.paths.relative_logs()).as_bytes())?;
         let (files, path, owner) = (files.to_vec(), self.log_file(LOG), self.account.owner());
         blocking(move || write_log(&files, from, to, &path, owner).map_err(EngineError::io("write", path)))
             .await?;

@@ -1,6 +1,7 @@
 //! Semi-synchronous replication through the agents: the log, and whose acknowledgements count.
 
 pub(super) mod acks;
+mod consumers;
 pub(super) mod exported_counter;
 pub(super) mod foreign_acks;
 pub(super) mod killed_waits;

@@ -27,7 +27,8 @@ use crate::tunnel_messages::{TunnelHello, TunnelReply, receive_json, send_json};
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a standby reads and reports its progress. It also does so after each reply of the primary.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
-/// How often it asks whether its receiver still acknowledges. The database computes all its counters for that.
+/// How often it asks whether its receiver still acknowledges. The database computes all its counters for
+/// that.
 const ACK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ReceiverProxy {

@@ -11,9 +11,10 @@ use async_trait::async_trait;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::timeout;
 use trine_engine_core::common::files::{give_tree, sync_all, write_readable};
+use trine_engine_core::common::threads::Threads;
 use trine_engine_core::{CopyState, EngineError, ReplicaDatabase, ReplicaProgress};
 use trine_platform::{BoxStream, LocalStream};
-use trine_protocol::{Epoch, Position};
+use trine_protocol::{ClientOrigin, Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
 use super::tablespace_filter::TablespaceFilter;
@@ -22,6 +23,7 @@ use super::wal_feed::WalFeed;
 use crate::binaries::{PgBinaries, data_major};
 use crate::config::LiveSettings;
 use crate::control_data::{ControlData, parse_lsn};
+use crate::host_rules::HostRule;
 use crate::session::PgSession;
 use crate::{Postgres, hba};
 
@@ -50,6 +52,7 @@ const SETTINGS: [&str; 6] = [
 #[derive(Debug)]
 pub(crate) struct PostgresReplica {
     postgres: Arc<Postgres>,
+    threads: Arc<Threads>,
     copy: AsyncMutex<Option<OpenCopy>>,
     /// The process number of the database, if clients may reach it. Otherwise 0.
     ready: AtomicU32,
@@ -68,8 +71,8 @@ struct OpenCopy {
 }
 
 impl PostgresReplica {
-    pub(crate) fn new(postgres: Arc<Postgres>) -> Self {
-        Self { postgres, copy: AsyncMutex::default(), ready: AtomicU32::new(0) }
+    pub(crate) fn new(postgres: Arc<Postgres>, threads: Arc<Threads>) -> Self {
+        Self { postgres, threads, copy: AsyncMutex::default(), ready: AtomicU32::new(0) }
     }
 
     async fn start(&self) -> Result<(), EngineError> {
@@ -104,6 +107,10 @@ impl PostgresReplica {
         let Ok(pid) = pg.database_pid() else { return Err(pg.start_failed().await) };
         match pg.new_session().await {
             Ok(session) => {
+                if copy.session.is_none() && !HostRule::all(&pg.tuning().settings.hba).is_empty() {
+                    // The rules look roles up, and no later login succeeds.
+                    pg.return_session(pg.new_session().await?);
+                }
                 copy.session.get_or_insert(session);
                 pg.guard.mark_answered(pid);
                 self.write_hba("reject")?;
@@ -220,13 +227,17 @@ impl ReplicaDatabase for PostgresReplica {
     }
 
     async fn connect(&self) -> io::Result<BoxStream> {
+        self.connect_client(ClientOrigin::default()).await
+    }
+
+    async fn connect_client(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
         let ready = self.ready.load(Ordering::SeqCst);
         let socket = LocalStream::connect(self.postgres.paths.socket(self.postgres.config.port)).await?;
         // A database that was started meanwhile still lets `trine` in without a password.
         if ready == 0 || ready != self.ready.load(Ordering::SeqCst) {
             return Err(io::Error::other("the database is starting"));
         }
-        Ok(Box::new(socket))
+        Ok(self.postgres.filter_login(&self.threads, ready, origin, Box::new(socket)))
     }
 
     fn pid(&self) -> Option<u32> {

@@ -11,6 +11,7 @@ use crate::{PostgresConfig, tablespaces};
 /// Settings that the user may change, with defaults that differ from PostgreSQL's own.
 const DEFAULTS: &[(&str, &str)] = &[
     ("wal_level", "replica"),
+    ("log_line_prefix", super::LOG_PREFIX),
     ("max_replication_slots", "16"),
     ("superuser_reserved_connections", "8"),
     // This is enough for a node that was away for a short time: it can follow or rewind without a slot.
@@ -41,6 +42,10 @@ pub(crate) fn chosen(
     if major >= 17 && all.get("wal_level").is_some_and(|level| level.eq_ignore_ascii_case("logical")) {
         // The primary must keep the catalog rows that the standbys' copies of logical slots need.
         all.entry("hot_standby_feedback".to_owned()).or_insert_with(|| "on".to_owned());
+    }
+    // `trine set` trims a value, and the severity would be glued to the prefix.
+    if let Some(prefix) = all.get_mut("log_line_prefix").filter(|prefix| !prefix.ends_with(' ')) {
+        prefix.push(' ');
     }
     all.retain(|key, _| !is_managed(key));
     all

@@ -140,8 +140,9 @@ fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>) {
     let hba = settings.get("hba_file").map_or_else(|| file.with_file_name("pg_hba.conf"), moved);
     let rules = safe_fs::read_to_string(&hba).unwrap_or_default();
     notes.push(
-        "pg_hba.conf is ignored, so each role can log in with its password: write local lines to engine.hba, \
-         and for hostssl, set endpoint.tls = \"require\""
+        "pg_hba.conf is ignored, so each role can log in from anywhere with its password: copy its host \
+         lines \
+         to engine.hba"
             .to_owned(),
     );
     for line in rules.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {

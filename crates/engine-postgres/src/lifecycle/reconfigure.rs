@@ -41,6 +41,9 @@ const IN_USE: &str = "select 'wal_level', count(*), 'logical replication slots' 
 /// See [`Postgres::log_level_argument`].
 const LOG_LEVEL: &str = "log_min_messages";
 
+/// The library that collects the statistics of statements.
+const STATISTICS: &str = "pg_stat_statements";
+
 async fn query(session: &PgSession, statement: &str) -> Result<Vec<Row>, EngineError> {
     session.client.query(statement, &[]).await.map_err(EngineError::sql("report its settings"))
 }
@@ -52,7 +55,17 @@ async fn texts(session: &PgSession, statement: &str) -> Result<BTreeSet<String>,
 impl Postgres {
     pub(super) fn chosen(&self, parameters: &Settings) -> Result<Settings, EngineError> {
         let fitted = self.tuning().fitted.clone();
-        Ok(main_file::chosen(&self.config, &self.paths.data, self.binaries()?.major, &fitted, parameters))
+        let binaries = self.binaries()?;
+        let mut chosen =
+            main_file::chosen(&self.config, &self.paths.data, binaries.major, &fitted, parameters);
+        // A default for the library's settings asks for the library, beside those of the user.
+        if fitted.keys().any(|key| key.starts_with(STATISTICS)) && binaries.has_library(STATISTICS) {
+            let list = chosen.entry("shared_preload_libraries".to_owned()).or_default();
+            if !list.contains(STATISTICS) {
+                *list = format!("{list},{STATISTICS}").trim_start_matches([',', ' ']).to_owned();
+            }
+        }
+        Ok(chosen)
     }
 
     /// Writes `postgresql.conf` and `pg_hba.conf`. Returns the chosen settings.

@@ -1,5 +1,6 @@
 //! What the agent reads from a running database: inspections, metrics, findings and contents.
 
+mod activity;
 pub(super) mod contents;
 mod ddl;
 pub(super) mod diagnose;

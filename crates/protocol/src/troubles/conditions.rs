@@ -282,6 +282,9 @@ fn reported_problem(
         ProblemKind::Store => ("store", Warning, MISSING_FOR),
         ProblemKind::Replicas => ("replicas", Warning, MISSING_FOR),
         ProblemKind::Autoscaling => ("autoscaling", Warning, MISSING_FOR),
+        ProblemKind::Other if problem.text.starts_with(NodeProblem::EXPOSED_ACCOUNTS) => {
+            return Some(PresentTrouble::new("exposed-accounts".to_owned(), Warning, AT_ONCE, &problem.text));
+        }
         ProblemKind::Other => ("other", Warning, MISSING_FOR),
     };
     if matches!(

@@ -102,7 +102,7 @@ impl Shared {
             stream.write_all(&serde_json::to_vec(&outcome)?).await?;
             return stream.shutdown().await;
         }
-        match handle.open_session().await {
+        match handle.open_client(request.origin()).await {
             Ok(session) => session.relay(request.accept().await?).await,
             Err(error) => {
                 tracing::debug!(%error, "a forwarded session is refused");

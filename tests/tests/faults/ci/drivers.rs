@@ -11,7 +11,7 @@ use trine_tests::haproxy::Haproxy;
 use trine_tests::namespace::run;
 use trine_tests::{Options, wait_until};
 
-const INSTALLED: &str = "/var/cache/trine-drivers";
+pub(super) const INSTALLED: &str = "/var/cache/trine-drivers";
 const JARS: [&str; 5] = ["postgresql", "mariadb-java-client", "HikariCP", "slf4j-api", "slf4j-simple"];
 const PASSWORD: &str = r#"a b+c%41@:/?#=;,'"\$[ä€"#;
 
@@ -46,6 +46,7 @@ pub(super) fn program(cluster: &Cluster, file: &str, seconds: u32) -> Command {
     let jars = JARS.map(|name| format!("/usr/share/java/{name}.jar")).join(":");
     match file.rsplit('.').next() {
         Some("java") => command.args(["java", "-XX:TieredStopAtLevel=1", "-cp", &jars]),
+        Some("php") => command.args(["php", "-d", "display_errors=stderr"]),
         Some("mjs") => command.arg("node").env("NODE_PATH", format!("{INSTALLED}/node_modules")),
         _ => command.arg(format!("{INSTALLED}/bin/python")),
     };

@@ -1,6 +1,7 @@
 //! The tests that `.ci/run` adds to `make test`.
 
 mod access;
+mod accounts;
 mod addresses;
 mod adopt;
 mod alarms;

@@ -2,6 +2,8 @@
 
 mod application;
 mod client;
+mod endings;
+mod top;
 
 use std::sync::Arc;
 
@@ -108,7 +110,9 @@ fn drivers_see_no_error(database: TestDatabase, switchovers: u64) {
             writer.expect_cancel(cluster, node)?;
             reader.expect_cancel(cluster, node)?;
         }
-        Ok(())
+        top::shows_and_ends_a_blocker(cluster).context("in trine top")?;
+        endings::an_agent_stops_between_transactions(cluster).context("at the stop of an agent")?;
+        endings::a_pool_that_pings_has_no_error(cluster).context("after a failover")
     });
 }
 
@@ -174,6 +178,15 @@ fn idle_sessions_move_and_a_lock_does_not(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// A plain server would still have the rows.
+fn no_session_finds_its_unlogged_table_empty(cluster: &Cluster) -> Result<()> {
+    let mut job = Session::open(cluster, "n1", WRITER)?;
+    job.run("create unlogged table staged as select generate_series(1, 1000) n")?;
+    switch_over(cluster)?;
+    job.expect_end("unlogged")?;
+    Session::open(cluster, "n1", WRITER)?.run("drop table staged").map(drop)
+}
+
 fn a_forwarded_transaction_is_counted(cluster: &Cluster) -> Result<()> {
     let [_, _, standby] = in_turn(cluster)?;
     let mut late = Session::open(cluster, standby, WRITER)?;
@@ -229,6 +242,7 @@ fn postgres_sessions_move_or_end_with_a_reason() {
             idle_sessions_move_and_a_lock_does_not(cluster).context("at a switchover")?;
             readers_outlive_a_rolling_restart(cluster).context("at a rolling restart")
         })?;
+        no_session_finds_its_unlogged_table_empty(cluster).context("with an unlogged table")?;
         a_forwarded_transaction_is_counted(cluster).context("with an open transaction")?;
         readers_of_other_nodes_outlive_an_agent(cluster).context("at the stop of an agent")?;
         ends_sessions(cluster, &["failover"]).context("at a failover")?;

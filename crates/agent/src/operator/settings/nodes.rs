@@ -77,8 +77,11 @@ pub(super) async fn try_values(config: &Config, engine: &Observation, values: Va
         Err(why) => return SettingsVerdict { rejected: Some(why), ..verdict },
     };
     verdict.restarts_for.extend(config.keys_needing_agent_restart(&new));
-    if config.get(PERCENT) != new.get(PERCENT) && config.fitted_parameters() != new.fitted_parameters() {
-        verdict.restarts_for.insert(MACHINE_PERCENT.to_owned());
+    if config.fitted_parameters() != new.fitted_parameters() {
+        let (old, new) = (config.values(), new.values());
+        let changed =
+            [MACHINE_PERCENT, "engine.statistics"].into_iter().filter(|key| old.get(*key) != new.get(*key));
+        verdict.restarts_for.extend(changed.map(str::to_owned));
     }
     let (parameters, hba) = (new.engine.parameters, new.engine.hba);
     let altered = tokio::time::timeout(Duration::from_secs(1), engine.altered_settings()).await;

@@ -174,6 +174,11 @@ fn risk(draft: &Draft, state: &ClusterState, change: &SettingChange) -> Option<S
         ("endpoint.tls", "off") => "Clients that insist on encryption will not connect.",
         ("endpoint.proxy_protocol", "true") => "Connections without a PROXY header will be refused.",
         ("endpoint.proxy_protocol", _) => "Connections with a PROXY header will fail.",
+        ("endpoint.account_hosts", "true") => "Clients that use an account for localhost will be refused.",
+        ("endpoint.account_hosts", _) => "Accounts for localhost will be able to log in from the network.",
+        ("engine.hba", _) if !before.has_host_lines() && after.has_host_lines() => {
+            "Clients that no host line fits will be refused."
+        }
         ("engine.hba", _) if before.engine.hba.iter().any(|rule| !after.engine.hba.contains(rule)) => {
             "The list replaces the present one, and lacks some of its rules."
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toml::Value;
 use trine_agent::{fit_specification, hand_down};
-use trine_config::{ClientTls, Config};
+use trine_config::{ACCOUNT_HOSTS, ClientTls, Config};
 use trine_protocol::{NodeSpecification, Values};
 use trine_restore::RestoreJob;
 use trine_store::PrimarySettings;
@@ -85,7 +85,12 @@ pub(super) async fn with_original(
     let (mut old, is_local) = (read(job).await?, local.is_some());
     let jobs = local.map(|dir| job_switches(&job.store.descriptor().engine, &old, dir)).unwrap_or_default();
     let mut values = InheritedValues::take(&mut old, is_local);
+    let keeps_hosts = old.hba.iter().any(|line| line == ACCOUNT_HOSTS);
     let mut kept = keep(old, is_local);
+    if !keeps_hosts && ["mariadb", "mysql"].contains(&job.store.descriptor().engine.as_str()) {
+        // The default of a new cluster could lock the original's clients out.
+        kept.push((ACCOUNT_HOSTS.to_owned(), false.into()));
+    }
     let is_set = |key: &str| {
         set.iter().filter_map(|own| own.split_once('=')).any(|(own, _)| own.trim().replace('"', "") == key)
     };
@@ -127,6 +132,7 @@ pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult<Inhe
     let mut old = read(job).await?;
     let values = InheritedValues::take(&mut old, false);
     old.hba.retain(|line| !config.engine.hba.contains(line));
+    old.hba.retain(|line| line != ACCOUNT_HOSTS || !config.keeps_account_hosts());
     old.requires_tls &= config.endpoint.tls != ClientTls::Require;
     old.parameters.retain(|name, value| config.engine.parameters.get(name) != Some(value));
     old.bin_dir.take_if(|_| config.engine.bin_dir.is_some());
@@ -159,7 +165,9 @@ async fn read(job: &RestoreJob) -> CliResult<PrimarySettings> {
 /// Returns keys and values for `trine.toml`, and names the rest.
 fn keep(old: PrimarySettings, is_local: bool) -> Vec<(String, Value)> {
     let mut kept = Vec::new();
-    if !old.hba.is_empty() {
+    if old.hba == [ACCOUNT_HOSTS] {
+        kept.push((ACCOUNT_HOSTS.to_owned(), true.into()));
+    } else if !old.hba.is_empty() {
         kept.push(("engine.hba".to_owned(), old.hba.into()));
     }
     if old.requires_tls {

@@ -7,6 +7,7 @@ export const PAGES = [
     "overview",
     "timeline",
     "performance",
+    "sessions",
     "nodes",
     "backups",
     "drills",

@@ -16,6 +16,7 @@ const NAMES: Record<Page, string> = {
     performance: "Performance",
     nodes: "Nodes",
     backups: "Backups",
+    sessions: "Sessions",
     drills: "Drills",
     settings: "Settings",
 };

@@ -42,7 +42,7 @@ const STATEFUL_LANGUAGES: &[&str] = &["plperl", "plpython", "pltcl", "plv8", "pl
 /// regard to case does not use vector instructions.
 static KEYWORDS: LazyLock<Option<AhoCorasick>> = LazyLock::new(|| {
     let mut patterns = BTreeSet::<Vec<u8>>::new();
-    for start in ["set", "load", "lang", "prep", "u&\""] {
+    for start in ["set", "load", "lang", "prep", "unlo", "u&\""] {
         for capitals in 0..16_u8 {
             let spell =
                 |(at, b): (usize, u8)| if capitals >> at & 1 == 1 { b.to_ascii_uppercase() } else { b };
@@ -60,6 +60,9 @@ pub(super) struct Hints {
     /// Names of the custom settings that a stored text reads.
     pub(super) reads: BTreeSet<String>,
     pub(super) obstacle: Option<Unmovable>,
+    pub(super) uses_last_value: bool,
+    pub(super) names_unlogged: bool,
+    pub(super) exports_snapshot: bool,
     /// Hashes of the words before parentheses. A full set stands for all words.
     calls: BTreeSet<u32>,
     /// The text is stored in the database.
@@ -148,8 +151,19 @@ impl Hints {
             self.on_set_config(lexer, found);
         } else if calls(STATEFUL_FUNCTIONS) {
             self.block(Unmovable::HiddenState);
-        } else if !self.is_stored && calls(&["currval", "lastval"]) {
+        } else if calls(&["lastval"]) {
+            self.uses_last_value = true;
+        } else if calls(&["pg_export_snapshot"]) {
+            self.exports_snapshot = true;
+        } else if !self.is_stored && calls(&["currval"]) {
             self.block(Unmovable::LastResult);
+        } else if calls(&["pg_backend_pid"]) {
+            // A client that gets the ID may use it later. Stored code that compares it may have kept it.
+            let operator = before.strip_suffix(function).unwrap_or_default();
+            let operator = operator.strip_suffix(b"pg_catalog.").unwrap_or(operator).trim_ascii_end();
+            if matches!(operator, [.., b'=' | b'>']) == self.is_stored {
+                self.block(Unmovable::LastResult);
+            }
         } else if calls(&["current_setting"])
             && let Some(name) = literal_name(lexer).filter(|name| name.contains(&b'.'))
         {
@@ -197,6 +211,8 @@ impl Hints {
         }
         if is_one_of(word, &["set"]) {
             self.on_set(before, is_reset, lexer, found);
+        } else if is_one_of(word, &["unlogged"]) {
+            self.names_unlogged = true;
         } else if is_one_of(word, &["prepare"]) {
             found.prepares = true;
         } else if is_one_of(word, &["load"]) && starts_statement(before) {

@@ -6,6 +6,7 @@
 mod exchange;
 pub(crate) mod fuzzing;
 mod hints;
+mod intercept;
 mod lexer;
 mod literals;
 mod login;
@@ -30,6 +31,10 @@ use crate::session_state::{MoveContext, MoveError, Unmovable};
 pub(super) struct FollowedSession {
     pub(super) recorder: Recorder,
     captured: Option<(Snapshot, Credential)>,
+    /// What `lastval` gave at the last capture.
+    last_value: Option<i64>,
+    /// The client's next message has been intercepted already.
+    pub(super) is_replaced: bool,
 }
 
 impl fmt::Debug for FollowedSession {
@@ -41,11 +46,16 @@ impl fmt::Debug for FollowedSession {
 
 impl FollowedSession {
     pub(super) fn new() -> Self {
-        Self { recorder: Recorder::new(), captured: None }
+        Self { recorder: Recorder::new(), captured: None, last_value: None, is_replaced: false }
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
         !self.recorder.unnamed.must_run_first()
+    }
+
+    /// Returns whether the session has exported a snapshot since the last call.
+    pub(super) fn take_export(&mut self) -> bool {
+        std::mem::take(&mut self.recorder.hints.exports_snapshot)
     }
 
     pub(super) fn listens(&self) -> bool {
@@ -76,11 +86,23 @@ impl FollowedSession {
     }
 
     async fn inspect(
-        &self,
+        &mut self,
         server: &mut Exchange<'_>,
         context: &MoveContext<'_>,
     ) -> Result<Snapshot, MoveError> {
         let identity = self.recorder.identity();
+        // Any statement may have filled such a table, through a trigger or a function.
+        if !context.is_reader {
+            let ask = stored_code::read_unlogged(server);
+            let found = if self.recorder.hints.names_unlogged {
+                ask.await?.into()
+            } else {
+                context.shared("unlogged", &identity.database, ask).await?
+            };
+            if !found.is_empty() {
+                return Err(Unmovable::Unlogged.into());
+            }
+        }
         let findings = context.shared("code", &identity.database, stored_code::read_findings(server)).await?;
         let mut names = stored_code::setting_names(&findings, &self.recorder.hints)?;
         let account = format!("{}\0{}", identity.database, identity.user);
@@ -91,7 +113,8 @@ impl FollowedSession {
         if is_converted && !self.recorder.hints.settings.iter().all(|name| name.is_ascii()) {
             return Err(Unmovable::Setting.into());
         }
-        Snapshot::capture(server, &self.recorder, &names).await
+        let snapshot = Snapshot::capture(server, &self.recorder, &names).await?;
+        self.capture_last_value(server).await.map(|()| snapshot)
     }
 
     pub(super) async fn restore(
@@ -112,6 +135,13 @@ impl FollowedSession {
             if snapshot.settings.value(&name).is_some() {
                 self.recorder.hints.add_setting(name.as_bytes());
             }
+        }
+        // A prepared statement asks for the value without a text.
+        if self.recorder.hints.uses_last_value {
+            let restored = self.restore_last_value(&mut server).await;
+            restored.inspect_err(|_| self.recorder.owes_last_value = true)?;
+        } else {
+            self.recorder.owes_last_value = self.last_value.is_some();
         }
         self.recorder.cancel_key = cancel_key;
         self.tell_client(server.inbox);

@@ -56,6 +56,10 @@ pub(in crate::postgres) struct Recorder {
     pub(super) hints: Hints,
     pub(super) literals: [LiteralHistory; 2],
     pub(super) unnamed: Unnamed,
+    /// The last statement, apart from a commit, was an insert.
+    pub(super) has_just_inserted: bool,
+    /// The session had a last value of a sequence before its move, and its server has not got this value.
+    pub(super) owes_last_value: bool,
     /// The session's user at the end of the login.
     first_user: Option<Vec<u8>>,
     /// [`TextHints::name_parameters`] by statement.
@@ -81,6 +85,8 @@ impl Recorder {
             hints: Hints::default(),
             literals: LiteralKind::ALL.map(LiteralHistory::new),
             unnamed: Unnamed::default(),
+            has_just_inserted: false,
+            owes_last_value: false,
             first_user: None,
             setters: BTreeMap::new(),
             open_parses: 0,
@@ -263,7 +269,7 @@ impl Recorder {
     pub(in crate::postgres) fn on_server_piece(&mut self, kind: u8, piece: &[u8], is_last: bool) {
         match kind {
             b'1' if is_last => self.open_parses = self.open_parses.saturating_sub(1),
-            b'R' | b'K' | b'S' => self.collect(kind, piece, is_last),
+            b'R' | b'K' | b'S' | b'C' => self.collect(kind, piece, is_last),
             b'Z' if self.first_user.is_none() => {
                 self.first_user = Some(self.parameter("session_authorization").to_vec());
                 self.literals.iter_mut().for_each(|history| history.on_login(&self.parameters));
@@ -276,6 +282,12 @@ impl Recorder {
         self.from_server.extend(piece.iter().take(WINDOW - self.from_server.len()));
         if !is_last {
             return;
+        }
+        if kind == b'C' {
+            let is = |tag: &str| self.from_server.starts_with(tag.as_bytes());
+            self.has_just_inserted = is("INSERT") || (self.has_just_inserted && is("COMMIT"));
+            self.owes_last_value &= !is("DISCARD ALL") && !is("DISCARD SEQ");
+            return self.from_server.clear();
         }
         let body = std::mem::take(&mut self.from_server);
         match kind {

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use super::exchange::Exchange;
+use super::intercept::LAST_VALUE_SEQUENCE;
 use super::recorder::Recorder;
 use super::settings::{Change, Settings};
 use super::statements::{self, Statement, prepare_command};
@@ -24,7 +25,7 @@ const HOLDINGS: &str = "SELECT CASE WHEN from_sql THEN 'sql' ELSE 'parsed' END, 
     UNION ALL SELECT 'position', '', CASE WHEN pg_catalog.pg_is_in_recovery() \
     THEN pg_catalog.pg_last_wal_replay_lsn() ELSE pg_catalog.pg_current_wal_lsn() END::pg_catalog.text";
 const TEMPORARY_OBJECTS: &str = "SELECT FROM pg_depend \
-    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema() LIMIT 1";
+    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()";
 const HAS_APPLIED: &str = "SELECT NOT pg_catalog.pg_is_in_recovery() \
     OR pg_catalog.pg_lsn_ge(pg_catalog.pg_last_wal_replay_lsn(), $1)";
 
@@ -57,7 +58,10 @@ impl Snapshot {
         let backslash_escapes = server.parameter("standard_conforming_strings") == b"off";
         let mut snapshot = Self::parse(settings, &rows, recorder, backslash_escapes)?;
         if snapshot.has_temporary_schema {
-            let (answer, step) = server.ask_catalog(TEMPORARY_OBJECTS).await?;
+            let sql = format!(
+                "{TEMPORARY_OBJECTS} AND objid IS DISTINCT FROM to_regclass('{LAST_VALUE_SEQUENCE}') LIMIT 1"
+            );
+            let (answer, step) = server.ask_catalog(&sql).await?;
             if !answer.rows(step)?.is_empty() {
                 return Err(Unmovable::Temporary.into());
             }
@@ -152,13 +156,14 @@ impl Snapshot {
             let step = request.run([b"LISTEN \"".as_slice(), &quoted, b"\""].concat(), &[]);
             checks.push(Check { step, row: None, otherwise: Unmovable::Notification });
         }
-        // The statements that need no other role come first.
-        for group in self.statements.chunk_by(|a, b| a.role == b.role) {
-            if let Some(role) = group.first().and_then(|statement| statement.role.as_ref()) {
-                request.set_local("role", role);
+        // The statements that need no other role or search path come first.
+        for group in self.statements.chunk_by(|a, b| a.settings == b.settings) {
+            for (name, value) in group.first().into_iter().flat_map(|statement| &statement.settings) {
+                request.set_local(name, value);
             }
             for statement in group {
-                let (step, row) = (statement.prepare(request), Some(statement.description.clone()));
+                let row = Some(statement.description.clone()).filter(|_| !statement.is_invalid());
+                let step = statement.prepare(request);
                 checks.push(Check { step, row, otherwise: Unmovable::Statement });
             }
         }

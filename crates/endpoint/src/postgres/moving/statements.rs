@@ -3,18 +3,37 @@
 //! A client remembers the columns of a statement, and the server refuses to run it once they have changed. A
 //! statement that is prepared anew would run. So both servers describe each statement, and must agree.
 
+use std::collections::BTreeMap;
+
 use super::exchange::Exchange;
 use super::lexer::{Lexer, is_one_of};
 use super::recorder::{MAX_STATEMENT_NAME, Recorder};
 use super::wire::{
-    Answer, CANCELED, LOCK_TIMEOUT, NO_PRIVILEGE, NO_STATEMENT, Request, Row, columns, refusal,
+    Answer, CANCELED, LOCK_TIMEOUT, NO_PRIVILEGE, NO_STATEMENT, NO_TABLE, Request, Row, columns, refusal,
 };
 use crate::session_state::{MoveError, Unmovable};
 
 const ROLES: &str = "SELECT rolname::text FROM pg_roles \
     WHERE pg_has_role(session_user, oid, 'MEMBER') ORDER BY rolname = session_user, oid DESC LIMIT 16";
-/// The maximum number of round trips in the search for the statements' roles.
-const MAX_ROUNDS: usize = 64;
+/// Search paths that begin with a schema whose tables the statement `$1` seems to name. Runs under the
+/// session's own search path.
+const PATHS: &str = "SELECT pg_catalog.concat(pg_catalog.quote_ident(nspname), ',', \
+    pg_catalog.current_setting('search_path')) FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n \
+    ON pg_catalog.oideq(n.oid, relnamespace) WHERE pg_catalog.oidge(c.oid, '16384') \
+    AND pg_catalog.charne(relpersistence, 't') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AND \
+    pg_catalog.int4gt(pg_catalog.strpos(pg_catalog.lower($1), \
+    pg_catalog.lower(relname::pg_catalog.text)), 0) \
+    GROUP BY nspname ORDER BY pg_catalog.count(*) DESC LIMIT 3";
+const PARAMETER_TYPES: &str = "SELECT pg_catalog.unnest(parameter_types)::pg_catalog.oid \
+    FROM pg_catalog.pg_prepared_statement() WHERE pg_catalog.texteq(name, $1)";
+/// Takes the place of a statement that is no longer valid. It fails when it runs.
+const INVALID: &str = "SELECT pg_catalog.current_setting('(trine) this prepared statement was no longer \
+    valid when the session moved: prepare it again')";
+/// The maximum number of round trips in the search for the statements' roles and search paths.
+const MAX_ROUNDS: usize = 1024;
+
+/// Settings for the rest of a transaction.
+type LocalSettings = BTreeMap<&'static str, Vec<u8>>;
 
 #[derive(Default)]
 pub(super) struct Statement {
@@ -22,13 +41,17 @@ pub(super) struct Statement {
     pub(super) text: Vec<u8>,
     /// The text is a `PREPARE` command.
     pub(super) is_sql: bool,
-    /// A role that may see the statement's schemas, if the session's role may not.
-    pub(super) role: Option<Vec<u8>>,
+    /// A role and a search path with which the statement is valid, if it is not with the session's.
+    pub(super) settings: LocalSettings,
     /// See [`Request::describe`].
     pub(super) description: Row,
 }
 
 impl Statement {
+    pub(super) fn is_invalid(&self) -> bool {
+        self.text == INVALID.as_bytes()
+    }
+
     /// Adds the steps that prepare the statement. Returns the step that describes it.
     pub(super) fn prepare(&self, request: &mut Request) -> usize {
         if self.is_sql {
@@ -61,38 +84,77 @@ pub(super) fn prepare_command<'a>(text: &'a [u8], name: &[u8], backslash_escapes
 }
 
 /// Fills in the descriptions. A statement may stem from a transaction with another role, as all of
-/// PostgREST's do. Any role of the user will do for it: the server checks rights and policies at each run.
+/// PostgREST's do, or with a tenant's search path. Any with which the server accepts it will do: at each run,
+/// the server checks rights and policies, and looks the names up again if the search path has changed.
 pub(super) async fn describe(
     server: &mut Exchange<'_>,
     statements: &mut [Statement],
 ) -> Result<(), MoveError> {
-    let (mut roles, mut role) = (Vec::<Vec<u8>>::new(), None::<Vec<u8>>);
-    let (mut done, mut failures) = (0, 0);
-    for round in 0..MAX_ROUNDS {
+    // The settings of the last statement that was described, and the others to try for the next one.
+    let (mut known, mut tries) = (LocalSettings::new(), None::<Vec<LocalSettings>>);
+    let (mut settings, mut done) = (known.clone(), 0);
+    for _ in 0..MAX_ROUNDS {
         let Some(open @ [_, ..]) = statements.get_mut(done..) else { return Ok(()) };
         let mut request = server.request();
-        if let Some(role) = &role {
-            request.set_local("role", role);
-        }
+        settings.iter().for_each(|(name, value)| request.set_local(name, value));
         let steps: Vec<usize> = open.iter().map(|statement| request.describe(&statement.name)).collect();
         let answer = server.ask(&request).await?;
         for (statement, step) in open.iter_mut().zip(steps) {
             let Some(description) = answer.row(step) else { break };
-            (statement.description, statement.role) = (description.clone(), role.clone());
-            (done, failures) = (done + 1, 0);
+            (statement.description, statement.settings) = (description.clone(), settings.clone());
+            (done, known, tries) = (done + 1, settings.clone(), None);
         }
-        match answer.error {
-            None => continue,
-            Some(NO_PRIVILEGE) if failures <= roles.len() => failures += 1,
-            _ => return Err(reason(&answer).into()),
+        let Some((failed, error)) = statements.get_mut(done).zip(answer.error) else { continue };
+        // The classes of a statement that does not fit the catalog any more.
+        if !matches!(error.first_chunk::<2>(), Some(b"42" | b"0A" | b"3F")) {
+            return Err(reason(&answer).into());
         }
-        if roles.is_empty() {
-            let (answer, step) = server.ask_catalog(ROLES).await?;
-            roles = answer.rows(step)?.iter().flatten().flatten().cloned().collect();
+        if tries.is_none() {
+            tries = Some(alternatives(server, failed, error, &known).await?);
         }
-        role = roles.iter().cycle().nth(round).cloned();
+        if let Some(next) = tries.as_mut().and_then(Vec::pop) {
+            settings = next;
+        } else {
+            let mut request = server.request();
+            let step = request.run(PARAMETER_TYPES, &[&failed.name]);
+            let answer = server.ask(&request).await?;
+            let types = answer.rows(step)?;
+            let count = u16::try_from(types.len()).map_err(|_| Unmovable::Statement)?.to_be_bytes();
+            let types =
+                count.into_iter().chain(types.iter().flatten().flatten().flatten().copied()).collect();
+            (failed.text, failed.is_sql, failed.description) = (INVALID.into(), false, vec![Some(types)]);
+            failed.settings.clone_from(&known);
+            (done, settings, tries) = (done + 1, known.clone(), None);
+        }
     }
     Err(Unmovable::Statement.into())
+}
+
+/// The settings to try after `error`, the last one first. None of them lacks a setting that `known` has,
+/// because nothing undoes a setting within the request of a restore.
+async fn alternatives(
+    server: &mut Exchange<'_>,
+    statement: &Statement,
+    error: [u8; 5],
+    known: &LocalSettings,
+) -> Result<Vec<LocalSettings>, MoveError> {
+    let values = |answer: &Answer, step| -> Result<Vec<Vec<u8>>, Unmovable> {
+        Ok(answer.rows(step)?.iter().rev().flatten().flatten().cloned().collect())
+    };
+    let (name, found) = if error == NO_PRIVILEGE {
+        let (answer, step) = server.ask_catalog(ROLES).await?;
+        ("role", values(&answer, step)?)
+    } else {
+        let mut request = server.request();
+        let own = known.contains_key("search_path").then(|| request.run("SHOW search_path", &[]));
+        let others = (error == NO_TABLE).then(|| request.run(PATHS, &[&statement.text]));
+        let (answer, mut found) = (server.ask(&request).await?, Vec::new());
+        for step in others.into_iter().chain(own) {
+            found.extend(values(&answer, step)?);
+        }
+        ("search_path", found)
+    };
+    Ok(found.into_iter().map(|value| known.clone().into_iter().chain([(name, value)]).collect()).collect())
 }
 
 fn reason(answer: &Answer) -> Unmovable {

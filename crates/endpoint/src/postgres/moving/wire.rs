@@ -14,6 +14,7 @@ pub(super) type SqlState = [u8; 5];
 pub(super) const CANCELED: SqlState = *b"57014";
 pub(super) const LOCK_TIMEOUT: SqlState = *b"55P03";
 pub(super) const NO_PRIVILEGE: SqlState = *b"42501";
+pub(super) const NO_TABLE: SqlState = *b"42P01";
 pub(super) const NO_STATEMENT: SqlState = *b"26000";
 
 /// The values of `ParameterStatus` messages, by their names.

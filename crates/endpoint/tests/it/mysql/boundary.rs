@@ -11,7 +11,6 @@ use super::{
 use crate::common::{Database, Peer, Setup, TestEnv};
 use crate::startup::certificate;
 
-const COMPRESS: u32 = 1 << 5;
 const LOCAL_FILES: u32 = 1 << 7;
 const SSL: u32 = 1 << 11;
 const OPTIONAL_METADATA: u32 = 1 << 25;
@@ -47,7 +46,7 @@ async fn the_greeting_offers_nothing_that_hides_packets() {
             let db = env.database(Target::Local).await;
             let (mut client, mut server) = (env.connect().await, db.accept().await);
             server.send(&greeting_with(u32::MAX)).await;
-            client.expect(&greeting_with(!(COMPRESS | ZSTD | OPTIONAL_METADATA | SSL) | offer)).await;
+            client.expect(&greeting_with(!(ZSTD | OPTIONAL_METADATA | SSL) | offer)).await;
         }
     }
 }
@@ -55,15 +54,19 @@ async fn the_greeting_offers_nothing_that_hides_packets() {
 #[tokio::test]
 async fn a_client_that_insists_on_hidden_packets_is_refused() {
     let (env, db) = env().await;
-    for (flag, word) in
-        [(COMPRESS, "compression"), (ZSTD, "compression"), (SSL, "TLS"), (OPTIONAL_METADATA, "metadata")]
-    {
+    for (flag, word) in [(ZSTD, "compression"), (SSL, "TLS"), (OPTIONAL_METADATA, "metadata")] {
         let (mut client, mut server) = (env.connect().await, db.accept().await);
         pass(&mut server, &mut client, &greeting()).await;
         client.send(&response(flag)).await;
-        let text = refused(client, server, 2).await;
+        server.expect_no_packet().await;
+        let text = error(&client.rest().await, 2, 1045, "#28000");
         assert!(text.contains(word), "{text}");
     }
+    // A request for TLS has no name.
+    let (mut client, mut server) = (env.connect().await, db.accept().await);
+    pass(&mut server, &mut client, &greeting()).await;
+    client.send(&packet(1, &response(SSL)[4..36])).await;
+    server.expect_gone().await;
 }
 
 #[tokio::test]

@@ -87,6 +87,11 @@ impl Client {
         assert_eq!(self.pipeline(&[command]).await, Vec::<Vec<u8>>::new());
     }
 
+    /// Sends a query, and does not wait for its answer.
+    pub(crate) async fn begin_query(&mut self, sql: &str) {
+        self.0.write_all(&super::query(sql)).await.unwrap();
+    }
+
     /// Runs a query. Returns the number of rows.
     pub(crate) async fn query(&mut self, sql: &str) -> usize {
         rows(&self.command(&[&[3], sql.as_bytes()].concat()).await)

@@ -19,6 +19,13 @@ fn request() -> Vec<u8> {
     packet(1, &[&(1u32 | 1 << 9 | 1 << 15 | SSL).to_le_bytes()[..], &[0; 28]].concat())
 }
 
+/// What the database's agent gets from a client with TLS.
+fn marked() -> Vec<u8> {
+    let mut packet = response(0);
+    packet[trine_protocol::ClientOrigin::MYSQL_MARK] = 1;
+    packet
+}
+
 async fn greeted(env: &TestEnv, db: &Database) -> (Peer, Peer) {
     let (mut client, mut server) = (env.connect().await, db.accept().await);
     greet(&mut client, &mut server).await;
@@ -56,7 +63,7 @@ async fn the_database_sees_a_session_without_tls() {
     let mut said = response(SSL);
     said[3] = 2;
     client.write_all(&said).await.unwrap();
-    server.expect(&response(0)).await;
+    server.expect(&marked()).await;
     server.send(&packet(2, b"\xfeplugin\0scramble")).await;
     expect(&mut client, &packet(3, b"\xfeplugin\0scramble")).await;
     client.write_all(&packet(4, b"reply")).await.unwrap();
@@ -75,7 +82,7 @@ async fn the_database_sees_a_session_without_tls() {
     env.routes.send_replace(n2(2));
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
-    error(&rest, 1, 1053, "#08S01terminating connection");
+    assert_eq!(rest, b"");
 }
 
 /// The endpoint lowers the sequence numbers during the login. So number 1 would begin a command.
@@ -88,7 +95,7 @@ async fn no_command_can_pass_as_a_part_of_the_login() {
     let mut said = response(SSL);
     said[3] = 2;
     client.write_all(&[said, packet(1, b"\x11trine\0\0")].concat()).await.unwrap();
-    server.expect(&response(0)).await;
+    server.expect(&marked()).await;
     server.send(&ok(2, 2)).await;
     server.expect_gone().await;
 }
@@ -98,12 +105,11 @@ async fn a_client_may_do_without() {
     let (env, _) = env(setup().limits).await;
     let db = env.database(Target::Local).await;
     let (mut client, mut server) = greeted(&env, &db).await;
-    client.send(&response(0)).await;
+    // It can't claim TLS for itself.
+    client.send(&marked()).await;
     server.expect(&response(0)).await;
     server.send(&ok(2, 2)).await;
     client.expect(&ok(2, 2)).await;
-    env.routes.send_replace(n2(2));
-    client.expect_error(1).await;
 }
 
 #[tokio::test]
@@ -116,12 +122,12 @@ async fn an_authentication_can_end_in_an_error() {
     let mut said = response(SSL);
     said[3] = 2;
     client.write_all(&said).await.unwrap();
-    server.expect(&response(0)).await;
+    server.expect(&marked()).await;
     env.routes.send_replace(n2(2));
-    error(&greeted_only.rest().await, 2, 1053, "terminating connection");
+    error(&greeted_only.rest().await, 2, 1927, "terminating connection");
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
-    error(&rest, 3, 1053, "#08S01terminating connection");
+    error(&rest, 3, 1927, "#08S01terminating connection");
 }
 
 /// A client whose TLS handshake is cut off reports an error of TLS, and people look at the certificates.
@@ -139,7 +145,7 @@ async fn a_session_that_ends_in_the_tls_handshake_ends_with_the_reason() {
     client.write_all(&said).await.unwrap();
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
-    error(&rest, 3, 1053, "#08S01terminating connection");
+    error(&rest, 3, 1927, "#08S01terminating connection");
 }
 
 /// MySQL greets one client more than `max_connections`, and refuses this client after the authentication.
@@ -152,7 +158,7 @@ async fn a_full_database_says_so_after_the_greeting_too() {
     let mut said = response(SSL);
     said[3] = 2;
     client.write_all(&said).await.unwrap();
-    server.expect(&response(0)).await;
+    server.expect(&marked()).await;
     let no = |sequence| packet(sequence, b"\xff\x10\x04#08004Too many connections");
     server.send(&[packet(2, &[1, 3]), no(3)].concat()).await;
     drop(server);
@@ -242,5 +248,5 @@ async fn only_encrypted_clients_come_in_where_it_is_required() {
     let mut said = response(SSL);
     said[3] = 2;
     client.write_all(&said).await.unwrap();
-    server.expect(&response(0)).await;
+    server.expect(&marked()).await;
 }

@@ -101,7 +101,7 @@ impl Session {
         loop {
             let (_, first) = self.read().await;
             let status = match first[..] {
-                [0xff, 0x1d, 4, ..] => return format!("error {}", show(&first)),
+                [0xff, 0x87, 7, ..] => return format!("error {}", show(&first)),
                 [0xff, a, b, ..] => return format!("error {}", u16::from_le_bytes([a, b])),
                 [0, _, 0xfc, _, _, status, ..] | [0 | 0xfe, _, _, status, ..] => status,
                 _ => {

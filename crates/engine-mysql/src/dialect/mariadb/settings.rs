@@ -115,6 +115,10 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
     extra: &[
         // From 11.4 on, a database without a connected replica would never remove a binary log.
         ("loose_slave_connections_needed_for_purge", "0"),
+        // The agent tells a client's address: see `client_login.rs`.
+        ("proxy_protocol_networks", "localhost"),
+        // For the blockers in `trine top`. MySQL has this by default.
+        ("loose_performance_schema_instrument", "'wait/lock/metadata/sql/mdl=ON'"),
         // Folders in the data directory that are not databases, but belong to the agent or the file system.
         ("ignore_db_dirs", "lost+found"),
         ("ignore_db_dirs", ".snapshot"),

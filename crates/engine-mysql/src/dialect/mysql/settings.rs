@@ -107,7 +107,7 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("log_bin_trust_function_creators", "ON"),
         // Clients can't read or write files on the server.
         ("secure_file_priv", "NULL"),
-        // The database needs no certificate: the endpoints have the node's.
+        // The agent makes the database's certificate: see `socket_tls.rs`.
         ("auto_generate_certs", "OFF"),
     ],
     // `replica_parallel_type`: before 8.0.27, the default is one applier thread for each database.

@@ -21,12 +21,16 @@ const POSTGRES_DRIVERS: &[Driver] = &[
     ("asyncpg", "load.py", "asyncpg", 10),
     ("node-postgres", "load.mjs", "node", 10),
     ("jdbc", "Load.java", "jdbc", 10),
+    ("psycopg_pipeline", "load.py", "libpq", 1),
+    ("knex", "load.mjs", "node", 1),
+    ("pdo", "load.php", "libpq", 1),
 ];
 const MYSQL_DRIVERS: &[Driver] = &[
     ("connector", "load.py", "sqlalchemy", 1),
     ("mysql2", "load.mjs", "node", 10),
     ("jdbc", "Load.java", "jdbc", 10),
     ("connector_pool", "load.py", "sqlalchemy", 5),
+    ("pdo", "load.php", "sqlalchemy", 1),
 ];
 
 pub(super) struct Application {

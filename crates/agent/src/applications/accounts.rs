@@ -1,0 +1,42 @@
+//! Watches for accounts that were meant for one machine, and can be reached from all.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use trine_engine_core::Finding;
+use trine_protocol::NodeProblem;
+
+use crate::node::Node;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Only the primary looks, because all nodes have the same accounts. `None`: its database does not say.
+pub(crate) async fn misplaced_accounts(node: &Node) -> Option<Vec<Finding>> {
+    if node.serving.epoch().is_none() {
+        return Some(Vec::new());
+    }
+    timeout(TIMEOUT, node.engine.misplaced_accounts(node.config().keeps_account_hosts())).await.ok()?.ok()
+}
+
+/// Never returns.
+pub(crate) async fn run_account_check(node: Arc<Node>) {
+    let mut configs = node.configs.subscribe();
+    loop {
+        let found = if node.config().keeps_account_hosts() {
+            Some(Vec::new())
+        } else {
+            misplaced_accounts(&node).await
+        };
+        if let Some(found) = found {
+            let exposed = found.iter().find(|finding| finding.what == NodeProblem::EXPOSED_ACCOUNTS);
+            let text = exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
+            node.investigation.exposed_accounts.send_replace(text);
+        }
+        tokio::select! {
+            () = sleep(INTERVAL) => {}
+            Ok(()) = configs.changed() => {}
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Collects the sessions of all nodes for `trine top`, and ends one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use trine_api::{Activity, ApiError, EndSessionRequest, NodeActivity};
+use trine_config::EngineKind;
+use trine_protocol::{Actor, Change, DatabaseActivity, EventKind, Evidence, NodeName};
+
+use crate::endpoints::placed_sessions;
+use crate::node::Node;
+
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn refuse_volume(node: &Node) -> Result<(), ApiError> {
+    if node.config().engine.kind != EngineKind::Volume {
+        return Ok(());
+    }
+    Err(ApiError::wrong_use("on a volume, trine does not know the database's sessions: use `trine sql`"))
+}
+
+pub(crate) async fn activity(node: &Node) -> Result<Activity, ApiError> {
+    refuse_volume(node)?;
+    let state = node.state();
+    let ask = async |name: &NodeName| {
+        let answer = node.peers.call(name, "activity/own", &(), CALL_TIMEOUT).await;
+        let answer = answer.unwrap_or_else(|error| Err(error.to_string()));
+        NodeActivity::new(name.clone(), state.primary() == Some(name), answer)
+    };
+    Ok(Activity::new(join_all(state.members.keys().map(ask)).await))
+}
+
+/// What this node's database does, with the addresses that the endpoints know.
+pub(crate) async fn own_activity(node: &Node) -> Result<DatabaseActivity, String> {
+    let (found, placed) =
+        tokio::join!(timeout(DATABASE_TIMEOUT, node.engine.activity()), placed_sessions(node, node.me()));
+    let mut found = found.map_err(|_| "its database does not answer")?.map_err(|error| error.chain())?;
+    let placed: BTreeMap<u64, _> = placed.into_iter().map(|at| (at.backend.into(), at.client)).collect();
+    for session in &mut found.sessions {
+        session.client = placed.get(&session.id).map(ToString::to_string);
+    }
+    Ok(found)
+}
+
+pub(crate) async fn end_session(
+    node: &Node,
+    request: EndSessionRequest,
+    actor: Actor,
+) -> Result<(), ApiError> {
+    refuse_volume(node)?;
+    if !node.state().members.contains_key(&request.node) {
+        return Err(ApiError::wrong_use(format!(
+            "{} is not a node of this cluster: see `trine top`",
+            request.node
+        )));
+    }
+    let answer = node.peers.call(&request.node, "activity/end", &(&request, actor), CALL_TIMEOUT).await;
+    answer.unwrap_or_else(|error| Err(ApiError::unknown(format!("{error}: see `trine top`"))))
+}
+
+pub(crate) async fn end_session_here(
+    node: &Node,
+    (request, actor): (EndSessionRequest, Actor),
+) -> Result<(), ApiError> {
+    let ended = node.connections.end_session(request.id, request.only_statement).await;
+    if !ended.map_err(|error| ApiError::failed(error.chain()))? {
+        return Err(ApiError::failed(format!(
+            "{} has no session {}: see `trine top`",
+            request.node, request.id
+        )));
+    }
+    let event = Change::RecordEvent {
+        kind: EventKind::ConfigurationChange,
+        text: request.to_string(),
+        evidence: Evidence::default(),
+    };
+    node.propose_as(Some(actor), event).await;
+    Ok(())
+}
