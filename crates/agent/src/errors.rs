@@ -17,7 +17,7 @@ pub enum AgentError {
     /// The node's certificates can't be used.
     #[error("can't use the certificates of this node")]
     Identity(#[source] trine_transport::IdentityError),
-    /// A file of a rotation can't be used. The text names it.
+    /// A file of a rotation or of the endpoints' TLS can't be used. The text names it.
     #[error("{0}")]
     Rotation(String),
     /// The certificate belongs to another node.

@@ -697,7 +697,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Err(EngineError::Unsupported { operation: "list the sessions of", kind: self.kind() })
     }
 
-    /// Ends a session of [`activity`](Self::activity), or only its statement. Returns whether it exists.
+    /// Ends a session of [`activity`](Self::activity), or only its statement. Returns whether there is one.
     ///
     /// # Errors
     /// The database does not answer.

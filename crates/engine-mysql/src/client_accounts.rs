@@ -170,6 +170,12 @@ impl Mysql {
                 "A client's TLS ends at the endpoint.",
                 "`alter user … require x509`, and set endpoint.client_ca_file",
             ),
+            Finding::note(
+                "accounts for localhost can't log in at an endpoint",
+                names(&|rule| keeps_hosts && rule.is_only_local() && !shadows(rule)),
+                "Each client of an endpoint comes over the network.",
+                "give their clients accounts for '%'",
+            ),
         ];
         Ok(found.into_iter().flatten().collect())
     }

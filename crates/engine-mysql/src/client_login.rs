@@ -147,7 +147,7 @@ fn error(request: &[u8], code: u16, state: &str, text: &str) -> BoxStream {
     let content = [&[0xff][..], &code.to_le_bytes(), b"#", state.as_bytes(), text.as_bytes()].concat();
     let [a, b, c, ..] = content.len().to_le_bytes();
     let number = request.get(HEADER - 1).map_or(0, |number| number.wrapping_add(1));
-    refusal([&[a, b, c, number], content.as_slice()].concat())
+    refusal(text, [&[a, b, c, number], content.as_slice()].concat())
 }
 
 impl Mysql {

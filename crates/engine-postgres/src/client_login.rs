@@ -115,7 +115,7 @@ impl ClientFilter for LoginFilter {
 fn fatal(code: &str, text: &str) -> BoxStream {
     let fields = format!("SFATAL\0VFATAL\0C{code}\0M{}\0\0", text.replace('\0', ""));
     let length = u32::try_from(fields.len() + 4).unwrap_or(0);
-    refusal([b"E", &length.to_be_bytes()[..], fields.as_bytes()].concat())
+    refusal(text, [b"E", &length.to_be_bytes()[..], fields.as_bytes()].concat())
 }
 
 impl Postgres {

@@ -64,6 +64,7 @@ impl HostRule {
         let address = rest.next().ok_or(incomplete)?;
         let network = match address.parse::<IpAddr>() {
             _ if address == "all" => None,
+            _ if rest.clone().next().is_none() => return Err(incomplete.into()),
             Ok(ip) => {
                 let masked = rest.next().and_then(|mask| IpNet::with_netmask(ip, mask.parse().ok()?).ok());
                 Some(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::ring::default_provider;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
@@ -16,8 +17,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use crate::Identity;
 use crate::shown_certificate::ShownCertificate;
 
-/// A node's probe offers this protocol, to get the certificate that it can check.
-pub(crate) const ALPN_PROBE: &[u8] = b"trine";
+/// A node's probe offers this protocol to an endpoint, to get the certificate that it can check.
+pub const ALPN_PROBE: &[u8] = b"trine";
 /// How soon a renewed certificate is in use.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -70,43 +71,44 @@ fn keep_loaded(cert: PathBuf, key: PathBuf) -> io::Result<Arc<ShownCertificate>>
     Ok(shown)
 }
 
+fn client_verifier(authorities: Option<&Path>) -> io::Result<Arc<dyn ClientCertVerifier>> {
+    let Some(path) = authorities else { return Ok(WebPkiClientVerifier::no_client_auth()) };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates("client_ca_file", path)?);
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::new(default_provider()));
+    clients.allow_unauthenticated().build().map_err(|e| unusable("client_ca_file", path, e))
+}
+
+/// Checks the files for [`Identity::for_clients`]. Blocks.
+///
+/// # Errors
+/// A file can't be used. The error names its setting.
+pub fn check_client_tls([cert, key, authorities]: &[Option<PathBuf>; 3]) -> io::Result<()> {
+    match (cert, key) {
+        (Some(cert), Some(key)) => drop(load(cert, key)?),
+        (None, None) => {}
+        _ => return Err(io::Error::other("set both endpoint.cert_file and endpoint.key_file, or neither")),
+    }
+    client_verifier(authorities.as_deref()).map(drop)
+}
+
 impl Identity {
     /// Like [`https`](Self::https), with the files of a certificate, of its key, and of the authorities of
     /// clients. A client need not have a certificate. Blocks.
     ///
     /// # Errors
     /// A file can't be used. The error names its setting.
-    pub fn for_clients(
-        &self,
-        [cert, key, authorities]: [Option<PathBuf>; 3],
-    ) -> io::Result<Arc<ServerConfig>> {
-        let node = self.https().cert_resolver.clone();
-        let resolver: Arc<dyn ResolvesServerCert> = match (cert, key) {
-            (Some(cert), Some(key)) => Arc::new(TeamCertificate { team: keep_loaded(cert, key)?, node }),
-            (None, None) => node,
-            _ => {
-                return Err(io::Error::other(
-                    "set both endpoint.cert_file and endpoint.key_file, or neither",
-                ));
-            }
+    pub fn for_clients(&self, files: [Option<PathBuf>; 3]) -> io::Result<Arc<ServerConfig>> {
+        check_client_tls(&files)?;
+        let ([cert, key, authorities], node) = (files, self.https().cert_resolver.clone());
+        let resolver: Arc<dyn ResolvesServerCert> = match cert.zip(key) {
+            Some((cert, key)) => Arc::new(TeamCertificate { team: keep_loaded(cert, key)?, node }),
+            None => node,
         };
-        let provider = Arc::new(default_provider());
-        let verifier = match authorities {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some(path) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(certificates("client_ca_file", &path)?);
-                let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-                clients.allow_unauthenticated().build().map_err(|e| unusable("client_ca_file", &path, e))?
-            }
-        };
-        let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        Ok(Arc::new(
-            config
-                .map_err(io::Error::other)?
-                .with_client_cert_verifier(verifier)
-                .with_cert_resolver(resolver),
-        ))
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+        let verifier = client_verifier(authorities.as_deref())?;
+        Ok(Arc::new(config.with_client_cert_verifier(verifier).with_cert_resolver(resolver)))
     }
 }
 

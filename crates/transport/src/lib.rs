@@ -30,6 +30,7 @@ mod shown_certificate;
 
 pub use authority::{Authority, AuthorityError};
 pub use certificate::CertificateError;
+pub use client_port::{ALPN_PROBE, check_client_tls};
 pub use errors::{CallError, CallRefused, ConnectError};
 pub use identity::{Identity, IdentityError, PemFile};
 pub use peers::Peers;

@@ -238,8 +238,10 @@ impl Identity {
         protocols: &[&[u8]],
     ) -> Result<BoxStream, ConnectError> {
         let mut config = (*self.stream).clone();
-        config.alpn_protocols = protocols.iter().chain(&[ALPN_PROBE]).map(|name| name.to_vec()).collect();
-        config.client_auth_cert_resolver = Arc::new(NoCertificate);
+        config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+        if protocols.contains(&ALPN_PROBE) {
+            config.client_auth_cert_resolver = Arc::new(NoCertificate);
+        }
         // The tickets of `stream` belong to another protocol.
         config.resumption = Resumption::disabled();
         Ok(Box::new(handshake(stream, Arc::new(config), self, node).await?))

@@ -66,7 +66,7 @@ pub(super) fn serve(
     let config = &node.config();
     let limits = config.endpoint.limits();
     let for_clients =
-        identity.for_clients(config.client_tls_files()).map_err(|e| AgentError::Api(e.to_string()))?;
+        identity.for_clients(config.client_tls_files()).map_err(|e| AgentError::Rotation(e.to_string()))?;
     for (kind, port, routes, known_as) in [
         (EndpointKind::Writer, listeners.writer, &node.routes.writer, &node.endpoints.writer),
         (EndpointKind::Reader, listeners.reader, &node.routes.reader, &node.endpoints.reader),

@@ -1,11 +1,13 @@
-//! Watches for accounts that were meant for one machine, and can be reached from all.
+//! Watches what guards the logins: accounts that were meant for one machine, and the team's certificates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_engine_core::Finding;
+use trine_platform::Blocking;
 use trine_protocol::NodeProblem;
+use trine_transport::check_client_tls;
 
 use crate::node::Node;
 
@@ -33,6 +35,12 @@ pub(crate) async fn run_account_check(node: Arc<Node>) {
             let exposed = found.iter().find(|finding| finding.what == NodeProblem::EXPOSED_ACCOUNTS);
             let text = exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
             node.investigation.exposed_accounts.send_replace(text);
+        }
+        let files = node.config().client_tls_files();
+        if files.iter().any(Option::is_some) {
+            let checked =
+                Blocking::Threads.run(move || check_client_tls(&files).err().map(|e| e.to_string()));
+            node.investigation.client_tls.send_replace(checked.await.ok().flatten());
         }
         tokio::select! {
             () = sleep(INTERVAL) => {}

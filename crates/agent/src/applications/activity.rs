@@ -67,10 +67,11 @@ pub(crate) async fn end_session_here(
 ) -> Result<(), ApiError> {
     let ended = node.connections.end_session(request.id, request.only_statement).await;
     if !ended.map_err(|error| ApiError::failed(error.chain()))? {
-        return Err(ApiError::failed(format!(
-            "{} has no session {}: see `trine top`",
-            request.node, request.id
-        )));
+        let EndSessionRequest { node, id, only_statement, .. } = request;
+        return Err(ApiError::failed(match only_statement {
+            true => format!("{node}/{id} runs no statement: to free its locks, end the session"),
+            false => format!("{node} has no session {id}: see `trine top`"),
+        }));
     }
     let event = Change::RecordEvent {
         kind: EventKind::ConfigurationChange,

@@ -309,6 +309,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     if let Some(text) = node.investigation.exposed_accounts.borrow().clone() {
         all.push(NodeProblem { kind: ProblemKind::Other, other: None, text });
     }
+    if let Some(text) = node.investigation.client_tls.borrow().as_deref().map(strip_os_error_codes) {
+        all.push(NodeProblem { kind: ProblemKind::CertificateFiles, other: None, text });
+    }
     all.extend(node.rotation.problems.borrow().iter().cloned());
     all.extend(node.files.problems());
     all.extend(node.disks.waiting_nodes(node.clock.now()));

@@ -43,6 +43,8 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
                 report.ok(config.clone().with_stored_specification());
                 parameters::check(&config, &text, &mut report).await;
                 machine::check(&config, &mut report).await;
+                let tls = trine_transport::check_client_tls(&config.client_tls_files());
+                report.ok(tls.map_err(|error| Failure::failed(error.to_string())));
                 for why in trine_agent::unusable_spares(&config).await {
                     let failure = Failure::failed(format!("replace.spares: {why}"));
                     report.warn(failure.hint("mount an empty disk there before a disk fails"));

@@ -5,9 +5,10 @@ use std::io::{self, Cursor};
 use std::mem::replace;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use trine_platform::{BoxFuture, BoxStream};
+use trine_platform::{BoxFuture, BoxStream, RateLimitedLog};
 
 /// What happens to a message. The numbers are its length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +37,16 @@ pub fn filtered(database: BoxStream, filter: impl ClientFilter) -> BoxStream {
     Box::new(FilteredStream { database, filter, check: None, queue: Vec::new(), free: 0 })
 }
 
-/// A stream that answers with `error`, and ends.
-#[must_use]
-pub fn refusal(error: Vec<u8>) -> BoxStream {
+/// Logs the refusal of a login, which the database never sees. Returns a stream that answers with `error`.
+pub fn refusal(why: &str, error: Vec<u8>) -> BoxStream {
+    static LOG: RateLimitedLog = RateLimitedLog::new(Duration::from_secs(1));
+    if let Some(suppressed) = LOG.allow() {
+        tracing::warn!(?why, suppressed, "a login is refused");
+    }
+    answering(error)
+}
+
+fn answering(error: Vec<u8>) -> BoxStream {
     Box::new(tokio::io::join(Cursor::new(error), tokio::io::sink()))
 }
 
@@ -81,7 +89,7 @@ impl<F: ClientFilter> FilteredStream<F> {
                 Verdict::Pass(length) => self.free = length,
                 Verdict::Check(length) if length <= self.queue.len() => {
                     let rest = self.queue.split_off(length);
-                    let database = replace(&mut self.database, refusal(Vec::new()));
+                    let database = replace(&mut self.database, answering(Vec::new()));
                     self.check = Some(self.filter.check(replace(&mut self.queue, rest), database));
                 }
                 Verdict::Check(_) | Verdict::Incomplete => return Poll::Ready(Ok(())),
@@ -159,7 +167,7 @@ mod tests {
             Box::pin(async move {
                 tokio::task::yield_now().await;
                 if message[1] == b'!' {
-                    return Ok(refusal(b"no".to_vec()));
+                    return Ok(refusal("a test", b"no".to_vec()));
                 }
                 to.write_all(&message.to_ascii_uppercase()).await.map(|()| to)
             })

@@ -114,7 +114,9 @@ impl Mysql {
     pub(crate) async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
         const ACTION: &str = "end a session";
         let mut session = self.session().await?;
-        let query = format!("select id from {} where id = {id} and {LISTED}", self.info().process_list);
+        let only = if only_statement { "command <> 'Sleep'" } else { "true" };
+        let query =
+            format!("select id from {} where id = {id} and {only} and {LISTED}", self.info().process_list);
         let exists = session.row(ACTION, &query).await?.is_some();
         if exists {
             let what = if only_statement { "query" } else { "connection" };

@@ -13,6 +13,9 @@ const ACTION: &str = "list its sessions";
 const LISTED: &str = "pg_stat_activity where state is not null and backend_type <> 'parallel worker' \
     and coalesce(usename, '') not in ('trine', 'trine_replication') and application_name <> 'trine_probe'";
 
+/// The statement with which the nodes check their endpoints, as `app`.
+const PROBE: &str = "select pg_logical_emit_message(%) where not exists%";
+
 /// Whether the library is loaded, and the schema of its view.
 const STATISTICS: &str = "select current_setting('shared_preload_libraries') ~ 'pg_stat_statements', \
     (select extnamespace::regnamespace::text from pg_extension where extname = 'pg_stat_statements'), \
@@ -85,7 +88,8 @@ impl Postgres {
         let query = format!(
             "select {database}, {statement}, sum(calls)::int8, sum(total_exec_time) / 1000, sum(rows)::int8 \
              from {schema}.pg_stat_statements join pg_database d on d.oid = dbid \
-             where pg_get_userbyid(userid) not in ('trine', 'trine_replication') and query !~ 'trine_probe' \
+             where pg_get_userbyid(userid) not in ('trine', 'trine_replication') and query not like \
+             '{PROBE}' \
              group by 1, 2 order by 4 desc limit {}",
             DatabaseActivity::MAX_STATEMENTS
         );
@@ -103,10 +107,15 @@ impl Postgres {
     }
 
     pub(crate) async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
-        let function = if only_statement { "pg_cancel_backend" } else { "pg_terminate_backend" };
+        let (function, only) = match only_statement {
+            true => ("pg_cancel_backend", "state = 'active'"),
+            false => ("pg_terminate_backend", "true"),
+        };
         let session = self.session().await?;
-        let rows =
-            session.client.query(&format!("select {function}(pid) from {LISTED} and pid = {id}"), &[]).await;
+        let rows = session
+            .client
+            .query(&format!("select {function}(pid) from {LISTED} and pid = {id} and {only}"), &[])
+            .await;
         self.return_session(session);
         Ok(!rows.map_err(EngineError::sql("end a session"))?.is_empty())
     }

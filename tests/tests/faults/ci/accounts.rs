@@ -87,6 +87,25 @@ fn expect_logins(cluster: &Cluster, certificates: &Path, users: &[&str], expecte
     Ok(())
 }
 
+fn a_renewed_certificate_is_used_and_a_wrong_one_is_named(cluster: &Cluster, files: &Path) -> Result<()> {
+    fs::copy(files.join("client.pem"), files.join("server.pem"))?;
+    let checked = cluster.command().args(["check", "--config"]).arg(cluster.config("n1")).output()?;
+    ensure!(!checked.status.success() && format!("{checked:?}").contains("endpoint.key_file"), "{checked:?}");
+    wait_until(
+        "the problem",
+        SOON,
+        || Ok(format!("{:?}", cluster.trine(&["doctor"])?).contains("key_file")),
+    )?;
+    fs::copy(files.join("client.key"), files.join("server.key"))?;
+    wait_until("the new certificate", SOON, || {
+        let (mut client, endpoint) =
+            (cluster.client_namespace().command("openssl".as_ref()), &cluster.node("n1").address);
+        let shown =
+            run(client.args(["s_client", "-starttls", "postgres", &format!("{endpoint}:{WRITER_PORT}")]))?;
+        Ok(shown.contains("holder"))
+    })
+}
+
 #[test]
 fn postgres_keeps_host_lines_and_names_clients_in_its_log() -> Result<()> {
     const ROLES: &str = "create role staff; create role near login password 'pw'; \
@@ -132,7 +151,9 @@ fn postgres_keeps_host_lines_and_names_clients_in_its_log() -> Result<()> {
         expect_logins(cluster, certificates, &users, &plain)?;
         let log = fs::read_to_string(cluster.node("n1").dir.join("log/database.log"))?;
         ensure!(log.contains("user=holder,db=postgres LOG:  connection authorized"));
-        cluster.trine_ok(&["set", "engine.hba=[]", "--yes"]).map(drop)
+        ensure!(cluster.node("n1").agent_log().contains("a login is refused"));
+        cluster.trine_ok(&["set", "engine.hba=[]", "--yes"])?;
+        a_renewed_certificate_is_used_and_a_wrong_one_is_named(cluster, certificates)
     });
     Ok(())
 }

@@ -231,8 +231,13 @@ struct NodeTls<'a> {
 #[async_trait]
 impl ProbeTls for NodeTls<'_> {
     async fn encrypt(&self, stream: BoxStream, protocols: &[&[u8]]) -> Result<BoxStream, ProbeError> {
-        let encrypted =
-            self.node.peers.identity().current().encrypt_as_client(stream, self.server, protocols).await;
+        let encrypted = self
+            .node
+            .peers
+            .identity()
+            .current()
+            .encrypt_as_client(stream, self.server, &[protocols, &[trine_transport::ALPN_PROBE]].concat())
+            .await;
         encrypted.map_err(|error| ProbeError::Connection(io::Error::other(error)))
     }
 }

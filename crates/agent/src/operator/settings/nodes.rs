@@ -76,6 +76,12 @@ pub(super) async fn try_values(config: &Config, engine: &Observation, values: Va
         Ok(new) => new,
         Err(why) => return SettingsVerdict { rejected: Some(why), ..verdict },
     };
+    let needs_certificate = |rule: &String| rule.contains("clientcert=") && !config.engine.hba.contains(rule);
+    if matches!(new.client_tls_files(), [.., None]) && new.engine.hba.iter().any(needs_certificate) {
+        let why = "engine.hba: clientcert would refuse each client: first set endpoint.client_ca_file in \
+            trine.toml";
+        return SettingsVerdict { rejected: Some(why.to_owned()), ..verdict };
+    }
     verdict.restarts_for.extend(config.keys_needing_agent_restart(&new));
     if config.fitted_parameters() != new.fitted_parameters() {
         let (old, new) = (config.values(), new.values());

@@ -54,7 +54,7 @@ async fn the_greeting_offers_nothing_that_hides_packets() {
 #[tokio::test]
 async fn a_client_that_insists_on_hidden_packets_is_refused() {
     let (env, db) = env().await;
-    for (flag, word) in [(ZSTD, "compression"), (SSL, "TLS"), (OPTIONAL_METADATA, "metadata")] {
+    for (flag, word) in [(ZSTD, "zlib"), (SSL, "TLS"), (OPTIONAL_METADATA, "metadata")] {
         let (mut client, mut server) = (env.connect().await, db.accept().await);
         pass(&mut server, &mut client, &greeting()).await;
         client.send(&response(flag)).await;

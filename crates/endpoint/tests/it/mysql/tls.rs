@@ -203,7 +203,7 @@ async fn stopping_ends_a_login() {
     env.shutdown.cancel();
     // The database has accepted the connection, but the session may not know that yet. The text of the error
     // is a different one then.
-    let said = error(&client.rest().await, 0, 1053, "");
+    let said = error(&client.rest().await, 0, 1927, "");
     assert!(said.contains("trine is being stopped on this node"), "{said}");
     env.running.await.unwrap();
 }

@@ -20,7 +20,7 @@ fn a_configuration_that_can_not_work_is_refused() {
     assert!(refusal(config).contains("fsync"));
     let mut config = cluster.config("n1");
     config.hba.push("host all all 0.0.0.0/0 trust".into());
-    assert!(refusal(config).contains("unix socket"));
+    assert!(refusal(config).contains("trust is not allowed"));
     let mut config = cluster.config("n1");
     config.hba.push("local all all peer".into());
     assert!(refusal(config).contains("without a password"));

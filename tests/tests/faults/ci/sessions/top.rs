@@ -43,6 +43,9 @@ pub(super) fn shows_and_ends_a_blocker(cluster: &Cluster) -> Result<()> {
     ensure!(hidden.contains(client) && !hidden.contains("secret") && !hidden.contains("moves"), "{hidden}");
     ensure!(as_viewer(&["--end", &name]).is_err());
 
+    ensure!(
+        cluster.trine_ok(&["top", "--cancel", &name]).is_err_and(|e| e.to_string().contains("no statement"))
+    );
     cluster.trine_ok(&["top", "--end", &name])?;
     waiter.wait_more("the update")?;
     ensure!(blocker.run("commit").is_err());
