@@ -97,6 +97,8 @@ impl NodeProblem {
     /// The beginning of the text of a problem whose kind is [`ProblemKind::Other`], because that enum can't
     /// grow.
     pub const EXPOSED_ACCOUNTS: &str = "accounts for localhost can log in from the network";
+    /// Another such beginning.
+    pub const TWO_WRITERS: &str = "another cluster with this name writes to the same store";
 }
 
 /// The kind of a node's problem.

@@ -40,7 +40,7 @@ pub(crate) async fn run_account_check(node: Arc<Node>) {
         if files.iter().any(Option::is_some) {
             let checked =
                 Blocking::Threads.run(move || check_client_tls(&files).err().map(|e| e.to_string()));
-            node.investigation.client_tls.send_replace(checked.await.ok().flatten());
+            node.investigation.client_tls.send_replace(checked.await);
         }
         tokio::select! {
             () = sleep(INTERVAL) => {}

@@ -31,6 +31,8 @@ pub(crate) struct Investigation {
     pub(crate) exposed_accounts: watch::Sender<Option<String>>,
     /// Set while the files of the team's certificates can't be used: a text for people.
     pub(crate) client_tls: watch::Sender<Option<String>>,
+    /// Set while this node is a primary, and another cluster of its name writes: a text for people.
+    pub(crate) namesakes: watch::Sender<Option<String>>,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }

@@ -306,8 +306,12 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     if let Some(text) = node.store.problems.borrow().values().next() {
         all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
     }
-    if let Some(text) = node.investigation.exposed_accounts.borrow().clone() {
-        all.push(NodeProblem { kind: ProblemKind::Other, other: None, text });
+    for text in [&node.investigation.namesakes, &node.investigation.exposed_accounts] {
+        all.extend(text.borrow().clone().map(|text| NodeProblem {
+            kind: ProblemKind::Other,
+            other: None,
+            text,
+        }));
     }
     if let Some(text) = node.investigation.client_tls.borrow().as_deref().map(strip_os_error_codes) {
         all.push(NodeProblem { kind: ProblemKind::CertificateFiles, other: None, text });

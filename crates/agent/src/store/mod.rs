@@ -21,6 +21,7 @@ mod connection;
 mod coordinator;
 mod fetch;
 mod joining;
+mod namesakes;
 mod queries;
 mod replay_gap;
 mod resume;
@@ -97,6 +98,7 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
                 schedule::make_backups(&cx),
                 audit::watch(&cx),
                 joining::join_pieces(&cx),
+                namesakes::watch(&cx),
                 with_each_value(
                     cx.node.configs.subscribe(),
                     |config| config.store.as_ref()?.verify_every,

@@ -129,6 +129,10 @@ const ADVICE: Record<string, Advice> = {
         todo: "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count.",
         command: "trine set endpoint.account_hosts=true",
     },
+    "two-writers": {
+        todo: "Find out which of the two clusters your clients use, and stop the other one.",
+        command: "trine status",
+    },
     "notifications-waiting": {
         todo: "Check the target that the text names. The agent tries again by itself.",
         command: "trine notify test",

@@ -285,6 +285,9 @@ fn reported_problem(
         ProblemKind::Other if problem.text.starts_with(NodeProblem::EXPOSED_ACCOUNTS) => {
             return Some(PresentTrouble::new("exposed-accounts".to_owned(), Warning, AT_ONCE, &problem.text));
         }
+        ProblemKind::Other if problem.text.starts_with(NodeProblem::TWO_WRITERS) => {
+            return Some(PresentTrouble::new("two-writers".to_owned(), Critical, AT_ONCE, &problem.text));
+        }
         ProblemKind::Other => ("other", Warning, MISSING_FOR),
     };
     if matches!(

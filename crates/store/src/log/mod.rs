@@ -207,6 +207,27 @@ impl Store {
         self.read_history(epoch).await.map(Some)
     }
 
+    /// Reads on in the names of the log of another series, which needs no key. `last` is the last piece that
+    /// was seen, and becomes a later one. A long log takes several calls.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn follow_names(&self, series: &str, last: &mut Option<ObjectInfo>) -> Result<(), StoreError> {
+        const MAX_PAGES: usize = 200;
+        let (bucket, folder) = (self.bucket(), format!("{series}/{LOG}"));
+        for _ in 0..MAX_PAGES {
+            let after = last.as_ref().map_or("", |piece| &piece.name);
+            let page = match bucket.list_page(&folder, after).await.transpose() {
+                Some(page) => page,
+                None => bucket.list(&folder, after).await,
+            };
+            let page = page.map_err(StoreError::bucket("list", &folder))?;
+            let Some(piece) = page.into_iter().max_by(|a, b| a.name.cmp(&b.name)) else { break };
+            *last = Some(piece);
+        }
+        Ok(())
+    }
+
     /// The newest epoch with a history.
     pub(crate) async fn newest_epoch(&self) -> Result<Option<Epoch>, StoreError> {
         let objects = self.list(EPOCHS, "").await?;

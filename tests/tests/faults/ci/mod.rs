@@ -73,6 +73,7 @@ mod store_volume;
 mod survivor;
 mod timing;
 mod torture;
+mod two_sites;
 mod upgrades;
 mod versions;
 mod volume_adopt;

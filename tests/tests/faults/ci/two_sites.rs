@@ -1,0 +1,46 @@
+//! A site returns after its restore elsewhere.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use trine_tests::store::{TestStore, wait_restorable};
+use trine_tests::{Cluster, Options, scenario, wait_until};
+
+const SOON: Duration = Duration::from_secs(90);
+
+fn has_alarm(cluster: &Cluster) -> Result<bool> {
+    Ok(String::from_utf8(cluster.trine(&["alarms"])?.stdout)?.contains("two-writers"))
+}
+
+/// The end of the alarm takes a minute.
+fn two_writers(awaits_end: bool) -> Result<()> {
+    let store = TestStore::create("two-sites")?;
+    let options = store.options(Options::network().set("store.interval_ms=200"));
+    scenario("two-sites", &options, |s| {
+        let (old, writer) = (&s.cluster, s.light_writer()?);
+        wait_restorable(old)?;
+        let new = Cluster::create_single("second-site", &options)?;
+        new.init(&options)?;
+        store.json(old, &["restore", "--to", "latest", "--config", &new.config("n1").to_string_lossy()])?;
+        ensure!(!has_alarm(old)?, "a restore alone is no writer");
+        new.start_node("n1")?;
+        wait_until("the alarm of the new site", SOON, || has_alarm(&new))?;
+        wait_until("the alarm of the old site", SOON, || has_alarm(old))?;
+        writer.wait_acked(5)?;
+        new.kill_node("n1")?;
+        wait_until("the end of the alarm", SOON, || Ok(!awaits_end || !has_alarm(old)?))
+    });
+    Ok(())
+}
+
+#[test]
+fn two_writers_of_one_store_both_raise_an_alarm_and_go_on() -> Result<()> {
+    two_writers(false)
+}
+
+mod soak {
+    #[test]
+    fn the_alarm_ends_with_the_second_writer() -> anyhow::Result<()> {
+        super::two_writers(true)
+    }
+}
