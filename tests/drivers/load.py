@@ -135,7 +135,7 @@ def run_django():
             time.sleep(PAUSE)
         # The iterator has a cursor that outlives its transaction.
         latest = Move.objects.filter(driver=DRIVER).order_by("-pk")[:3].iterator(chunk_size=1)
-        assert [row.pk for row in latest][0] == move.pk
+        assert max(row.pk for row in latest) == move.pk
         signals.request_finished.send(None)
         print(answer, flush=True)
 

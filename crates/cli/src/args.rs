@@ -34,7 +34,7 @@ pub(crate) use backup::{
 pub(crate) use check::CheckArgs;
 pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
 pub(crate) use cluster::{ClusterArgs, OWN_CONFIG, OWN_DIR};
-pub(crate) use database::{ImportArgs, SqlArgs};
+pub(crate) use database::{ExamineArgs, ImportArgs, SqlArgs};
 pub(crate) use disk::{AcceptDiskArgs, DiskCommand, DiskNodeArgs};
 pub(crate) use endpoints::{Driver, EndpointsArgs};
 pub(crate) use local::{
@@ -111,6 +111,8 @@ pub(crate) enum CliCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// List what would stop the move of a running server into a cluster, or would differ afterwards
+    Examine(ExamineArgs),
     /// Use an existing data directory as the first copy of a new cluster, before its first start
     Adopt(AdoptArgs),
     /// Show this node's disks, or accept a new one

@@ -282,7 +282,7 @@ pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
     let data = if config.data_home() == config.dir { data } else { resolved };
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_engine::engine(config, &secrets, Arc::new(BootClock)).map_err(failure)?;
-    let adopted = engine.adopt(&data).await.map_err(|e| Failure::failed(error_chain(&e)))?;
+    let adopted = engine.move_in(&data).await.map_err(|e| Failure::failed(error_chain(&e)))?;
     print::line(format!("adopted {} as the first copy, in {}", data.display(), config.data_dir().display()));
     for note in &adopted.notes {
         print::line(format!("  {note}"));

@@ -43,7 +43,7 @@ fn lines(found: &Findings, colors: Colors) -> Vec<String> {
     lines
 }
 
-fn describe(f: &ClusterFinding, colors: Colors) -> Vec<String> {
+pub(crate) fn describe(f: &ClusterFinding, colors: Colors) -> Vec<String> {
     let (word, colored) = match f.severity {
         FindingSeverity::Warning => ("warning", colors.warning("warning")),
         FindingSeverity::Note => ("note", colors.dim("note")),

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Set up",
         &["local", "init", "user-data", "check", "adopt", "disk", "agent", "cert", "token", "replica-token"],
     ),
-    ("Use the database", &["endpoints", "database", "user", "sql", "import"]),
+    ("Use the database", &["endpoints", "database", "user", "sql", "examine", "import"]),
     ("Configure", &["settings", "set", "unset", "apply"]),
     (
         "Watch",

@@ -19,6 +19,7 @@ mod doctor;
 mod drill;
 mod endpoints;
 mod events;
+mod examine;
 mod failure;
 mod help;
 mod import;
@@ -139,6 +140,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Alarms(args) => alarms::alarms(&args).await,
         CliCommand::Notify(NotifyCommand::Test(args)) => notify::test(&args).await,
         CliCommand::Availability(args) => availability::availability(&args).await,
+        CliCommand::Examine(args) => examine::examine(&args),
         CliCommand::Top(args) => top::top(&args).await,
         CliCommand::Events(args) => events::events(&args).await,
         CliCommand::Console(args) => console::console(&args).await,

@@ -23,6 +23,7 @@ mod inspection;
 mod log_room;
 mod major_upgrade;
 pub mod measurements;
+mod move_check;
 mod offset_unit;
 mod peers;
 mod replica;
@@ -62,6 +63,7 @@ pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
 pub use log_room::{LogHolder, LogRoom};
 pub use major_upgrade::{MajorUpgrade, Rehearsal};
 pub use measurements::{ConnectionCounts, Measurements};
+pub use move_check::MoveCheck;
 pub use offset_unit::OffsetUnit;
 pub use peers::{PeerConnector, PeerRequest};
 pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
@@ -207,6 +209,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`EngineError::AdoptRefused`] gives the reason. The directory is unchanged.
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError>;
+
+    /// Like [`adopt`](Self::adopt), for the directory of a server whose clients move in with it, and not for
+    /// a restored one. An existing `app` keeps its password, and the notes name what replicates badly.
+    ///
+    /// # Errors
+    /// As [`adopt`](Self::adopt).
+    async fn move_in(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        self.adopt(from).await
+    }
 
     /// Starts the database, always as a standby without an upstream, whatever it was before. Returns once the
     /// database answers. When the database already runs, this method only waits until it answers.

@@ -92,7 +92,7 @@ impl Mysql {
                  coalesce(json_value(priv, '$.account_locked'), '0') in ('0', 'false') and \
                  coalesce(json_value(priv, '$.plugin'), '') <> 'unix_socket' and \
                  coalesce(json_value(priv, '$.authentication_string'), '') <> 'invalid' \
-                 from mysql.global_priv where coalesce(json_value(priv, '$.is_role'), '0') in ('0', 'false')"
+                 from mysql.global_priv where (host <> '' or priv not like '%\"is_role\":true%')"
             }
             Dialect::MySql => {
                 "cast(ssl_type - 1 as signed), account_locked = 'N' and plugin <> 'auth_socket' \
@@ -119,9 +119,13 @@ impl Mysql {
     ) -> Result<Vec<mysql_async::Row>, EngineError> {
         let _turn = self.client_lock.lock().await;
         let mut session = self.session().await?;
-        let rows = session.rows(action, query).await?;
-        self.return_session(session);
-        Ok(rows)
+        let mut rows = session.rows(action, query).await;
+        if rows.is_err() {
+            // Somebody may have ended the idle connection. No client should fail for this.
+            session = self.new_session().await?;
+            rows = session.rows(action, query).await;
+        }
+        rows.inspect(|_| self.return_session(session))
     }
 
     pub(crate) async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {

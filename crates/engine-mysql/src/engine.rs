@@ -150,7 +150,12 @@ impl Engine for MysqlEngine {
 
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
         let from = from.to_owned();
-        self.run(|this| async move { this.adopt(&from).await }).await
+        self.run(|this| async move { this.adopt(&from, false).await }).await
+    }
+
+    async fn move_in(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from, true).await }).await
     }
 
     async fn start(&self) -> Result<(), EngineError> {

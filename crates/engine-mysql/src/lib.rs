@@ -12,7 +12,7 @@
 //! | `semisync/` | the sync rule; the log and the acknowledgements on their way through the agents |
 //! | `observe/` | inspections, metrics, and work that holds up commits or a switchover |
 //! | `contents/` | the content of a copy, to compare it with the other copies |
-//! | `diagnose.rs`, `variables.rs` | findings for a person |
+//! | `diagnose.rs`, `variables.rs`, `move_checks.rs` | findings for a person |
 //! | `writer_probe.rs`, `probe_tls.rs` | the client that checks whether a writer endpoint serves |
 //! | `client_login.rs`, `client_accounts.rs`, `socket_tls.rs` | accounts' rules by host and TLS |
 //! | `session_moves.rs` | what an endpoint needs to move a session, and only the agent can read |
@@ -61,6 +61,7 @@ mod last_measurement;
 mod lifecycle;
 mod log_end;
 mod memory_tables;
+pub mod move_checks;
 mod observe;
 mod paths;
 mod probe_tls;

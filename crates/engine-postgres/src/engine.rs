@@ -230,7 +230,12 @@ impl Engine for PostgresEngine {
 
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
         let (this, from) = (self.inner(), from.to_owned());
-        self.threads.run(async move { this.adopt(&from).await }).await
+        self.threads.run(async move { this.adopt(&from, false).await }).await
+    }
+
+    async fn move_in(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+        let (this, from) = (self.inner(), from.to_owned());
+        self.threads.run(async move { this.adopt(&from, true).await }).await
     }
 
     async fn start(&self) -> Result<(), EngineError> {

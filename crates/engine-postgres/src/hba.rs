@@ -55,7 +55,7 @@ pub(super) fn render(lines: &[String], admin: Option<&str>) -> String {
     // PostgreSQL must admit what the host lines admit. `client_login.rs` refuses the rest. The method md5
     // uses SCRAM where it can.
     let rules = HostRule::all(lines);
-    let takes_md5 = rules.iter().any(HostRule::takes_md5);
+    let takes_md5 = rules.is_empty() || rules.iter().any(HostRule::takes_md5);
     if rules.iter().any(HostRule::is_for_replication) {
         own.push_str(if takes_md5 {
             "local replication all md5\n"

@@ -21,6 +21,7 @@ mod libraries;
 mod lifecycle;
 mod logical;
 mod message_limit;
+pub mod move_checks;
 mod observe;
 mod paths;
 mod private_run;

@@ -121,7 +121,7 @@ impl PrivateRun<'_> {
 
     /// Creates the roles and the application's database, where they are missing.
     pub(super) async fn set_up(&self, superuser: &str, app: &str) -> Result<(), EngineError> {
-        self.while_running(&[], async |session| roles::set_up(&session, superuser, app).await).await
+        self.while_running(&[], async |session| roles::set_up(&session, superuser, Some(app)).await).await
     }
 
     /// Starts the database, does `work`, and stops the database. Each of `overrides` is `name=value`.

@@ -109,8 +109,14 @@ fn statements(superuser: &str) -> String {
 }
 
 /// Creates the roles and the application's database, where they are missing.
-pub(super) async fn set_up(session: &PgSession, superuser: &str, app: &str) -> Result<(), EngineError> {
-    let rest = format!("alter role app login password {};\n{GRANT_MONITORING};\n", literal(&scram(app)));
+/// Without a password for `app`, this role stays as it is.
+pub(super) async fn set_up(
+    session: &PgSession,
+    superuser: &str,
+    app: Option<&str>,
+) -> Result<(), EngineError> {
+    let login = app.map(|app| format!("alter role app login password {};\n", literal(&scram(app))));
+    let rest = format!("{}{GRANT_MONITORING};\n", login.unwrap_or_default());
     session.run("set up the roles", &(create_role("app") + &statements(superuser) + &rest)).await?;
     let there =
         session.client.query_opt("select from pg_catalog.pg_database where datname = 'app'", &[]).await;

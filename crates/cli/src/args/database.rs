@@ -40,6 +40,22 @@ pub(crate) struct ImportArgs {
     /// superuser]
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<String>,
+    /// Also copy the accounts of this running server, with their passwords and rights
+    #[arg(long, value_name = "URL")]
+    pub(crate) accounts_from: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExamineArgs {
+    /// The server: postgresql://USER@HOST:PORT or mysql://USER@HOST:PORT. A password can be in the URL, in
+    /// PGPASSWORD or in MYSQL_PWD
+    pub(crate) url: String,
+    /// The folder of the database's programs that the cluster will use [default: found by trine]
+    #[arg(long, value_name = "FOLDER")]
+    pub(crate) bin_dir: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 pub(super) const SQL_HELP: &str = "\

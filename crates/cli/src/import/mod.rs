@@ -1,5 +1,6 @@
 //! `trine import`: restores a dump on the primary in such a way that every node gets the data.
 
+mod accounts;
 mod mysql;
 mod postgres;
 mod statements;
@@ -12,11 +13,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use trine_api::{Client, Status};
 use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
 
+use self::accounts::Accounts;
 use crate::args::ImportArgs;
 use crate::client::node_api_url;
 use crate::create::io_failure;
+use crate::examine::{Examination, Server};
 use crate::failure::{CliResult, Failure};
 use crate::place::Place;
+use crate::print;
 
 /// The size in bytes of the buffer for reading the dump.
 const BUFFER: usize = 1 << 20;
@@ -28,10 +32,41 @@ pub(crate) async fn import(args: &ImportArgs) -> CliResult {
         return Err(Failure::wrong_use("trine can't restore into a database on a volume")
             .hint("restore through the writer endpoint, with the database's own tools: every node gets it"));
     }
-    let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
+    let password = Secrets::load(&config.dir.join(SECRETS_FILE))?.superuser_password;
+    let mut accounts = None;
+    if let Some(url) = &args.accounts_from {
+        let (source, target) =
+            (Server::at(url, config.engine.bin_dir.as_deref())?, Server::of_node(&config, &password)?);
+        if source.dialect.is_some() != target.dialect.is_some() {
+            return Err(Failure::wrong_use(
+                "--accounts-from names another kind of database than this cluster's",
+            ));
+        }
+        let mut read = Accounts::read(&source)?;
+        // The dump needs its owners and definers, and some rights need the dump's tables.
+        read.apply(&target);
+        accounts = Some((read, target));
+    }
+    restore(args, config.clone(), password.clone()).await?;
+    if let Some((accounts, target)) = accounts {
+        accounts.finish(&target);
+    }
+    // The import is done, whether or not the checks can run.
+    if let Ok(own) = Server::of_node(&config, &password)
+        && let Ok(mut examination) = Examination::of(&own)
+    {
+        examination
+            .of_data()
+            .into_iter()
+            .filter_map(|(check, places)| check.line(places))
+            .for_each(print::note);
+    }
+    Ok(())
+}
+
+async fn restore(args: &ImportArgs, config: Config, password: String) -> CliResult {
     let sockets = config.dir.join("run/db");
-    let (password, database, role) =
-        (secrets.superuser_password, args.database.as_str(), args.role.as_deref());
+    let (database, role) = (args.database.as_str(), args.role.as_deref());
     if config.engine.kind != EngineKind::Postgres {
         if role.is_some() {
             return Err(Failure::wrong_use("--role is for PostgreSQL only: this dump names its own users"));

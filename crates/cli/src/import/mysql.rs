@@ -29,8 +29,8 @@ const RIGHTS: &str = "select, insert, update, delete, create, drop, reload, proc
 const OWN_DATABASES: [(&str, &str); 3] = [
     (
         "MYSQL",
-        "the database mysql was left out: this cluster has its own accounts. Create the missing accounts by \
-         hand",
+        "the database mysql was left out: this cluster has its own accounts. --accounts-from copies those of \
+         the old server",
     ),
     ("SYS", "the database sys was left out: it is a part of the server"),
     ("TRINE", "the database trine was left out: it describes the cluster that wrote the dump"),

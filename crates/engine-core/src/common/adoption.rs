@@ -21,6 +21,11 @@ pub struct Adoption {
     moved: bool,
 }
 
+/// The note for data that has a user `app` already.
+pub const APP_KEEPS_PASSWORD: &str = "! app keeps its password, so the URIs that trine prints may lack \
+    the right \
+    one. When the cluster runs, tell it: trine rotate password app --from FILE";
+
 impl Adoption {
     /// Continues an interrupted adoption, which had already moved the directory to `place`. `there` is the
     /// state of the node's own copy, which is in `data`.

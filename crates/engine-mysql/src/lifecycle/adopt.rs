@@ -3,14 +3,13 @@
 //! A directory that is refused is put back unchanged. The agent first examines the directory with a read-only
 //! run of the database. This run does not start if the last one was not shut down cleanly.
 //!
-//! To the database, all clients come from this machine now. So the agent reports the users who could log in
-//! only from certain hosts, by their account of the operating system, or without a password.
+//! The agent reports the users who can no longer log in as before, and the tables that replicate badly.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Flock, FlockType, fcntl_getlk};
-use trine_engine_core::common::adoption::{Adoption, check_owner};
+use trine_engine_core::common::adoption::{APP_KEEPS_PASSWORD, Adoption, check_owner};
 use trine_engine_core::common::files::sync_all;
 use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::safe_fs;
@@ -28,7 +27,8 @@ const PARSE_ERROR: u16 = 1064;
 const LOG_PREFIXES: [&str; 2] = ["binlog.", "received."];
 
 impl Mysql {
-    pub(crate) async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+    /// `has_clients`: see `Engine::move_in`.
+    pub(crate) async fn adopt(&self, from: &Path, has_clients: bool) -> Result<AdoptionResult, EngineError> {
         let _lock = self.operation_lock.lock().await;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
         let adoption =
@@ -46,7 +46,7 @@ impl Mysql {
                     Adoption::begin(&self.account, from, &self.paths.adopting, &self.paths.fresh)?
                 }
             };
-        match self.finish_adoption(from, &adoption).await {
+        match self.finish_adoption(from, &adoption, has_clients).await {
             Ok(notes) => Ok(AdoptionResult { identity: self.config.identity, timeline: 1, notes }),
             Err(e) => {
                 adoption.put_back();
@@ -91,12 +91,17 @@ impl Mysql {
         }
     }
 
-    async fn finish_adoption(&self, from: &Path, adoption: &Adoption) -> Result<Vec<String>, EngineError> {
+    async fn finish_adoption(
+        &self,
+        from: &Path,
+        adoption: &Adoption,
+        has_clients: bool,
+    ) -> Result<Vec<String>, EngineError> {
         let data = &adoption.at;
         let read_only = ["--skip-grant-tables", "--innodb-read-only"];
         let seen = self
             .with_private_run(data, Purpose::UserData, &read_only, async |session| {
-                self.check_data(session, data).await
+                self.check_data(session, data, has_clients).await
             })
             .await;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
@@ -135,6 +140,7 @@ impl Mysql {
         &self,
         session: &mut MysqlSession,
         data: &Path,
+        has_clients: bool,
     ) -> Result<Result<DirectoryContent, String>, EngineError> {
         const ACTION: &str = "check the data directory";
         let (product, format) = (self.info().product, self.config.dialect.data_directory_format());
@@ -171,20 +177,31 @@ impl Mysql {
             let rows = session.rows(ACTION, asked).await?;
             Ok(rows.iter().filter_map(|r| Some(User { name: column(r, 0)?, host: column(r, 1)? })).collect())
         };
+        let app = users(
+            session,
+            "select user, host from mysql.user where user = 'app' and host in ('%', 'localhost')",
+        );
+        let mut app = app.await?;
+        app.retain(|user| has_clients || user.host == "localhost");
+        if app.len() > 1 && !trine {
+            return Ok(Err(
+                "it has app@'%' and app@localhost, and the endpoints would lead all clients to the second: \
+                           drop one of them"
+                    .into(),
+            ));
+        }
+        let mut findings = Vec::new();
+        for check in crate::move_checks::of_data(self.config.dialect).iter().filter(|_| has_clients) {
+            // A table may need an engine that this run has not loaded.
+            let rows = session.rows(ACTION, check.query).await.unwrap_or_default();
+            findings.extend(check.line(rows.iter().filter_map(|row| column(row, 0)).collect()));
+        }
         Ok(Ok(DirectoryContent {
             trine,
             anonymous: users(session, "select user, host from mysql.user where user = ''").await?,
-            app: users(
-                session,
-                "select user, host from mysql.user where user = 'app' and host = 'localhost'",
-            )
-            .await?,
+            app,
             open: users(session, format.without_password).await?,
-            elsewhere: users(
-                session,
-                "select user, host from mysql.user where user <> '' and host not in ('%', 'localhost', '')",
-            )
-            .await?,
+            findings,
             by_system: users(
                 session,
                 "select user, host from mysql.user where plugin in ('unix_socket', 'auth_socket') \
@@ -206,8 +223,9 @@ impl Mysql {
         if seen.trine {
             statements.push("drop database trine".into());
         }
-        let hosts: &[&str] = if seen.app.is_empty() { &["%"] } else { &["%", "localhost"] };
-        statements.extend(self.setup_statements(hosts));
+        let has_local_app = seen.app.iter().any(|user| user.host == "localhost");
+        let hosts: &[&str] = if has_local_app { &["%", "localhost"] } else { &["%"] };
+        statements.extend(self.setup_statements(hosts, seen.keeps_password()));
         for statement in &statements {
             session.run(ACTION, statement).await?;
         }
@@ -254,11 +272,16 @@ struct DirectoryContent {
     anonymous: Vec<User>,
     app: Vec<User>,
     open: Vec<User>,
-    elsewhere: Vec<User>,
+    findings: Vec<String>,
     by_system: Vec<User>,
 }
 
 impl DirectoryContent {
+    /// Whether clients from other machines know a password of `app`.
+    fn keeps_password(&self) -> bool {
+        self.app.iter().any(|user| user.host == "%" && !self.open.contains(user))
+    }
+
     fn notes(&self, logs: &MovedLogs) -> Vec<String> {
         let mut notes = vec![
             "the settings in its my.cnf are ignored: copy those that you need to [engine.parameters]"
@@ -270,7 +293,10 @@ impl DirectoryContent {
                 notes.push(format!("{}: {what}", names.join(", ")));
             }
         };
-        say(&self.app, "now has the password of the cluster's user app");
+        say(
+            if self.keeps_password() { &[] } else { &self.app },
+            "now has the password of the cluster's user app",
+        );
         say(&self.anonymous, "dropped: the database would prefer these anonymous users to app@'%'");
         say(
             &self.open,
@@ -278,14 +304,11 @@ impl DirectoryContent {
              a password, and unlock them",
         );
         say(
-            &self.elsewhere,
-            "can't log in on MySQL, which sees all clients at localhost: create these users for '%'. MariaDB \
-             needs endpoint.account_hosts",
-        );
-        say(
             &self.by_system,
             "can no longer log in with their operating system account: give them a password",
         );
+        notes.extend(self.keeps_password().then(|| APP_KEEPS_PASSWORD.to_owned()));
+        notes.extend(self.findings.iter().cloned());
         if !logs.moved.is_empty() {
             notes.push(format!(
                 "its {} binary logs were moved to {}: the cluster begins new ones",

@@ -48,7 +48,7 @@ impl Mysql {
             Dialect::MariaDb => self.mariadb_install(data).await?,
             Dialect::MySql => self.mysql_install(data).await?,
         }
-        let mut statements = self.setup_statements(&["%"]);
+        let mut statements = self.setup_statements(&["%"], false);
         statements.extend(self.info().cleanup.iter().map(|&s| s.to_owned()));
         self.with_private_run(data, Purpose::NewCopy, &[""; 0], async |session| {
             for statement in &statements {
@@ -98,14 +98,16 @@ impl Mysql {
 
     /// Returns the statements that create the users and tables that every cluster needs. The user `app` can
     /// log in from `hosts`. If `app` exists already, it is kept and gets the configured password.
-    pub(crate) fn setup_statements(&self, hosts: &[&str]) -> Vec<String> {
+    pub(crate) fn setup_statements(&self, hosts: &[&str], keeps_password: bool) -> Vec<String> {
         // Users of these names that exist already are dropped with their privileges.
         let mut all =
             [USER, ADMIN, REPLICATION].map(|name| format!("drop user if exists {name}@localhost")).to_vec();
         all.push("create database if not exists app".into());
         for host in hosts {
             let app = format!("app@{}", literal(host));
-            all.extend(self.config.dialect.password_statements(&app, &self.credentials.get().app));
+            if !keeps_password {
+                all.extend(self.config.dialect.password_statements(&app, &self.credentials.get().app));
+            }
             all.extend([
                 format!("alter user {app} password expire never"),
                 format!("grant all on app.* to {app}"),

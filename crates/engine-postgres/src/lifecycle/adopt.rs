@@ -1,8 +1,9 @@
 //! The adoption of an existing data directory as the first copy of the cluster's data.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use trine_engine_core::common::adoption::{Adoption, check_owner};
+use trine_engine_core::common::adoption::{APP_KEEPS_PASSWORD, Adoption, check_owner};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::{AdoptionResult, EngineError};
 
@@ -10,15 +11,18 @@ use crate::binaries::{OLDEST_MAJOR, PgBinaries, data_major};
 use crate::config::file::{Settings, read_with_includes};
 use crate::config::{is_managed, of_data};
 use crate::control_data::ControlData;
+use crate::move_checks::{DATABASES, OF_EACH_DATABASE};
 use crate::paths::remove_tree;
 use crate::private_run::PrivateRun;
-use crate::{Postgres, tablespaces};
+use crate::session::PgSession;
+use crate::{Postgres, roles, tablespaces};
 
 /// The file with the arguments of the last start, each in double quotes.
 const LAST_START: &str = "postmaster.opts";
 
 impl Postgres {
-    pub(crate) async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
+    /// `has_clients`: see `Engine::move_in`.
+    pub(crate) async fn adopt(&self, from: &Path, has_clients: bool) -> Result<AdoptionResult, EngineError> {
         let _lock = self.operation_lock.lock().await;
         let adoption =
             match Adoption::resume(from, &self.paths.adopting, (self.copy_state(), &self.paths.data))? {
@@ -29,7 +33,7 @@ impl Postgres {
                     Adoption::begin(&self.account, from, &self.paths.adopting, &self.paths.fresh)?
                 }
             };
-        match self.finish_adoption(from, &adoption).await {
+        match self.finish_adoption(from, &adoption, has_clients).await {
             Ok(adopted) => Ok(adopted),
             Err(e) => {
                 adoption.put_back();
@@ -79,7 +83,35 @@ impl Postgres {
         Ok(())
     }
 
-    async fn finish_adoption(&self, from: &Path, adoption: &Adoption) -> Result<AdoptionResult, EngineError> {
+    /// Sets up the cluster's roles in a private run. Returns notes on the data.
+    async fn take_over(&self, session: PgSession, sockets: &Path) -> Result<Vec<String>, EngineError> {
+        let texts = async |session: &PgSession, query: &str| -> Result<Vec<String>, EngineError> {
+            let rows = session.client.query(query, &[]).await.map_err(EngineError::sql("be examined"))?;
+            Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
+        };
+        let has_app =
+            !texts(&session, "select rolpassword from pg_authid where rolname = 'app'").await?.is_empty();
+        let credentials = self.credentials.get();
+        roles::set_up(&session, &credentials.superuser, (!has_app).then_some(&credentials.app)).await?;
+        let mut found = vec![BTreeSet::new(); OF_EACH_DATABASE.len()];
+        for database in texts(&session, DATABASES).await? {
+            // A database may need a library or a locale that is missing. The others are still worth having.
+            let Ok(inside) = PgSession::open(sockets, 5432, "", &database).await else { continue };
+            for (check, places) in OF_EACH_DATABASE.iter().zip(&mut found) {
+                places.extend(texts(&inside, check.query).await.unwrap_or_default());
+            }
+        }
+        let lines =
+            OF_EACH_DATABASE.iter().zip(found).filter_map(|(check, at)| check.line(Vec::from_iter(at)));
+        Ok(has_app.then(|| APP_KEEPS_PASSWORD.to_owned()).into_iter().chain(lines).collect())
+    }
+
+    async fn finish_adoption(
+        &self,
+        from: &Path,
+        adoption: &Adoption,
+        has_clients: bool,
+    ) -> Result<AdoptionResult, EngineError> {
         let data = &adoption.at;
         let binaries = PgBinaries::find(self.config.bin_dir.as_deref(), data_major(data))?;
         let control = ControlData::read(&binaries, &self.account, data).await?;
@@ -108,10 +140,19 @@ impl Postgres {
         }));
         private.make_superuser().await?;
         let last_start = safe_fs::read(&data.join(LAST_START));
-        let set_up = private.set_up(&self.credentials.get().superuser, &self.credentials.get().app).await;
+        let credentials = self.credentials.get();
+        let set_up = match has_clients {
+            true => {
+                private
+                    .while_running(&[], async |session| self.take_over(session, &private.folder).await)
+                    .await
+            }
+            false => private.set_up(&credentials.superuser, &credentials.app).await.map(|()| Vec::new()),
+        };
         // Another attempt must not take the private run for the directory's own.
         let put_back = last_start.map_or(Ok(()), |text| self.account.write(&data.join(LAST_START), &text));
-        set_up.and(put_back)?;
+        notes.extend(set_up?);
+        put_back?;
         remove_tree(&private.folder)?;
         // An earlier cluster may have left its identity in this folder.
         self.paths.identity.replace(control.identity, || adoption.complete(&self.paths.data))?;

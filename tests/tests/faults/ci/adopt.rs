@@ -12,6 +12,36 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     namespace::run(postgres::program(program)?.args(arguments))
 }
 
+/// Imports a database with its roles from another server, whose sockets are in `folder`.
+fn imports_accounts(cluster: &Cluster, folder: &str) -> Result<()> {
+    let (data, dump) = (format!("{folder}/second"), format!("{folder}/shop.sql"));
+    run("initdb", &["-D", &data, "-U", "postgres", "-A", "trust", "-N"])?;
+    run(
+        "pg_ctl",
+        &["-D", &data, "-l", &format!("{data}.log"), "-o", &format!("-h '' -k {folder}"), "start"],
+    )?;
+    let url = format!("postgresql://postgres@?host={folder}");
+    let script = [
+        r#"create role "o'w\ner"; create role web login password 'well-known' in role "o'w\ner" connection limit 9"#,
+        r#"create database shop owner "o'w\ner""#,
+        r#"alter role web in database shop set search_path = "a b", public"#,
+        r"\connect shop",
+        r#"set role "o'w\ner"; create schema "a b"; create table "a b".orders as select 7 as id"#,
+    ];
+    let imported = (|| {
+        run("psql", &[&["-X", "-d", &url][..], &script.map(|line| ["-c", line]).concat()].concat())?;
+        run("pg_dump", &["--create", "-f", &dump, "-d", &format!("{url}&dbname=shop")])?;
+        let mut import = cluster.command();
+        namespace::run(
+            import.args(["import", &dump, "--accounts-from", &url, "--config"]).arg(cluster.config("n1")),
+        )
+    })();
+    run("pg_ctl", &["-D", &data, "-m", "immediate", "stop"])?;
+    ensure!(imported?.ends_with("the accounts were copied\n"));
+    let dsn = format!("postgresql://web:well-known@{}:6432/shop", cluster.node("n3").address);
+    checks::select(cluster, &dsn, "select id from orders", Duration::from_secs(10)).map(drop)
+}
+
 #[test]
 fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Result<()> {
     let _lock = lock_machine()?;
@@ -35,6 +65,17 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     let sql = "create table before as select g as id, md5(g::text) as t from generate_series(1, 1000) g";
     let slot = "select pg_create_logical_replication_slot('theirs', 'pgoutput')";
     run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", sql, "-c", slot])?;
+    let roles = "create role app login superuser password 'well-known'; set password_encryption = md5; \
+                 create role old login password 'well-known'; create role local login; create unlogged table \
+                 cache ()";
+    run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", roles])?;
+    let examined =
+        cluster.command().arg("examine").arg(format!("postgresql://postgres@?host={sockets}")).output()?;
+    let said = String::from_utf8_lossy(&examined.stdout);
+    println!("{said}");
+    let named = ["postgres.public.cache", " local\n", " app\n", "work_mem = 9MB", "theirs"];
+    ensure!(examined.status.code() == Some(1) && !said.contains("has refused"), "{examined:?}");
+    ensure!(named.iter().all(|word| said.contains(word)));
 
     // The database still runs. So `trine adopt` refuses the directory, and the database goes on running.
     let adopt = |cluster: &Cluster| -> Result<std::process::Output> {
@@ -48,6 +89,8 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     let adopted = adopt(&cluster)?;
     ensure!(adopted.status.success(), "adopt: {}", String::from_utf8_lossy(&adopted.stderr));
     ensure!(String::from_utf8_lossy(&adopted.stdout).contains("work_mem = 9MB is ignored"), "{adopted:?}");
+    let notes = String::from_utf8_lossy(&adopted.stdout);
+    ensure!(notes.contains("app keeps its password") && notes.contains("postgres.public.cache"), "{notes}");
     for n in ["n1", "n2", "n3"] {
         cluster.start_node(n)?;
     }
@@ -65,6 +108,13 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
         let found = cluster.sql(n, "postgres")?.value(settings)?;
         ensure!(found == "Asia/Tokyo simple", "{n} has {found}");
     }
+    for role in ["app", "old"] {
+        let dsn = format!("postgresql://{role}:well-known@{}:6432/postgres", cluster.node("n2").address);
+        checks::select(&cluster, &dsn, "select 1", Duration::from_secs(10))?;
+    }
+    fs::write(old.join("password"), "well-known")?;
+    cluster.trine_ok(&["rotate", "password", "app", "--from", &format!("{sockets}/password")])?;
+    imports_accounts(&cluster, &sockets)?;
     let dsn = cluster.endpoints()?.writer;
     checks::select(&cluster, &dsn, "create table after as select 1", Duration::from_secs(10)).map(drop)
 }

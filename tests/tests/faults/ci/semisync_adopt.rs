@@ -11,11 +11,11 @@ use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::mariadb::{NodeSession, copies};
 use trine_tests::wait::wait_for;
-use trine_tests::{Cluster, Options, checks, namespace, on_both};
+use trine_tests::{Cluster, Options, checks, namespace, on_both, scenario_on};
 
 const SOON: Duration = Duration::from_secs(60);
 
-on_both!(soak: an_existing_directory_becomes_the_first_copy);
+on_both!(soak: an_existing_directory_becomes_the_first_copy, a_dump_moves_in_with_its_accounts);
 
 /// A server that is older than the cluster.
 struct Old {
@@ -80,6 +80,60 @@ fn end(mut child: Child, signal: Signal) -> Result<()> {
     kill_process(pid, signal)?;
     child.wait()?;
     Ok(())
+}
+
+fn a_dump_moves_in_with_its_accounts(database: TestDatabase) {
+    scenario_on(database, "import-accounts", Options::network(), |s| {
+        let (cluster, folder) = (&s.cluster, s.cluster.dir().join("old"));
+        fs::create_dir(&folder)?;
+        namespace::run(Command::new("chown").arg("mysql:mysql").arg(&folder))?;
+        let old = Old::install(database, &folder.join("data"))?;
+        let (server, session) = old.start()?;
+        let url = format!("mysql://root@localhost?socket={}", old.socket().display());
+        let tables = "create database shop; create table shop.orders (id int primary key); \
+                      create table shop.notes (id int) engine = MyISAM; \
+                      create definer = root@localhost view shop.seen as select * from shop.orders;";
+        let default_role = if database == TestDatabase::Mysql { "to" } else { "for" };
+        let outputs = (|| {
+            session.rows(&format!(
+                "{tables} create role clerk; grant select on shop.seen to clerk; \
+                 create user web identified by 'well-known', app identified by 'well-known', \
+                 `we'ird`@localhost, \
+                 `we'ird`; \
+                 grant clerk to web; set default role clerk {default_role} web; grant insert on \
+                 shop.orders to web"
+            ))?;
+            let examined = cluster.command().args(["examine", &url]).output()?;
+            fs::write(folder.join("dump.sql"), tables)?;
+            let mut import = cluster.command();
+            import.arg("import").arg(folder.join("dump.sql")).args(["--accounts-from", &url, "--config"]);
+            anyhow::Ok((examined, import.arg(cluster.config(&cluster.primary()?)).output()?))
+        })();
+        end(server, Signal::KILL)?;
+        let (examined, imported) = outputs?;
+        let (listed, notes) = (String::from_utf8(examined.stdout)?, String::from_utf8(imported.stderr)?);
+        println!("{listed}{notes}");
+        for word in ["shop.notes", r"'we\'ird'@'localhost'"] {
+            ensure!(listed.contains(word) && notes.contains(word), "{word}");
+        }
+        ensure!(
+            !listed.contains("has refused") && imported.status.success() && !notes.contains("not complete")
+        );
+
+        cluster.trine_ok(&["switchover"])?;
+        let dsn = |login: &str| format!("mysql://{login}@{}:6432/", cluster.node("n1").address);
+        checks::select(cluster, &dsn("web:well-known"), "insert into shop.orders values (1)", SOON)?;
+        checks::select(cluster, &dsn("web:well-known"), "select * from shop.seen", SOON)?;
+        checks::select(cluster, &dsn("app:well-known"), "select 1", SOON)?;
+        NodeSession::of(cluster, &cluster.primary()?)?
+            .rows("drop table shop.notes; drop user `we'ird`@localhost")?;
+        let open = checks::select(cluster, &dsn("we'ird"), "select 1", Duration::from_secs(5));
+        ensure!(format!("{open:?}").contains("locked"), "{open:?}");
+        fs::write(folder.join("password"), "well-known")?;
+        cluster
+            .trine_ok(&["rotate", "password", "app", "--from", &folder.join("password").to_string_lossy()])
+            .map(drop)
+    });
 }
 
 fn an_existing_directory_becomes_the_first_copy(database: TestDatabase) {
@@ -154,7 +208,6 @@ fn adopts(database: TestDatabase) -> Result<()> {
     for (who, what) in [
         (open, "locked"),
         ("'root'@'localhost'", "operating system"),
-        ("'far'@'10.1.2.3'", "can't log in"),
         ("'app'@'localhost'", "password"),
         ("binary logs", "kept"),
     ] {
@@ -163,6 +216,7 @@ fn adopts(database: TestDatabase) -> Result<()> {
             "nothing is said of {who}, {what}"
         );
     }
+    ensure!(said.contains("'far'@'10.1.2.3'") == (database == TestDatabase::Mysql));
     ensure!(!old.data.exists(), "it was copied, on one file system");
 
     for n in ["n1", "n2", "n3"] {

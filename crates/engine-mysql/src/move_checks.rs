@@ -1,0 +1,139 @@
+//! What would stop the move of an existing MariaDB or MySQL into a cluster, or would differ afterwards.
+
+use trine_engine_core::MoveCheck;
+
+use crate::Dialect;
+
+/// A query for the names of the accounts that meet a condition, apart from the server's and the cluster's.
+macro_rules! accounts {
+    ($condition:literal) => {
+        concat!(
+            "select concat(quote(user), '@', quote(host)) from mysql.user u where host <> '' and \
+             user not rlike '^(trine|mysql[.]|mariadb[.]sys|rds)' and ",
+            $condition,
+            " order by 1"
+        )
+    };
+}
+
+/// The same for the users' tables.
+macro_rules! tables {
+    ($condition:literal) => {
+        concat!(
+            "select concat(table_schema, '.', table_name) from information_schema.tables t where \
+             table_type = 'BASE TABLE' and table_schema not in ('trine', 'mysql', 'sys', \
+             'performance_schema') and ",
+            $condition,
+            " order by 1"
+        )
+    };
+}
+
+const RESERVED: MoveCheck = MoveCheck::warning(
+    "names that are the cluster's",
+    "select concat('the user ', user) from mysql.user where user in ('trine', 'trine_admin', \
+     'trine_replication') union select 'the database trine' from information_schema.schemata where \
+     schema_name = 'trine'",
+    "An adoption drops such users, and refuses such a database.",
+    "rename them",
+);
+
+const fn settings(query: &'static str) -> MoveCheck {
+    MoveCheck::note(
+        "settings that differ from the defaults",
+        query,
+        "A cluster does not read my.cnf. An adoption needs the same lower_case_table_names and \
+         innodb_page_size.",
+        "give those that you need to `trine init --set engine.parameters.NAME=VALUE`, above all sql_mode, \
+         default_time_zone, event_scheduler and the character set",
+    )
+}
+
+const MARIADB_SETTINGS: MoveCheck = settings(
+    "select concat(lower(variable_name), ' = ', if(variable_name rlike 'passw|auth|token|secret', '...', \
+     global_value)) from information_schema.system_variables where global_value_origin in ('CONFIG', \
+     'COMMAND-LINE', 'SQL') and variable_name not rlike 'dir$|^ssl|socket|^port|pid_file|bind_|server_id' \
+     order by 1",
+);
+const MYSQL_SETTINGS: MoveCheck = settings(
+    "select concat(variable_name, ' = ', if(variable_name rlike 'passw|pwd|token|secret', '...', \
+     variable_value)) \
+     from performance_schema.variables_info join performance_schema.global_variables using (variable_name) \
+     where variable_source <> 'COMPILED' and variable_name not rlike \
+     'dir$|^ssl|socket|^port|pid_file|bind_|server_id' order by 1",
+);
+
+const OTHER_ENGINES: MoveCheck = MoveCheck::warning(
+    "tables that are not in InnoDB",
+    tables!("engine <> 'InnoDB'"),
+    "A failover can damage or empty them. MySQL refuses a transaction that also writes to InnoDB, and \
+     makes no \
+     base backup while it has a MyISAM table.",
+    "alter table … engine = InnoDB",
+);
+const WITHOUT_KEY: MoveCheck = MoveCheck::warning(
+    "tables without a primary key",
+    tables!(
+        "(table_schema, table_name) not in (select table_schema, table_name from \
+         information_schema.columns where column_key = 'PRI')"
+    ),
+    "A standby reads the whole table for each changed row, and a failover waits for it.",
+    "alter table … add primary key (…)",
+);
+const SHADOWING: MoveCheck = MoveCheck::warning(
+    "accounts for localhost that keep the others of their name from logging in",
+    accounts!(
+        "host = 'localhost' and exists (select 1 from mysql.user o where o.user = u.user and o.host <> \
+         u.host)"
+    ),
+    "The database sees each client of an endpoint at localhost, and would take these accounts.",
+    "drop these accounts, or give them other names",
+);
+const ONLY_LOCAL: MoveCheck = MoveCheck::note(
+    "accounts for localhost",
+    accounts!("host = 'localhost'"),
+    "They can't log in at an endpoint. They still serve as the definers of views and routines.",
+    "give their clients accounts for '%', and use `trine sql` for administration",
+);
+const SPECIFIED_TLS: MoveCheck = MoveCheck::warning(
+    "accounts that require a subject, an issuer or a cipher",
+    accounts!("binary ssl_type = 'SPECIFIED'"),
+    "They can't log in, because a client's TLS ends at the endpoint.",
+    "alter user … require x509",
+);
+const BY_HOST: MoveCheck = MoveCheck::warning(
+    "accounts for certain hosts",
+    accounts!("host not in ('%', 'localhost')"),
+    "They can't log in, because MySQL can't be told a client's address.",
+    "rename user … to …@'%'",
+);
+const BY_HOST_NAME: MoveCheck = MoveCheck::warning(
+    "accounts for host names",
+    accounts!("host <> 'localhost' and host rlike '[a-z]' and host not like '%:%'"),
+    "They can't log in, because the database looks up no names.",
+    "rename them to addresses or networks",
+);
+const OLD_PLUGIN: MoveCheck = MoveCheck::note(
+    "accounts with mysql_native_password",
+    accounts!("plugin = 'mysql_native_password'"),
+    "MySQL 8.4 refuses this plugin by default.",
+    "alter user … identified with caching_sha2_password by '…'",
+);
+
+/// Checks that mean something only on the old server, while it runs with its own settings.
+#[must_use]
+pub fn of_old_server(dialect: Dialect) -> &'static [MoveCheck] {
+    match dialect {
+        Dialect::MariaDb => &[RESERVED, ONLY_LOCAL, MARIADB_SETTINGS],
+        Dialect::MySql => &[RESERVED, ONLY_LOCAL, OLD_PLUGIN, MYSQL_SETTINGS],
+    }
+}
+
+/// Checks of the data itself. An adoption and an import run them, too.
+#[must_use]
+pub fn of_data(dialect: Dialect) -> &'static [MoveCheck] {
+    match dialect {
+        Dialect::MariaDb => &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SPECIFIED_TLS, BY_HOST_NAME],
+        Dialect::MySql => &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SPECIFIED_TLS, BY_HOST],
+    }
+}

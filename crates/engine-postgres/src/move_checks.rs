@@ -1,0 +1,108 @@
+//! What would stop the move of an existing PostgreSQL into a cluster, or would differ afterwards.
+
+use trine_engine_core::MoveCheck;
+
+/// The databases in which [`OF_EACH_DATABASE`] runs.
+pub const DATABASES: &str = "select datname::text from pg_database where datallowconn and not datistemplate \
+    and datname <> 'rdsadmin' order by 1";
+
+/// Checks that mean something only on the old server, while it runs with its own settings.
+pub const OF_OLD_SERVER: &[MoveCheck] = &[
+    MoveCheck::warning(
+        "`trine adopt` would refuse the data directory",
+        "select 'PostgreSQL ' || current_setting('server_version') where \
+         current_setting('server_version_num')::int < 130000 union all select 'it is a standby' where \
+         pg_is_in_recovery() union all select 'the tablespace ' || spcname from pg_tablespace where \
+         spcname !~ '^pg_'",
+        "It needs the directory of a primary of version 13 or later, without tablespaces.",
+        "move with a dump and `trine import`, or with a subscription",
+    ),
+    MoveCheck::warning(
+        "roles that the cluster would change",
+        "select rolname::text from pg_roles where rolname in ('trine', 'trine_admin', \
+         'trine_replication') or \
+         rolname = 'app' and (rolsuper or rolcreaterole or rolcreatedb or rolreplication) order by 1",
+        "Names that begin with trine are the cluster's. app loses superuser, createrole, createdb and \
+         replication.",
+        "alter role … rename to …, or let another role do that work",
+    ),
+    MoveCheck::warning(
+        "lines of pg_hba.conf that can't hold",
+        "select concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), \
+         address, \
+         auth_method) from pg_hba_file_rules where type <> 'local' and not (auth_method = 'trust' and \
+         address in \
+         ('127.0.0.1', '::1')) and (auth_method not in ('scram-sha-256', 'md5', 'password', 'reject') or \
+         netmask is null and address <> 'all') order by line_number",
+        "A host line of engine.hba needs a network, and a method with a password.",
+        "give these clients passwords. Copy the other host lines to engine.hba",
+    ),
+    MoveCheck::warning(
+        "prepared transactions",
+        "select gid from pg_prepared_xacts order by 1",
+        "No dump has them, and they keep their locks in an adopted directory.",
+        "commit prepared '…', or rollback prepared '…'",
+    ),
+    MoveCheck::note(
+        "settings that differ from PostgreSQL's defaults",
+        "select name || ' = ' || case when name ~ '\\.|command|conninfo' then '…' else \
+         current_setting(name) end \
+         from pg_settings where source in ('configuration file', 'command line') and setting is distinct \
+         from \
+         boot_val and name !~ \
+         '^(ssl|unix_socket|listen_|port$|cluster_name|external_pid|dynamic_shared|.*_file$)' \
+         order by 1",
+        "A cluster does not read postgresql.conf. An adoption keeps the time zone, the styles and the \
+         locales.",
+        "give those that you need to `trine init --set engine.parameters.NAME=VALUE`",
+    ),
+    MoveCheck::note(
+        "databases with another encoding or collation than a new one",
+        "select concat(datname, ' (', pg_encoding_to_char(encoding), ', ', datcollate, ')') from pg_database \
+         where not datistemplate and (encoding <> pg_char_to_encoding('UTF8') or datcollate !~* \
+         '^C\\.utf-?8$') \
+         order by 1",
+        "Each node needs these locales. A dump that goes into a database of trine is sorted as in C.UTF-8.",
+        "install the locales, and make dumps with pg_dump --create",
+    ),
+    MoveCheck::note(
+        "replication slots",
+        "select slot_name::text from pg_replication_slots order by 1",
+        "No dump has them, and a change of the primary drops a physical one.",
+        "plan how their consumers begin again",
+    ),
+];
+
+/// The libraries that a database needs, for [`missing_libraries`](crate::missing_libraries).
+pub const LIBRARIES: MoveCheck = MoveCheck::warning(
+    "libraries of extensions that this machine lacks",
+    "select distinct probin from pg_proc where oid >= 16384 and probin <> '' order by 1",
+    "The extensions' functions and types would fail, and so would the restore of a dump.",
+    "install the extensions' packages on every node",
+);
+
+/// Checks of the data itself. An adoption and an import run them, too.
+pub const OF_EACH_DATABASE: &[MoveCheck] = &[
+    MoveCheck::warning(
+        "roles without a password",
+        "select rolname::text from pg_authid where rolcanlogin and rolpassword is null and not rolsuper and \
+         rolname !~ '^trine' order by 1",
+        "No endpoint takes peer, ident, trust or a certificate alone.",
+        "alter role … password '…'",
+    ),
+    MoveCheck::warning(
+        "collations whose library has changed",
+        "select current_database() || '.' || collname from pg_collation c where collversion <> \
+         pg_collation_actual_version(c.oid) and exists (select from pg_depend where refobjid = c.oid) \
+         order by 1",
+        "Indexes on such text may miss rows.",
+        "reindex, then alter collation … refresh version",
+    ),
+    MoveCheck::warning(
+        "unlogged tables",
+        "select current_database() || '.' || oid::regclass from pg_class where relpersistence = 'u' and \
+         relkind = 'r' order by 1",
+        "Each change of the primary empties them, and ends the sessions of their database.",
+        "alter table … set logged",
+    ),
+];
