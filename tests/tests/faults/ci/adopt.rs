@@ -113,7 +113,7 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
         checks::select(&cluster, &dsn, "select 1", Duration::from_secs(10))?;
     }
     fs::write(old.join("password"), "well-known")?;
-    cluster.trine_ok(&["rotate", "password", "app", "--from", &format!("{sockets}/password")])?;
+    cluster.trine_ok(&["rotate", "password", "app", "--yes", "--from", &format!("{sockets}/password")])?;
     imports_accounts(&cluster, &sockets)?;
     let dsn = cluster.endpoints()?.writer;
     checks::select(&cluster, &dsn, "create table after as select 1", Duration::from_secs(10)).map(drop)

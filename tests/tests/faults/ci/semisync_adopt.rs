@@ -131,7 +131,14 @@ fn a_dump_moves_in_with_its_accounts(database: TestDatabase) {
         ensure!(format!("{open:?}").contains("locked"), "{open:?}");
         fs::write(folder.join("password"), "well-known")?;
         cluster
-            .trine_ok(&["rotate", "password", "app", "--from", &folder.join("password").to_string_lossy()])
+            .trine_ok(&[
+                "rotate",
+                "password",
+                "app",
+                "--yes",
+                "--from",
+                &folder.join("password").to_string_lossy(),
+            ])
             .map(drop)
     });
 }
