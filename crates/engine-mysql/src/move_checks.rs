@@ -9,7 +9,7 @@ macro_rules! accounts {
     ($condition:literal) => {
         concat!(
             "select concat(quote(user), '@', quote(host)) from mysql.user u where host <> '' and \
-             user not rlike '^(trine|mysql[.]|mariadb[.]sys|rds)' and ",
+             user not rlike '^(trine|mysql[.]|mariadb[.]sys|rdsadmin$|rdsrepladmin)' and ",
             $condition,
             " order by 1"
         )

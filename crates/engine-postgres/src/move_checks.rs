@@ -38,6 +38,27 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
         "give these clients passwords. Copy the other host lines to engine.hba",
     ),
     MoveCheck::warning(
+        "lines of pg_hba.conf that keep clients out",
+        "select concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), \
+         address, \
+         netmask, auth_method) from pg_hba_file_rules where type <> 'local' and (auth_method = 'reject' or \
+         address not in ('127.0.0.1', '::1') and (type <> 'host' or database <> '{all}' or user_name <> \
+         '{all}' \
+         or address not in ('all', '0.0.0.0', '::'))) order by line_number",
+        "A cluster does not read this file, and admits each role from anywhere with its password.",
+        "copy all host lines to engine.hba, in their order",
+    ),
+    MoveCheck::warning(
+        "rights that an import does not bring along",
+        "select 'those of the superuser ' || rolname from pg_roles where rolsuper and oid <> 10 and \
+         rolname <> \
+         'rdsadmin' union all select 'those on the database app' from pg_database where datname = 'app' and \
+         (datacl is not null or pg_get_userbyid(datdba) <> 'app')",
+        "A superuser becomes a plain role, also for its views and functions. The database app is the \
+         cluster's.",
+        "grant what these need after the import, and revoke connect on database app from public",
+    ),
+    MoveCheck::warning(
         "prepared transactions",
         "select gid from pg_prepared_xacts order by 1",
         "No dump has them, and they keep their locks in an adopted directory.",

@@ -97,7 +97,7 @@ impl Server {
         };
         let version = this.rows(None, "select version()").map_err(|why| {
             Failure::failed(format!("can't log in: {why}"))
-                .hint("a password can be in PGPASSWORD or MYSQL_PWD")
+                .hint("check the address and the password, which can be in PGPASSWORD or MYSQL_PWD")
         })?;
         if version.concat().contains("MariaDB") {
             this.dialect = Some(Dialect::MariaDb);
@@ -152,7 +152,7 @@ impl Server {
             // Other lines, and the end of a syntax error, may repeat a statement with the hash of a password.
             let line = said.lines().find(|line| line.starts_with("ERROR ") || line.starts_with("psql:"));
             let line = line.unwrap_or("the client has failed").split(" near ").next().unwrap_or_default();
-            return Err(line.trim_start_matches("psql:<stdin>:").to_owned());
+            return Err(line.split_once("ERROR:  ").map_or(line, |(_, message)| message).to_owned());
         }
         Ok(match self.dialect {
             None => rows.split_terminator('\0').map(str::to_owned).collect(),

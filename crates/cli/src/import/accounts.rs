@@ -7,11 +7,16 @@ use crate::examine::Server;
 use crate::failure::{CliResult, Failure};
 use crate::print;
 
+/// The accounts of a cluster and those of RDS. `OWN` stands for this pattern in the queries.
+const OWN: &str = "^(trine(_admin|_replication|_import)?\
+    |rds(admin|repladmin.*|proxyadmin|topmgr|writeforwarduser)\
+    |rds_(superuser|superuser_role|replication|password|iam|ad|reserved|extension))$";
+
 /// For each role: its name, a tab, and statements. A superuser becomes a role without a login, because the
 /// endpoints would open it to the network. `ROLES` stands for the view.
 const POSTGRES: &str = r"
     with r as (select *, to_json(rolname::text)::text || E'\t' as label, rolname = 'app' or rolsuper as is_cut
-        from ROLES where rolname !~ '^(pg_|rds|trine$|trine_)')
+        from ROLES where rolname !~ '^pg_|OWN')
     select format('%screate role %I', label, rolname) from r where rolname <> 'app'
     union all select concat_ws(' ', format('%salter role %I', label, rolname),
         case when rolcanlogin and not rolsuper or rolname = 'app' then 'login' else 'nologin' end,
@@ -24,7 +29,7 @@ const POSTGRES: &str = r"
         'password ' || quote_literal(nullif(rolpassword, '********'))) from r
     union all select format('%sgrant %I to %I %s', label, g.rolname, r.rolname,
         case when admin_option then 'with admin option' end) from r join pg_auth_members on member = r.oid
-        join pg_roles g on g.oid = roleid where g.rolname !~ '^(rds|trine$|trine_)'
+        join pg_roles g on g.oid = roleid where g.rolname !~ 'OWN'
     union all select format(
         '%sbegin; select set_config(%L, %L, true); alter role %I %s set %I from current; commit',
         label, split_part(c, '=', 1), substr(c, strpos(c, '=') + 1), rolname,
@@ -34,17 +39,19 @@ const POSTGRES: &str = r"
 
 /// An anonymous account would take the place of others. A role of MariaDB has no host.
 const MYSQL: &str = "select concat(quote(user), if(host = '', '', concat('@', quote(host)))) from mysql.user \
-    where user not rlike '^($|trine$|trine_|mysql[.]|mariadb[.]sys$|rds|PUBLIC$)'";
+    where user not rlike '^($|mysql[.]|mariadb[.]sys$|PUBLIC$)|OWN'";
 
 /// Fails on a standby, where the superuser of MariaDB could still write.
 const ONLY_ON_PRIMARY: &str = "set @x = (select 1 union select 2 from dual where @@read_only);";
 
 /// A statement for an account. If the first form fails, the next is tried.
+#[derive(Clone)]
 struct Step {
     account: String,
     forms: Vec<String>,
 }
 
+#[derive(Clone)]
 pub(super) struct Accounts {
     /// What has not succeeded yet.
     steps: Vec<Step>,
@@ -66,15 +73,22 @@ impl Accounts {
     }
 
     fn of_postgres(source: &Server) -> Result<Self, String> {
-        let superusers = source
-            .rows(None, "select rolname from pg_roles where rolsuper and rolname !~ '^(rds|trine|app$)'")?;
+        let superusers = source.rows(
+            None,
+            &"select rolname from pg_roles where rolsuper and rolname !~ \
+                '^app$|OWN'"
+                .replace("OWN", OWN),
+        )?;
         let mut notes = Vec::from_iter(
             superusers.iter().map(|name| format!("! {name} is no superuser here, and can't log in")),
         );
-        let rows = source.rows(None, &POSTGRES.replace("ROLES", "pg_authid")).or_else(|_| {
-            notes.push("! the server hides the passwords: set each with `trine user password`".to_owned());
-            source.rows(None, &POSTGRES.replace("ROLES", "pg_roles"))
-        })?;
+        notes.push("! pg_hba.conf is not copied: its host lines belong in engine.hba".to_owned());
+        let rows =
+            source.rows(None, &POSTGRES.replace("OWN", OWN).replace("ROLES", "pg_authid")).or_else(|_| {
+                notes
+                    .push("! the server hides the passwords: set each with `trine user password`".to_owned());
+                source.rows(None, &POSTGRES.replace("OWN", OWN).replace("ROLES", "pg_roles"))
+            })?;
         let steps = rows.iter().filter_map(|row| row.split_once('\t')).map(|(name, statement)| {
             // A role that exists keeps what it owns.
             let exists = statement.strip_prefix("create ").map(|role| format!("alter {role} inherit"));
@@ -87,8 +101,8 @@ impl Accounts {
     }
 
     fn of_mysql(source: &Server, dialect: Dialect) -> Result<Self, String> {
-        let mut steps = Vec::new();
-        for account in source.rows(None, MYSQL)? {
+        let (mut steps, mut notes) = (Vec::new(), Vec::new());
+        for account in source.rows(None, &MYSQL.replace("OWN", OWN))? {
             let mut add = |forms: Vec<String>| steps.push(Step { account: account.clone(), forms });
             if dialect == Dialect::MariaDb && !account.contains("'@'") {
                 add(vec![format!("create role if not exists {account}")]);
@@ -100,7 +114,11 @@ impl Accounts {
                 let alter = source.rows(None, &show)?.concat().replacen("CREATE", "ALTER", 1);
                 let (alter, role) = split_default_role(&alter.replace(" ACCOUNT UNLOCK", ""));
                 // An account without a password stays locked, because it would be open to the network.
-                if [" BY PASSWORD '", " USING '", " AS '", " AS 0x"].iter().any(|word| alter.contains(word)) {
+                let signs = [" BY PASSWORD '", " USING '", " AS '", " AS 0x"];
+                if !signs.iter().any(|sign| alter.contains(sign)) || alter.contains(" USING 'invalid'") {
+                    let is_locked = alter.contains(" ACCOUNT LOCK");
+                    notes.extend((!is_locked).then(|| format!("! {account} has no password, and is locked")));
+                } else {
                     let unlock = format!("; alter user {account} account unlock");
                     add(vec![if alter.contains(" ACCOUNT LOCK") { alter } else { alter + &unlock }]);
                 }
@@ -113,7 +131,7 @@ impl Accounts {
                 }
             }
         }
-        Ok(Self { steps, notes: Vec::new() })
+        Ok(Self { steps, notes })
     }
 
     /// Runs the steps that can succeed now. Others need a later role, or a table of the dump. Returns their

@@ -42,9 +42,10 @@ pub(crate) async fn import(args: &ImportArgs) -> CliResult {
                 "--accounts-from names another kind of database than this cluster's",
             ));
         }
-        let mut read = Accounts::read(&source)?;
-        // The dump needs its owners and definers, and some rights need the dump's tables.
-        read.apply(&target);
+        let read = Accounts::read(&source)?;
+        // The dump needs its owners and definers, and some rights need the dump's tables. All run again
+        // afterwards, because a dump that drops a routine drops the rights on it.
+        read.clone().apply(&target);
         accounts = Some((read, target));
     }
     restore(args, config.clone(), password.clone()).await?;

@@ -103,7 +103,8 @@ fn run(mut command: Command, mut from: impl io::Read) -> CliResult {
     if !ended.success() {
         let why = errors.first().cloned().unwrap_or_else(|| format!("{name} has ended with {ended}"));
         return Err(Failure::failed(why.replace("psql:<stdin>:", "line ")).hint(
-            "everything before this error was restored. If a role is missing: use --accounts-from, or \
+            "everything before this error was restored: drop it before you try again. If a role is \
+             missing: use --accounts-from, or \
              dump with \
              --no-owner --no-acl and restore with --role app",
         ));

@@ -22,11 +22,12 @@ fn imports_accounts(cluster: &Cluster, folder: &str) -> Result<()> {
     )?;
     let url = format!("postgresql://postgres@?host={folder}");
     let script = [
-        r#"create role "o'w\ner"; create role web login password 'well-known' in role "o'w\ner" connection limit 9"#,
+        r#"create role "o'w\ner"; create role rds; create role web login password 'well-known' in role "o'w\ner" connection limit 9"#,
         r#"create database shop owner "o'w\ner""#,
         r#"alter role web in database shop set search_path = "a b", public"#,
         r"\connect shop",
         r#"set role "o'w\ner"; create schema "a b"; create table "a b".orders as select 7 as id"#,
+        r#"grant select on "a b".orders to rds"#,
     ];
     let imported = (|| {
         run("psql", &[&["-X", "-d", &url][..], &script.map(|line| ["-c", line]).concat()].concat())?;
@@ -59,6 +60,7 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     fs::write(old.join("main.conf"), "timezone = 'UTC'\nwork_mem = 9MB\ninclude_dir 'conf.d'\n")?;
     fs::create_dir(old.join("conf.d"))?;
     fs::write(old.join("conf.d/own.conf"), "timezone = 'Asia/Tokyo'\nwal_level = logical\n")?;
+    fs::write(data.join("pg_hba.conf"), "local all all trust\nhost all old 10.0.0.0/8 reject\n")?;
     let start = format!("-c listen_addresses= -k {sockets} -c config_file={sockets}/main.conf");
     let log = old.join("log").to_string_lossy().into_owned();
     run("pg_ctl", &["-D", &data_text, "-l", &log, "-o", &start, "-w", "start"])?;
@@ -73,7 +75,16 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
         cluster.command().arg("examine").arg(format!("postgresql://postgres@?host={sockets}")).output()?;
     let said = String::from_utf8_lossy(&examined.stdout);
     println!("{said}");
-    let named = ["postgres.public.cache", " local\n", " app\n", "work_mem = 9MB", "theirs"];
+    let named = [
+        "postgres.public.cache",
+        " local\n",
+        " app\n",
+        "work_mem = 9MB",
+        "theirs",
+        "old \
+        10.0.0.0",
+        "superuser app",
+    ];
     ensure!(examined.status.code() == Some(1) && !said.contains("has refused"), "{examined:?}");
     ensure!(named.iter().all(|word| said.contains(word)));
 
