@@ -197,7 +197,7 @@ impl<'a> BaselineMysql<'a> {
             Engine::Mysql => self.program("mysqld"),
             _ => self.program("mariadb-install-db"),
         };
-        install.args(["--no-defaults", "--user=mysql", &at]);
+        install.args(["--no-defaults", "--user=mysql", &at, "--tmpdir=."]);
         install.args(match self.engine {
             Engine::Mysql => {
                 ["--initialize-insecure", "--auto-generate-certs=OFF", "--secure-file-priv=NULL"]

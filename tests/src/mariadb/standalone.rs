@@ -47,7 +47,7 @@ impl StandaloneServer {
         let socket = files.join("alone.sock");
         let mut c = Command::new("mariadbd");
         c.args(["--no-defaults", "--user=mysql", "--skip-networking", "--skip-grant-tables"]);
-        c.arg(format!("--datadir={}", files.display()));
+        c.arg(format!("--datadir={}", files.display())).arg(format!("--tmpdir={}", files.display()));
         c.arg(format!("--socket={}", socket.display()))
             .arg(format!("--log-error={}", files.join("alone.log").display()));
         // The binary log, if there is one, decides which prepared transactions are committed.

@@ -155,7 +155,7 @@ mod tests {
         namespace::run(Command::new("chown").arg("mysql:mysql").arg(&dir)).unwrap();
         let mut install = Command::new("mariadb-install-db");
         install
-            .args(["--no-defaults", "--user=mysql", "--skip-test-db"])
+            .args(["--no-defaults", "--user=mysql", "--skip-test-db", "--tmpdir=."])
             .arg(format!("--datadir={}", dir.display()));
         namespace::run(&mut install).unwrap();
         let mut server = mariadb::StandaloneServer::start(&dir).unwrap();

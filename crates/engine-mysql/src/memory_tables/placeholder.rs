@@ -21,6 +21,10 @@ const COMMENT: &str = "[trine: MEMORY table without its rows] ";
 /// This mark stays if the log changes the comment. Neither engine uses the option.
 const OPTION: &str = "avg_row_length=874630";
 
+/// Waits only briefly for a long transaction. An applier that stops later is started again by the agent.
+const STOP_APPLIER: &str = "set global rpl_stop_replica_timeout = 2; stop replica sql_thread; \
+    set global rpl_stop_replica_timeout = default";
+
 /// Makes a session accept each table and each value that a client can have made.
 pub(super) const SESSION: &str = "set names utf8mb4, session time_zone = '+00:00', foreign_key_checks = 0, \
     sql_mode = 'NO_ENGINE_SUBSTITUTION,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', sql_safe_updates = 0, \
@@ -208,8 +212,23 @@ impl Mysql {
         if self.config.dialect == Dialect::MariaDb || self.leading().is_some() {
             return Ok(());
         }
+        if on {
+            return session.run(ACTION, "set global super_read_only = OFF").await;
+        }
+        // The statement below can deadlock with workers that wait for their turn to commit. The worker loses,
+        // and can't repeat a change of a table without transactions.
+        let pauses = self.running().following.is_some()
+            && session.value::<bool>(ACTION, "select @@super_read_only < @@read_only").await?
+            && self.replication_status(session).await?.is_some_and(|status| status.applies)
+            && !tables(session, "engine <> 'InnoDB'").await?.is_empty();
+        if pauses {
+            session.run(ACTION, STOP_APPLIER).await?;
+        }
         // If somebody has switched `read_only` off, this must stay visible (`failover/errant.rs`).
-        let value = if on { "OFF" } else { "@@global.read_only" };
-        session.run(ACTION, &format!("set global super_read_only = {value}")).await
+        let forbidden = session.run(ACTION, "set global super_read_only = @@global.read_only").await;
+        if pauses {
+            self.start_applier(session, ACTION, self.info().start_applier).await?;
+        }
+        forbidden
     }
 }

@@ -169,7 +169,8 @@ fn accounts_keep_their_rules(cluster: &Cluster, certificates: &Path) -> Result<(
         account("holder", "require x509"),
     ];
     let folder = plain_folder(cluster, certificates, "mysql")?;
-    let options = ["--no-defaults", "--user=mysql", &format!("--datadir={}/data", folder.display())];
+    let options =
+        ["--no-defaults", "--user=mysql", "--tmpdir=.", &format!("--datadir={}/data", folder.display())];
     run(Command::new("mariadb-install-db").args(options).args(["--skip-test-db", "--skip-name-resolve"]))?;
     fs::write(folder.join("accounts"), accounts.concat())?;
     let mut server = cluster.node_namespace("n1").command("mariadbd".as_ref());

@@ -45,8 +45,13 @@ impl Old {
         } else {
             install.args(["--skip-test-db", "--auth-root-authentication-method=normal"]);
         }
-        namespace::run(install.args(["--user=mysql", &datadir]))?;
+        namespace::run(install.args(["--user=mysql", &datadir, &old.tmpdir()]))?;
         Ok(old)
+    }
+
+    /// A server that starts deletes the temporary tables of other servers in its `tmpdir`, which crashes them.
+    fn tmpdir(&self) -> String {
+        format!("--tmpdir={}", self.data.with_file_name("").display())
     }
 
     fn socket(&self) -> PathBuf {
@@ -59,7 +64,7 @@ impl Old {
         c.args(["--no-defaults", "--user=mysql", "--skip-networking", "--log-bin=binlog", "--server-id=77"]);
         c.arg(format!("--datadir={}", self.data.display()))
             .arg(format!("--socket={}", self.socket().display()));
-        c.arg(format!("--log-error={}", self.data.with_extension("log").display()));
+        c.arg(self.tmpdir()).arg(format!("--log-error={}", self.data.with_extension("log").display()));
         if self.database == TestDatabase::Mysql {
             c.args([
                 "--mysqlx=OFF",
