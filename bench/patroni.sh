@@ -3,16 +3,12 @@
 # Usage: bench/patroni.sh TRINE [ROUNDS]
 set -euo pipefail
 here=$(dirname "$0")
-# Debian's Patroni is too old for quorum commits. The user postgres must be able to run this Python.
-venv=/var/cache/trine-patroni/venv
-[ -x "$venv/bin/python" ] || /usr/bin/python3 -m venv --without-pip "$venv"
-python3 -m pip --python "$venv/bin/python" install --quiet --disable-pip-version-check \
-    'patroni[etcd3,psycopg2-binary]==4.*'
+programs=$(bash "$here/../scripts/patroni-for-tests.sh" --program)
 work=$(mktemp -d /var/tmp/trine-patroni.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 chown postgres "$work"
 chmod 755 "$work"
-PATH=$venv/bin:$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1):$PATH
+PATH=$programs:$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1):$PATH
 mkdir -p /run/netns
 # All servers and their networks end with the namespace. Its first process is a shell, because it must reap
 # the killed ones.

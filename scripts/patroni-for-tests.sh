@@ -2,10 +2,21 @@
 # Gets the haproxy.cfg that Patroni ships, for the test with HAProxy. The file comes from Debian's package,
 # which is not installed. Prints the file's path.
 # Usage: patroni-for-tests.sh [FOLDER]    (default: /var/cache/trine-patroni)
+#        patroni-for-tests.sh --program   (installs Patroni itself, and prints the folder of its programs)
 #
 # Exit code 3: the package is not available.
 set -euo pipefail
 unavailable() { printf 'unavailable: Patroni'\''s haproxy.cfg: %s\n' "$*" >&2; exit 3; }
+
+if [ "${1:-}" = --program ]; then
+    # Debian's Patroni is too old for quorum commits. The user postgres must be able to run this Python.
+    venv=/var/cache/trine-patroni/venv
+    [ -x "$venv/bin/python" ] || /usr/bin/python3 -m venv --without-pip "$venv"
+    python3 -m pip --python "$venv/bin/python" install --quiet --disable-pip-version-check \
+        'patroni[etcd3,psycopg2-binary]==4.*' >&2
+    printf '%s\n' "$venv/bin"
+    exit 0
+fi
 
 dir=$(realpath -m "${1:-/var/cache/trine-patroni}")
 file=$dir/haproxy.cfg

@@ -32,6 +32,7 @@ if [ "$tier" != default ]; then
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
     bash scripts/drivers-for-tests.sh
     [ "$tier" != soak ] || bash scripts/presets-for-tests.sh
+    [ "$tier" != soak ] || bash scripts/patroni-for-tests.sh --program
     bash scripts/previous-version.sh --build
     wait "$machines"
 fi

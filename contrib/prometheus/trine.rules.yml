@@ -6,7 +6,7 @@ groups:
     interval: 5s
     rules:
       - alert: TrineNotWritable
-        expr: max by (cluster) (trine_writable) == 0
+        expr: max by (cluster) (trine_writable) == 0 unless max by (cluster) (trine_following) == 1
         for: 10s
         labels: { severity: critical }
         annotations:
@@ -41,7 +41,7 @@ groups:
       - alert: TrineTooFewStandbys
         expr: |
           sum by (cluster) (trine_sync_member * trine_streaming) < max by (cluster) (trine_sync_acks_required)
-          and max by (cluster) (trine_writable) == 0
+          and max by (cluster) (trine_writable) == 0 unless max by (cluster) (trine_following) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -52,7 +52,9 @@ groups:
             lacks.
 
       - alert: TrineCopyMissing
-        expr: sum by (cluster) (trine_primary + trine_streaming) < max by (cluster) (trine_nodes)
+        expr: |
+          sum by (cluster) (trine_primary + trine_streaming) < max by (cluster) (trine_nodes)
+          unless max by (cluster) (trine_following) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -75,7 +77,9 @@ groups:
             for a busy machine, a slow disk, or an unreliable network.
 
       - alert: TrineLag
-        expr: max by (cluster, node) (trine_replication_lag_seconds) > 60
+        expr: |
+          max by (cluster, node) (trine_replication_lag_seconds) > 60
+          or max by (cluster, node) (trine_source_lag_seconds) > 60
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -229,6 +229,31 @@ impl Cluster {
     /// # Errors
     /// `trine init` fails. The error contains its output.
     pub fn init(&self, options: &Options) -> Result<()> {
+        self.init_with(options, &[]).map(drop)
+    }
+
+    /// Creates a cluster that follows, with these arguments after `--follow`, and starts its nodes. Returns
+    /// what `trine init` has printed.
+    ///
+    /// # Errors
+    /// `trine init` fails, or an agent can't be started.
+    pub fn follow(&self, options: &Options, source: &[&str]) -> Result<String> {
+        let said = self.init_with(options, &[&["--follow"], source].concat())?;
+        self.nodes.iter().try_for_each(|n| self.start_node(&n.name)).map(|()| said)
+    }
+
+    /// Runs `body`, and keeps and describes the cluster if it fails.
+    ///
+    /// # Errors
+    /// Those of `body`.
+    pub fn watched(mut self, body: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
+        body(&self).inspect_err(|error| {
+            self.keep_dir(Some(error));
+            eprintln!("{}", self.describe());
+        })
+    }
+
+    fn init_with(&self, options: &Options, more: &[&str]) -> Result<String> {
         let mut c =
             self.client_namespace().command(options.version.as_ref().unwrap_or(&self.trine).as_os_str());
         c.args(["init", "--cluster", "test", "--out"]).arg(&self.dir).args(options.engine());
@@ -241,7 +266,7 @@ impl Cluster {
         for s in &options.set {
             c.args(["--set", s]);
         }
-        namespace::run(&mut c).map(drop)
+        namespace::run(c.args(more))
     }
 
     /// Changes a node's trine.toml.

@@ -313,6 +313,11 @@ async fn start_on(
             ..Default::default()
         },
         store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
+        site: crate::node::SiteState {
+            inherited: crate::site::site_in(&specification, &config),
+            disk: Some(disk.clone()),
+            ..Default::default()
+        },
         replicas: ReplicaRegistry::new(&config, network.clone()),
         claim,
         restart: watch::channel(None).0,
@@ -390,6 +395,7 @@ async fn start_on(
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
     task("store", Box::pin(run_store(node.clone(), api.clone())));
+    task("site", Box::pin(crate::site::run_site(node.clone(), api.clone())));
     task("replicas", Box::pin(run_replicas(node.clone(), api.clone())));
     if let Some(claim) = node.claim.clone() {
         task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));

@@ -71,6 +71,7 @@ mod restart;
 mod rollout;
 mod rotation;
 mod shutdown;
+mod site;
 mod sizing;
 mod slowness;
 mod store;
@@ -91,6 +92,7 @@ pub use node::{Host, StoreClaim};
 pub use preflight::preflight;
 pub use replacement::unusable_spares;
 pub use restart::RestartReason;
+pub use site::{SOURCE_FILE, site_in};
 pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{
     AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,

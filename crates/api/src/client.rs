@@ -5,6 +5,7 @@ mod error;
 mod members;
 mod rotation;
 mod sender;
+mod site;
 mod specification;
 mod switchover;
 mod tokens;

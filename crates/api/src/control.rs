@@ -171,6 +171,18 @@ pub trait Control: NodeHealth {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
+    /// Promotes or demotes the cluster, or changes whom it follows.
+    ///
+    /// # Errors
+    /// [`ApiError`] says what is in the way.
+    async fn change_site(
+        &self,
+        _request: crate::SiteRequest,
+        _actor: Actor,
+    ) -> Result<crate::SiteAnswer, ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
     /// Ends a session, or its statement.
     ///
     /// # Errors

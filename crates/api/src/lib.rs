@@ -59,6 +59,7 @@ pub use json::rotation::{
     SecretRotation,
 };
 pub use json::settings::{DatabaseSettingsView, SettingsView};
+pub use json::site::{SiteAction, SiteAnswer, SiteRequest, SiteStatus};
 pub use json::specification::{
     RevisionView, SettingChange, SettingEffect, SettingSource, SettingView, SettingsPlan, SettingsRequest,
     SpecificationView,

@@ -15,6 +15,7 @@ mod operate;
 mod replica;
 mod rotate;
 mod setup;
+mod site;
 mod solo;
 mod specification;
 mod store;
@@ -53,6 +54,7 @@ pub(crate) use operate::{
 pub(crate) use replica::ReplicaArgs;
 pub(crate) use rotate::{IssuerArgs, NewSecretArgs, PasswordOwner, RotateCommand};
 pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec};
+pub(crate) use site::{FollowArgs, PromoteArgs, SiteArgs};
 pub(crate) use solo::SoloArgs;
 pub(crate) use specification::{ApplyArgs, SetArgs, SettingsArgs, SettingsChangeArgs, UnsetArgs};
 pub(crate) use store::{
@@ -145,6 +147,20 @@ pub(crate) enum CliCommand {
     Failover(FailoverArgs),
     /// Stop the primary cleanly, and hand over to another node: clients wait, none is refused
     Switchover(SwitchoverArgs),
+    /// Let a cluster that follows another site or a server take writes
+    #[command(long_about = site::PROMOTE_HELP)]
+    Promote(PromoteArgs),
+    /// Stop the writes of this site, so that another can be promoted without a loss
+    Demote(SiteArgs),
+    /// Let this site follow the one that has replaced it, allow a second site, or cancel a move
+    Follow(FollowArgs),
+    /// Do the work of a move from a server (started by the agent)
+    #[command(hide = true)]
+    FollowServer {
+        /// The node's configuration
+        #[arg(long, value_name = "FILE")]
+        config: std::path::PathBuf,
+    },
     /// Kill a standby's database on purpose, and measure what clients notice; with --primary, also the
     /// primary's
     #[command(long_about = DRILL_HELP)]

@@ -13,7 +13,7 @@ use crate::failure::{CliResult, Exit};
 use crate::print;
 
 /// The order of `trine --help`. A command that is not named here joins the last group.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Set up",
         &["local", "init", "user-data", "check", "adopt", "disk", "agent", "cert", "token", "replica-token"],
@@ -39,6 +39,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "drill",
         ],
     ),
+    ("Move in, or switch sites", &["promote", "demote", "follow"]),
     ("Back up and restore", &["backup", "restore", "clone", "store"]),
     ("Other", &["completions", "version"]),
 ];

@@ -3,30 +3,39 @@
 use crate::args::{InitArgs, NodeSpec};
 use crate::create::{ClusterPlan, ClusterSpec, io_failure, last_steps};
 use crate::failure::CliResult;
+use crate::follow::Source;
 use crate::{print, settings};
 
-pub(crate) fn init(args: &InitArgs) -> CliResult {
+pub(crate) async fn init(args: &InitArgs) -> CliResult {
     let out = std::path::absolute(&args.out).map_err(|e| io_failure("use", &args.out, &e))?;
-    let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
+    let source = Source::examine(args).await?;
+    let mut overrides = settings::overrides(None, source.as_ref().map_or(&[], |source| &source.settings))?;
+    settings::merge(&mut overrides, settings::overrides(args.config.as_deref(), &args.set)?);
     let wanted = ClusterSpec {
         cluster: &args.cluster,
-        engine: &args.engine,
+        engine: source.as_ref().map_or(&args.engine, |source| &source.engine),
         nodes: &args.nodes,
         overrides: &overrides,
         file: args.config.as_deref(),
         is_local: false,
     };
     let dir_of = |spec: &NodeSpec| args.node_dir.clone().unwrap_or_else(|| out.join(spec.name.as_str()));
-    let plan = ClusterPlan::new(&wanted, dir_of)?;
+    let mut plan = ClusterPlan::new(&wanted, dir_of)?;
     plan.check_unused(&out)?;
     plan.check_description()?;
-    plan.configs().take(1).try_for_each(crate::check::check_planned)?;
-    plan.write(&out)?;
+    if let Some(config) = plan.configs().next() {
+        crate::check::check_planned(config).await?;
+    }
+    let effect = match source {
+        Some(source) => Some(source.write(&mut plan, &out)?),
+        None => plan.write(&out).map(|()| None)?,
+    };
     print::line(format!("Created cluster {} ({}) in {}:", plan.cluster, plan.cluster_id, out.display()));
     for config in plan.configs() {
         let here = out.join(config.node.as_str());
         print::line(format!("  {} for {}", here.display(), config.me.address));
     }
+    effect.into_iter().for_each(print::line);
     print::line("\nNext:");
     if args.node_dir.is_some() {
         for config in plan.configs() {

@@ -21,6 +21,7 @@ mod endpoints;
 mod events;
 mod examine;
 mod failure;
+mod follow;
 mod help;
 mod import;
 mod init;
@@ -100,7 +101,6 @@ fn run(command: CliCommand) -> CliResult {
             }
         }
         CliCommand::CloneFiles(args) => daemon::clone_files(&args),
-        CliCommand::Init(args) => init::init(&args),
         CliCommand::UserData(args) => user_data::user_data(&args),
         CliCommand::Cert(args) => create::cert(&args),
         CliCommand::Completions { shell } => help::completions(shell),
@@ -148,6 +148,11 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Endpoints(args) => endpoints::endpoints(&args).await,
         CliCommand::Failover(args) => requests::failover(&args).await,
         CliCommand::Switchover(args) => switchover::switchover(&args).await,
+        CliCommand::Init(args) => init::init(&args).await,
+        CliCommand::Promote(args) => follow::promote(&args).await,
+        CliCommand::Demote(args) => follow::demote(&args).await,
+        CliCommand::Follow(args) => follow::follow(&args).await,
+        CliCommand::FollowServer { config } => follow::work(&config).await,
         CliCommand::Upgrade(args) => upgrade::upgrade(&args).await,
         CliCommand::Drill(args) => drill::drill(&args).await,
         CliCommand::Verify(args) | CliCommand::Volume(VolumeCommand::Verify(args)) => {
@@ -177,7 +182,6 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Node(NodeCommand::Remove(args)) => members::remove(&args).await,
         CliCommand::Agent(_)
         | CliCommand::CloneFiles(_)
-        | CliCommand::Init(_)
         | CliCommand::UserData(_)
         | CliCommand::Cert(_)
         | CliCommand::Guard { .. }

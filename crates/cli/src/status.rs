@@ -135,6 +135,9 @@ fn width() -> usize {
 fn shown(full: &trine_api::FullStatus) -> String {
     use trine_protocol::OperationKind::{MajorUpgrade, Rebuild, Rotation, Upgrade};
     let mut all = lines(&full.status, Colors::stdout(), width());
+    if let Some(site) = &full.site {
+        crate::follow::add_to_status(&mut all, &full.status, site, width());
+    }
     let others = full
         .operations
         .iter()

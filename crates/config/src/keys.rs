@@ -78,6 +78,8 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "your own lines of pg_hba.conf. With a host line, each client needs one that fits it"),
     key("engine.statistics", Switch, "false", Database,
         "whether PostgreSQL and MariaDB count their statements, for trine top. New clusters get true"),
+    key("engine.server_id_offset", Number(0, 2_147_483_647, Count), "0", FileOnly,
+        "is added to each server_id of MariaDB and MySQL. A second site gets a random one"),
     key("engine.allowed_extensions", Texts, "[]", Reload,
         "the extensions of PostgreSQL that the owner of a database may create"),
     key("engine.verify_every_h", Number(0, 87_600, Hours), "24", Live,

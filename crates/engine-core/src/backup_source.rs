@@ -42,6 +42,19 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::NotRunning`], or the log can't be read.
     async fn read_log(&self, history: &LogHistory, from: u64, to: u64) -> Result<LogRead, EngineError>;
 
+    /// Like [`read_log`](Self::read_log), on a standby that is sealed at `to` or later, within `history`.
+    ///
+    /// # Errors
+    /// Those of [`read_log`](Self::read_log).
+    async fn read_sealed_log(
+        &self,
+        history: &LogHistory,
+        from: u64,
+        to: u64,
+    ) -> Result<LogRead, EngineError> {
+        self.read_log(history, from, to).await
+    }
+
     /// On any node: keeps the log from the offset `from` on, within the limit that protects the disk. `None`:
     /// keeps what is kept now.
     ///

@@ -337,6 +337,15 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(false)
     }
 
+    /// On a sealed standby: adds log from the store, which begins where the copy ends. The seal is void
+    /// afterwards. Returns the offset from which on the copy needs the log. Readers go on meanwhile.
+    ///
+    /// # Errors
+    /// [`EngineError::NeedsRebuild`], or the store or the disk fails. The copy has a part of the log then.
+    async fn append_log(&self, _log: trine_store::LogReader) -> Result<u64, EngineError> {
+        Err(EngineError::Unsupported { operation: "follow the store of", kind: self.kind() })
+    }
+
     /// Checks that the disk has room for a new copy beside the existing one. Changes nothing.
     ///
     /// # Errors

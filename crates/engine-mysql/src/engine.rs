@@ -219,6 +219,10 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.fetch_log(&store, &history, &progress).await }).await
     }
 
+    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
+        self.run(|this| async move { this.append_log(log).await }).await
+    }
+
     async fn check_room(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.check_room().await }).await
     }

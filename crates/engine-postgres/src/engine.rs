@@ -347,6 +347,11 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { this.fetch_log(&store, &history, &progress).await }).await
     }
 
+    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
+        let this = self.inner();
+        self.threads.run(async move { this.append_log(log).await }).await
+    }
+
     async fn check_room(&self) -> Result<(), EngineError> {
         let this = self.inner();
         self.threads.run(async move { this.check_room().await }).await

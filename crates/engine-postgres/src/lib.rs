@@ -65,8 +65,10 @@ use session::PgSession;
 use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
 pub use binaries::installed_server;
+pub use config::of_data::{DEFAULTS_FILE, LOCALE};
 pub use engine::PostgresEngine;
 pub use libraries::missing_libraries;
+pub use replication::follow::{has_diverged, is_log_missing};
 
 /// The maximum number of idle connections: as many as the operations of the reconciler and a barrier use at
 /// the same time. Opening a connection takes a fork and an authentication, 5 to 15 ms during which clients

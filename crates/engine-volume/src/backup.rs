@@ -82,6 +82,23 @@ impl BackupSource for VolumeBackups {
         })
     }
 
+    async fn read_sealed_log(
+        &self,
+        _history: &LogHistory,
+        from: u64,
+        to: u64,
+    ) -> Result<LogRead, EngineError> {
+        let volume = self.0.volume()?;
+        // The primary may have stopped before it told this copy so.
+        volume.set_commit(volume.log_end().lsn);
+        let read = blocking(move || volume.read_committed(from, to)).await;
+        Ok(match read.map_err(EngineError::volume("read the log for the store"))? {
+            None => LogRead::Gone,
+            Some(bytes) if bytes.is_empty() => LogRead::NotYet,
+            Some(bytes) => LogRead::Bytes(bytes),
+        })
+    }
+
     /// Each copy always keeps the last `volume.journal_mb` of its log. This is also the limit for the store.
     async fn keep_log(&self, _from: Option<u64>) -> Result<(), EngineError> {
         Ok(())

@@ -214,6 +214,10 @@ impl Engine for VolumeEngine {
         self.run(|this| async move { this.fetch_log(&store, &history, &progress).await }).await
     }
 
+    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
+        self.run(|this| async move { this.append_log(log).await }).await
+    }
+
     async fn discard_new_copy(&self) -> Result<(), EngineError> {
         self.run(|this| async move {
             let _one = this.copy_lock.lock().await;

@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{OwnedMutexGuard, watch};
 use trine_engine_core::fetched_backup::{missing_log, report_replay};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, EpochHistory, Progress};
-use trine_store::Store;
+use trine_store::{LogReader, Store};
 use trine_volume::VolumeError;
 
 use super::log_receiver::{LogReceiver, ReplicationState};
@@ -39,10 +39,26 @@ impl EngineState {
             return Ok(false);
         }
         let from = volume.log_end().lsn;
-        let Some(mut log) = missing_log(store, history, from).await? else { return Ok(false) };
+        let Some(log) = missing_log(store, history, from).await? else { return Ok(false) };
         self.stop_replication().await;
-        let (fetched, mut applied) = (report_replay(&log, progress), volume.progress());
-        let mut rest = Vec::new();
+        let fetched = report_replay(&log, progress);
+        Ok(self.receive_log(log, lock, &fetched).await? > from)
+    }
+
+    pub(super) async fn append_log(&self, log: LogReader) -> Result<u64, EngineError> {
+        let lock = Arc::new(Arc::clone(&self.operation_lock).lock_owned().await);
+        self.receive_log(log, lock, &drop).await
+    }
+
+    /// Returns the end of the last whole entry.
+    async fn receive_log(
+        &self,
+        mut log: LogReader,
+        lock: Arc<OwnedMutexGuard<()>>,
+        fetched: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64, EngineError> {
+        let volume = self.standby_volume("fetch its log")?;
+        let (mut rest, mut applied) = (Vec::new(), volume.progress());
         while let Some(bytes) = log.next_bytes().await?
             && !volume.is_disk_full()
         {
@@ -61,6 +77,6 @@ impl EngineState {
                 applied.wait_for(|now| now.closed || now.end.saturating_sub(now.applied) <= MAX_AHEAD).await,
             );
         }
-        Ok(volume.log_end().lsn > from)
+        Ok(volume.log_end().lsn)
     }
 }

@@ -95,7 +95,8 @@ fn open(
                 superuser_password: secrets.superuser_password.clone(),
                 app_password: secrets.app_password.clone(),
                 guard: GuardCommand { program, args: vec!["guard".to_owned()] },
-                server_id: server_id(&config.node),
+                server_id: server_id(&config.node)
+                    .saturating_add(u32::try_from(config.get(ID_OFFSET)).unwrap_or(0)),
                 identity: CopyId(trine_volume::identity_of(&config.incarnation_id())),
             };
             Ok(Arc::new(MysqlEngine::open(mysql, clock)?))
@@ -119,6 +120,9 @@ fn open(
         }
     }
 }
+
+/// A database skips the events that have its own `server_id`, and two sites may have nodes of the same name.
+const ID_OFFSET: trine_config::Setting<u64> = trine_config::Setting::number("engine.server_id_offset");
 
 /// Refuses a configuration in which two nodes have the same `server_id`. For MariaDB and MySQL, this number
 /// is computed from the node's name.

@@ -93,6 +93,9 @@ metrics! {
         writable: Gauge[] kept "1 if commits succeed";
         health: Gauge[health]
             "1 for the present health of the cluster: `healthy`, `degraded` or `unavailable`";
+        following: Gauge[] "1 while the cluster follows another site or a server";
+        source_lag_seconds: Gauge[] (if "the node follows another site or a server")
+            "The age of the newest state of the source that the node has in full";
         paused: Gauge[] "1 if automatic repair is paused";
         caution: Gauge[] "1 while the cluster is cautious";
         avoided_zones: Gauge[] "The number of zones that are avoided";

@@ -156,6 +156,10 @@ impl Controller {
         if let Some(asked) = requested_failover(state, fresh) {
             return vec![asked];
         }
+        if state.holds_elections() {
+            let is_raised = state.holds(NO_PRIMARY);
+            return Vec::from_iter(is_raised.then(|| Change::ClearAlarm { alarm: NO_PRIMARY.to_owned() }));
+        }
         // In the cluster's first epoch, or after an existing database was adopted, the database's log may
         // already use this epoch number or higher ones.
         let known = |r: &&&NodeReport| r.data == CopyState::Complete && r.floor > Epoch::ZERO;

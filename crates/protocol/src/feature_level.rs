@@ -33,7 +33,8 @@ impl FeatureLevel {
     /// The state has the cluster specification: settings, members and tokens can change.
     pub const SPECIFICATION: Self = Self(3);
 
-    /// Consensus refuses a planned disruption while another one is under way.
+    /// Consensus refuses a planned disruption while another one is under way. A cluster can follow a
+    /// source.
     pub const OPERATIONS: Self = Self(4);
 
     /// The newest level that this version knows.

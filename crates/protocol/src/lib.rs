@@ -28,6 +28,7 @@ mod restraint_monitor;
 mod restraints;
 mod rollout;
 mod session_kill;
+mod site;
 mod slowness;
 mod specification;
 mod stall;
@@ -77,6 +78,7 @@ pub use rollout::{
     NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, forecast, next_step,
 };
 pub use session_kill::{KillOutcome, KillRequest};
+pub use site::{Site, SiteClaim, SiteReport, SiteSource, SiteStage, SiteStep};
 pub use slowness::{
     LinkSpeed, NodeSpeed, NodeWork, SlowPart, SlowVerdicts, SlownessMonitor, Speeds, percentile,
 };

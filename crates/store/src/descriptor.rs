@@ -18,7 +18,7 @@ pub(crate) const DESCRIPTOR: &str = "store.json";
 const FORMAT: u32 = 1;
 
 /// What the folder of a series contains. The crate's documentation describes these entries.
-const SERIES_ENTRIES: [&str; 15] = [
+const SERIES_ENTRIES: [&str; 16] = [
     DESCRIPTOR,
     "access",
     "bases",
@@ -33,6 +33,7 @@ const SERIES_ENTRIES: [&str; 15] = [
     PLACE,
     PROBES,
     "secrets",
+    crate::sites::SITES,
     "verified",
 ];
 /// How many objects of a folder are looked at to see whose folder it is.

@@ -12,11 +12,13 @@
 //! | `data/CHAIN/BASE/pack-N`, `…/index-N` | the blocks of a base backup, and their places in the files |
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
-//! | `damaged/…` | an empty note that a check has found a backup or a piece damaged, or log unfit for a
-//! replay | | `holds/NAME.ID` | a [`Hold`] | | `boundaries/ID` | what lies before this boundary has expired |
-//! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count | | `claims/NUMBER`,
-//! `secrets/solo[-N]` | only in a group of one: who may lead, and the passwords | | `place` | only until a
-//! group of one has served: its [`GroupPlace`] may get a new database |
+//! | `damaged/…` | an empty note that a backup or a piece is damaged, or that log is unfit for a replay |
+//! | `holds/NAME.ID` | a [`Hold`] |
+//! | `boundaries/ID` | what lies before this boundary has expired |
+//! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
+//! | `claims/NUMBER`, `secrets/solo[-N]` | only in a group of one: who may lead, and the passwords |
+//! | `sites/NUMBER` | only with a second site: a [`StoredClaim`] |
+//! | `place` | only until a group of one has served: its [`GroupPlace`] may get a new database |
 //!
 //! # Invariants
 //! - No object is ever changed. An epoch has one primary, so its number and two offsets determine the bytes
@@ -46,6 +48,7 @@ mod log;
 mod object_cache;
 mod place;
 mod retention;
+mod sites;
 mod store;
 mod verify;
 
@@ -67,5 +70,6 @@ pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, Tail
 pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 pub use place::GroupPlace;
 pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
+pub use sites::{SiteAccess, StoredClaim};
 pub use store::Store;
 pub use verify::StoreReport;

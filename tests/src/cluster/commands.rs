@@ -224,6 +224,22 @@ impl Cluster {
         })
     }
 
+    /// Waits until the status says this about the source, under the key `site`. Returns all that it says
+    /// there.
+    ///
+    /// # Errors
+    /// It does not say so in time.
+    pub fn wait_site(&self, key: &str, value: impl Into<serde_json::Value>) -> Result<serde_json::Value> {
+        let (value, mut last) = (value.into(), serde_json::Value::Null);
+        let found = wait_for(&format!("site.{key} to be {value}"), HEALTHY_WITHIN, || {
+            let status: serde_json::Value =
+                serde_json::from_slice(&self.trine(&["status", "--json"])?.stdout)?;
+            last = status["site"].clone();
+            Ok((last[key] == value).then(|| last.clone()))
+        });
+        found.with_context(|| format!("the last: {last}"))
+    }
+
     /// Waits until there is a primary with a newer epoch than `after_epoch`.
     ///
     /// # Errors
@@ -265,7 +281,8 @@ impl Cluster {
             Err(e) => told.push_str(&format!("--- no events: {e:#}\n")),
         }
         for n in &self.nodes {
-            for log in ["harness.log", "log/agent.log", "log/database.log"] {
+            for log in ["harness.log", "log/agent.log", "log/database.log", "log/move.log", "log/standby.log"]
+            {
                 let path = n.dir.join(log);
                 if let Ok(text) = fs::read(&path) {
                     let text = String::from_utf8_lossy(&text);

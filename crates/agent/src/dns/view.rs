@@ -32,7 +32,7 @@ impl DnsSource for NodeNames {
 /// known.
 pub(super) fn view(node: &Node, resolver: &Resolver) -> DnsView {
     let state = node.state();
-    let primary = state.primary().filter(|_| state.is_open());
+    let primary = state.primary().filter(|_| state.is_open() && node.admits_writers());
     let route = node.routes.reader.borrow().clone();
     let readers = match &route.destination {
         Destination::To(targets) => targets.clone(),

@@ -266,6 +266,7 @@ async fn cancel_when_over(
 pub(crate) fn primary_permit(node: &Node, epoch: Epoch) -> Option<Arc<dyn Permit>> {
     let state = node.state();
     let leads = state.is_open()
+        && node.admits_writers()
         && state.epoch == epoch
         && node.reconciler.borrow().leading == Some(epoch)
         && node.serving.epoch() == Some(epoch)

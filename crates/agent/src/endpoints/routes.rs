@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, WireProtocol};
-use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName};
+use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName, SiteStage};
 
 use crate::node::Node;
 
@@ -65,7 +65,9 @@ pub(crate) async fn run_router(node: Arc<Node>) {
 /// Gives the endpoints their limits, unless these are still `last`.
 fn update_limits(node: &Node, last: &mut Option<EndpointLimits>) {
     let mut limits = node.config().endpoint.limits();
-    if node.paths.is_cut_off() || is_about_to_be_shut_out(&node.state(), node.me()) {
+    let stays_closed =
+        node.site().is_some_and(|site| !site.admits_writers() && site.stage != SiteStage::Promoting);
+    if stays_closed || node.paths.is_cut_off() || is_about_to_be_shut_out(&node.state(), node.me()) {
         // No route will come, so clients should try their next host at once.
         limits.hold_timeout = Duration::ZERO;
     }
@@ -193,6 +195,9 @@ fn update_route(route: &watch::Sender<Route>, new: Route) {
 fn writer_route(node: &Node) -> Route {
     let state = node.state();
     let epoch = state.epoch.max(node.voter.promised());
+    if let Some(site) = node.site().filter(|site| !site.admits_writers()) {
+        return Route::hold(epoch, site.text());
+    }
     if epoch > state.epoch {
         return Route::hold(epoch, format!("epoch {epoch} has no primary yet"));
     }
@@ -248,6 +253,7 @@ fn reader_route(node: &Node, leaving: &[Target]) -> Route {
     if targets.len() == spare.len()
         && node.config().endpoint.reader_uses_primary
         && state.is_open()
+        && node.admits_writers()
         && node.serving.admits_clients()
         && let Some(primary) = state.primary().filter(|primary| !node.paths.has_lost(primary))
         && (targets.is_empty() || state.handicap(primary).is_none())

@@ -46,6 +46,9 @@ pub(crate) struct FullReport {
     /// `None`: the node runs an older version, which answers no probes of its peer port either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) service: Option<ServiceReport>,
+    /// Only in a cluster with a source or a second site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) site: Option<trine_protocol::SiteReport>,
 }
 
 /// The reports that the controller has. Each node gets them as the answer to its own report.
@@ -88,6 +91,10 @@ impl ClusterView {
     /// The reports in the form that the gate takes.
     pub(crate) fn readiness(&self, state: &ClusterState) -> Readiness {
         Readiness::with_disks(state, &self.disk_reports())
+    }
+
+    pub(crate) fn site_reports(&self) -> Vec<&trine_protocol::SiteReport> {
+        self.reports.values().filter_map(|full| full.site.as_ref()).collect()
     }
 
     pub(crate) fn node_reports(&self) -> BTreeMap<NodeName, &NodeReport> {

@@ -150,6 +150,7 @@ duty! {
         history: &EpochHistory,
         progress: &watch::Sender<Progress>,
     ) -> Result<bool, EngineError>;
+    async fn append_log(log: trine_store::LogReader) -> Result<u64, EngineError>;
     async fn refuse_writes() -> Result<(), EngineError>;
     async fn check_room() -> Result<(), EngineError>;
     async fn discard_new_copy() -> Result<(), EngineError>;

@@ -25,6 +25,7 @@ mod report_store;
 mod rotation_state;
 mod route_table;
 mod serving;
+mod site_state;
 mod store_claim;
 mod store_state;
 mod strain;
@@ -84,6 +85,7 @@ pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use rotation_state::{RotationState, SecretHistory, SecretSet, SecretSetId, SecretsRecord};
 pub(crate) use route_table::{HandOverNotice, RouteTable};
 pub(crate) use serving::Serving;
+pub(crate) use site_state::SiteState;
 pub use store_claim::StoreClaim;
 pub(crate) use store_state::{
     Audit, BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping,
@@ -165,6 +167,7 @@ pub(crate) struct Node {
     pub(crate) disks: DiskState,
     /// This node's part in the backups.
     pub(crate) store: StoreState,
+    pub(crate) site: SiteState,
     /// The read replicas that report to this node.
     pub(crate) replicas: ReplicaRegistry,
     /// In a group of one: this instance's claim in the store.

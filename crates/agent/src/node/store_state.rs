@@ -127,6 +127,9 @@ pub(crate) struct ShipOrder {
     /// See [`BackupSurvey::restorable_to_ms`].
     #[serde(default)]
     pub(crate) restorable_to_ms: Option<u64>,
+    /// Whether the node gives itself this order, for the last log of a site whose primary has stopped.
+    #[serde(skip)]
+    pub(crate) is_last: bool,
 }
 
 impl ShipOrder {
@@ -339,6 +342,7 @@ mod tests {
     fn a_wall_clock_that_jumps_hides_no_lag() {
         let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
         let order = ShipOrder {
+            is_last: false,
             log: LogId { series: "c".into(), instance: None, epoch: Epoch(2), begun_at: None },
             round: 0,
             shipper: "n2".parse().unwrap(),

@@ -51,7 +51,7 @@ fn holders(node: &Node, offsets: &mut BTreeMap<NodeName, u64>) -> Vec<LogHolder>
     });
     let store = node.config().store.as_ref().map(|_| LogHolder {
         name: "the store".to_owned(),
-        has: node.store.order.borrow().as_ref().and_then(|order| order.stored).unwrap_or(0),
+        has: node.stored_offset().unwrap_or(0),
         can_be_rebuilt: false,
     });
     nodes.chain(store).collect()

@@ -122,6 +122,8 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
     let replay = node.engine.replay_fault().and_then(|mut fault| fault.nodes.remove(node.me()));
     let replay = replay.map(|error| format!("it can't apply the primary's log: {error}"));
+    let source = node.site.report.borrow().problem.clone();
+    let sites = node.site.problem.borrow().clone();
     let all = [
         // This causes many of the others.
         (ProblemKind::Disk, disk.as_ref()),
@@ -131,6 +133,8 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         (ProblemKind::ReplayStuck, replay.as_ref()),
         (ProblemKind::NotReady, applying.as_ref()),
         (ProblemKind::GoalFails, reconciler.problem.as_ref()),
+        (ProblemKind::GoalFails, source.as_ref()),
+        (ProblemKind::Store, sites.as_ref()),
         (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
         (ProblemKind::NotReady, seen.not_ready.as_ref()),
@@ -261,7 +265,9 @@ pub(crate) fn claim_finding(node: &Node) -> Option<Finding> {
 /// All problems that this node knows: its own, and those between this node and others.
 pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
     let mut all = own_problems(node, seen, reconciler);
-    if seen.lag.is_some_and(|lag| lag > MAX_LAG) {
+    let lag =
+        super::reporter::lag_seconds(node, seen).into_iter().chain(node.age_of(&node.site.report.borrow()));
+    if lag.fold(0.0, f64::max) > MAX_LAG.as_secs_f64() {
         let text = format!("its readers see data that is more than {} s old", MAX_LAG.as_secs());
         all.push(NodeProblem { kind: ProblemKind::Lag, other: None, text });
     }

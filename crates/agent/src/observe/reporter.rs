@@ -11,7 +11,7 @@ use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
 use trine_platform::{patient, shorten, strip_os_error_codes};
 use trine_protocol::{
     CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
-    ServiceReport,
+    ServiceReport, SiteStage,
 };
 
 use super::events::ready_level;
@@ -168,6 +168,9 @@ fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: Cl
     let primary = node.state().primary().cloned();
     let positions = cluster_view.reports.iter().filter_map(|(name, a)| Some((name, a.report.position?)));
     node.positions().record(primary.as_ref(), positions, now);
+    // While the store is down, the nodes keep the knowledge alive for those that restart.
+    let confirmed = cluster_view.site_reports().iter().filter_map(|report| report.confirmed).max();
+    node.update_site_report(|own| own.confirmed = own.confirmed.max(confirmed));
     node.cluster_view.send_replace(views.complete(cluster_view, now));
 }
 
@@ -231,6 +234,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         problems,
         autoscaling,
         service,
+        site: node.site().map(|_| node.site.report.borrow().clone()),
     }
 }
 
@@ -353,7 +357,7 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         data_epoch: report.position.map(|p| p.epoch.0),
         position: report.position.map(|p| node.engine.offset_unit().format(p)),
         lag_bytes: None,
-        lag_seconds: seen.lag.map(|l| l.as_secs_f64()),
+        lag_seconds: lag_seconds(node, seen),
         voter: member.voter,
         priority: member.priority,
         sync: false,
@@ -377,6 +381,11 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
             .filter(|ms| *ms > 0),
         backup: node.store.requested.borrow().as_ref().map(|(_, status)| status.clone()),
     }
+}
+
+pub(super) fn lag_seconds(node: &Node, seen: &Inspection) -> Option<f64> {
+    let behind_source = node.age_of(&node.site.report.borrow()).filter(|_| node.state().holds_elections());
+    behind_source.or(seen.lag.map(|lag| lag.as_secs_f64()))
 }
 
 fn store_status(node: &Node) -> Option<StoreStatus> {
@@ -408,6 +417,11 @@ fn node_state(
     }
     if reconciler.needs.is_some() || report.data == CopyState::Incomplete {
         return NodeState::Rejoining;
+    }
+    let follows =
+        node.site().is_some_and(|site| site.holds_elections() && site.stage == SiteStage::Following);
+    if follows && node.site.report.borrow().is_ready {
+        return NodeState::Running;
     }
     match report.database {
         DatabaseState::Primary { .. } | DatabaseState::Following { streaming: true, .. } => {

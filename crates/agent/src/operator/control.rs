@@ -172,6 +172,14 @@ impl Control for NodeControl {
         crate::applications::grant(&self.0, request, actor).await
     }
 
+    async fn change_site(
+        &self,
+        request: trine_api::SiteRequest,
+        actor: Actor,
+    ) -> Result<trine_api::SiteAnswer, ApiError> {
+        super::site::change(&self.0, &request, actor).await.map(Into::into)
+    }
+
     async fn activity(&self) -> Result<trine_api::Activity, ApiError> {
         crate::applications::activity(&self.0).await
     }
@@ -213,6 +221,7 @@ impl Control for NodeControl {
     async fn full_status(&self) -> Result<trine_api::FullStatus, ApiError> {
         let mut full = trine_api::FullStatus::from(self.status().await?);
         full.operations = self.0.state().operations();
+        full.site = super::site::status(&self.0, &full.status);
         // The state does not say what the rollout does next, or waits for.
         let step = full.status.rollout.as_ref().and_then(|rollout| rollout.step.as_ref());
         for operation in full.operations.iter_mut().filter(|o| o.stage == OperationStage::Running) {

@@ -7,6 +7,7 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use trine_api::{ApiError, Rotated, SecretKind, SecretRotation, TokenRecord};
 use trine_config::{Config, EngineKind, Secrets};
 use trine_protocol::{Actor, Change, ClusterState, NodeName, Record, SpecificationEdit};
+use trine_store::SiteAccess;
 
 use super::request::{check_change, read_state};
 use super::rollout::revise;
@@ -25,6 +26,11 @@ const FORMER_TOKEN: &str = "former-api-token-";
 pub(super) async fn rotate(node: &Node, request: SecretRotation, actor: Actor) -> Result<Rotated, ApiError> {
     let (state, config, now_ms) = (revisable_state(node).await?, node.config(), node.clock.wall_ms());
     let grace_s = check(&request, &config).map_err(ApiError::wrong_use)?;
+    if request.secret != SecretKind::ApiToken && state.holds_elections() {
+        return Err(ApiError::wrong_use(
+            "the passwords come from the source: change them there, or promote first",
+        ));
+    }
     let old_until_ms = (grace_s > 0).then_some(now_ms + grace_s * 1000);
     let mut record = SecretsRecord::of(&state).unwrap_or_default();
     let effects = effects(node, request.secret, record, old_until_ms);
@@ -64,6 +70,33 @@ pub(super) async fn rotate(node: &Node, request: SecretRotation, actor: Actor) -
     let revision = Some(revise(node, Some(actor), &state, edit).await?);
     let value = Some(value).filter(|_| request.secret != SecretKind::SuperuserPassword);
     Ok(Rotated { revision, effects, old_until_ms, value })
+}
+
+/// Makes the passwords of the leading site those of this cluster. Returns whether they were already.
+pub(crate) async fn adopt_passwords(
+    node: &Node,
+    state: &ClusterState,
+    of: &SiteAccess,
+) -> Result<bool, String> {
+    let mut set = next_set(node, SecretsRecord::of(state).unwrap_or_default().id).await?;
+    let Secrets { superuser_password, app_password, .. } = &mut set.secrets;
+    let are_known = of.other_superusers.iter().all(|other| set.former_superusers.contains(other));
+    if are_known && *superuser_password == of.superuser && *app_password == of.app {
+        return Ok(true);
+    }
+    let old = std::mem::replace(superuser_password, of.superuser.clone());
+    of.app.clone_into(app_password);
+    let own = std::mem::replace(&mut set.former_superusers, of.other_superusers.clone());
+    let others =
+        [old].into_iter().chain(own).filter(|own| *own != of.superuser && !of.other_superusers.contains(own));
+    set.former_superusers.extend(others);
+    spread(node, state, &set).await.map_err(|error| error.message)?;
+    let edit = SpecificationEdit {
+        summary: "the passwords of the leading site".to_owned(),
+        records: [SecretsRecord { id: set.id, ..SecretsRecord::default() }.entry()].into(),
+        ..SpecificationEdit::default()
+    };
+    revise(node, None, state, edit).await.map(|_| false).map_err(|error| error.message)
 }
 
 /// The present state, if all nodes are new enough for a revision.

@@ -28,7 +28,7 @@ pub(crate) fn status(node: &Node) -> Status {
     let rule = state.leadership().map(|h| h.target().clone());
     let is_read_only = node.reconciler.borrow().read_only == Some(state.epoch);
     let answers = node.serving.admits_clients() && !node.serving.waits_for_store() && !is_read_only;
-    let writable = answers && is_writable(&state, &cluster_view);
+    let writable = answers && node.admits_writers() && is_writable(&state, &cluster_view);
     let end = state.primary().and_then(|p| cluster_view.reports.get(p)).and_then(|a| a.report.position);
     let votes = vote_problems(node);
     let mut nodes = Vec::new();

@@ -61,12 +61,13 @@ fn next_change(node: &Node, state: &ClusterState, inherited: &NodeSpecification)
         return None;
     }
     // The controller would wait for an open epoch. But no older version can run what is inherited.
-    if state.level < FeatureLevel::SPECIFICATION {
-        return Some(Change::RaiseLevel { level: FeatureLevel::SPECIFICATION });
+    let level = node.site().map_or(FeatureLevel::SPECIFICATION, |_| FeatureLevel::OPERATIONS);
+    if state.level < level {
+        return Some(Change::RaiseLevel { level });
     }
     let set = |all: &Values| all.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
     Some(Change::Revise(SpecificationEdit {
-        summary: "the settings from before the restore".to_owned(),
+        summary: node.site().map_or("the settings from before the restore", |site| site.text()).to_owned(),
         values: set(&inherited.values),
         records: set(&inherited.records),
         members: inherited.members.clone(),

@@ -12,6 +12,7 @@ mod lead;
 mod rebuild;
 mod redundancy;
 mod seal;
+mod source;
 mod store_copy;
 mod survivor;
 #[cfg(test)]
@@ -76,6 +77,12 @@ enum ReconcileError {
     Promise(#[from] trine_platform::DiskError),
     #[error(transparent)]
     Disk(#[from] Arc<crate::disks::DiskProblem>),
+    #[error("can't read the log in the store")]
+    Store(#[from] crate::store::FetchError),
+    #[error("{0}, and has no later base backup")]
+    NoLaterBackup(&'static str),
+    #[error("can't make a copy from the store")]
+    NewCopy(#[source] crate::store::FetchError),
     #[error("can't find the address of {node}")]
     Address { node: NodeName, source: CallError },
 }
@@ -91,6 +98,7 @@ fn costly_error(costly: CostlyStep, what: &'static str) -> impl FnOnce(EngineErr
 /// Brings the database to the node's goal, again and again.
 pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
     restore_promise(&node).await;
+    let mut source = source::SourceFollower::default();
     let mut changes = ChangeWatcher::new(&node);
     let mut backoff = Backoff::default();
     loop {
@@ -113,8 +121,14 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             stop_for_restart(&node, &goal, &mut changes).await;
             continue;
         }
+        let run = async {
+            match source.divert(&node, &engine, &goal).await? {
+                Some(outcome) => Ok(outcome),
+                None => reconcile(&node, &engine, &goal).await,
+            }
+        };
         let outcome = tokio::select! {
-            outcome = reconcile(&node, &engine, &goal) => outcome,
+            outcome = run => outcome,
             () = changes.wait_other_goal(&node, &goal) => {
                 tracing::debug!(?goal, "dropped: there is another goal");
                 continue;
@@ -136,6 +150,12 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
                 let pause = match error {
                     ReconcileError::CostlyStep { costly, .. } => {
                         backoff.record_failure(costly, retry_context.clone())
+                    }
+                    ReconcileError::Store(_) => {
+                        backoff.record_failure(CostlyStep::Start, retry_context.clone())
+                    }
+                    ReconcileError::NewCopy(_) | ReconcileError::NoLaterBackup(_) => {
+                        backoff.record_failure(CostlyStep::Copy, retry_context.clone())
                     }
                     _ => RETRY_DELAY,
                 };

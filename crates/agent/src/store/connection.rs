@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trine_config::{Config, ConfigError, VolumeSection, load_store_keys};
 use trine_platform::{Blocking, error_chain};
-use trine_protocol::Moment;
+use trine_protocol::{ClusterState, Moment};
 use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError, limit_hung_calls};
 
 use super::audit::report_put_back;
@@ -57,8 +57,11 @@ pub(super) async fn keep_open(cx: &Context) {
     let mut states = cx.node.consensus.state();
     let mut opened = None;
     loop {
-        let Ok(series) = states.wait_for(|state| !state.members.is_empty()).await.map(|s| series_name(&s))
-        else {
+        // The first revision of a second site names its series.
+        let has_site = cx.node.site.inherited.is_some();
+        let is_named =
+            |state: &ClusterState| !(state.members.is_empty() || has_site && state.specification.is_unused());
+        let Ok(series) = states.wait_for(|state| is_named(state)).await.map(|s| series_name(&s)) else {
             return;
         };
         let checked = timeout(TIMEOUT, check(cx, &series, &mut opened)).await;

@@ -1,19 +1,21 @@
 //! On the primary: samples the end of the log, and orders a node to ship the log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use trine_platform::patient;
+use trine_platform::{error_chain, patient};
 use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
-use trine_store::{LogHistory, Mark, Marks};
+use trine_store::{LogHistory, LogTail, Mark, Marks, Store};
 
 use super::access::publish_rules;
-use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order};
+use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order, carry_out};
 use super::takeover::Takeover;
 use super::{Context, series_name};
-use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, Shipping, StoreTask};
+use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreTask};
 
 /// The time between two samples of the log's end. A restore to a time is exact to this interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -69,6 +71,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     else {
         return;
     };
+    crate::site::await_claim(node, history.epoch).await;
     let (standbys, patience) = shipping_terms(cx);
     let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
     let mut order = first_order(node, (&history).into(), takeover.shipper().clone());
@@ -110,6 +113,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         settings_differ: false,
         audit_round: 0,
         restorable_to_ms: None,
+        is_last: false,
     };
     if let Some(earlier) = earlier
         && let Some(shared) = order.history.shared_with(earlier.log.epoch)
@@ -121,6 +125,46 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
         }
     }
     order
+}
+
+/// In a demotion, on a node that is sealed at `end`: gives the store the rest of the log.
+pub(crate) async fn ship_last_log(node: &Arc<Node>, store: &Store, end: Position) -> Result<(), String> {
+    let failed =
+        |why: String| format!("can't ship the last log: {why}. `trine promote` calls the demotion off");
+    let parts = node.config().store.clone().zip(node.store.source.clone());
+    let (started_with, source) = parts.ok_or_else(|| failed(NO_STORE.to_owned()))?;
+    let history = LogTail::open(store).await.map_err(|e| failed(error_chain(&e)))?.history().clone();
+    if history.epoch != end.epoch {
+        return Err(failed(format!("the store has epoch {}, and the copy {}", history.epoch, end.epoch)));
+    }
+    let mut order = ShipOrder {
+        stored: None,
+        end: end.offset,
+        is_last: true,
+        ..first_order(node, history, node.me().clone())
+    };
+    order.marks.add(Mark { time_ms: node.clock.wall_ms(), offset: end.offset });
+    let cx = Context { node: node.clone(), started_with, source };
+    let progress = watch::Sender::new(ShipProgress {
+        log: order.log.clone(),
+        round: 0,
+        stored: None,
+        parts: 0,
+        outcome: None,
+    });
+    let mut announced = Some(order.log.clone());
+    // The first round finds the end of the store's log.
+    for _ in 0..2 {
+        match carry_out(&cx, store, &order, &progress, &mut announced).await {
+            Ok(ShipOutcome::Done) => {}
+            Ok(ShipOutcome::Failed(why) | ShipOutcome::Unavailable(why)) => return Err(failed(why)),
+            Ok(ShipOutcome::Gone | ShipOutcome::Empty) => {
+                return Err(failed("this node lacks it".to_owned()));
+            }
+            Err(error) => return Err(failed(error_chain(&error))),
+        }
+    }
+    Ok(())
 }
 
 async fn sample(cx: &Context, epoch: Epoch) {

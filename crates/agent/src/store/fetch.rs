@@ -37,7 +37,7 @@ pub(crate) enum FetchError {
     Lost(#[from] LostWork),
 }
 
-fn store_threads(node: &Node) -> Result<&RelayThreads, FetchError> {
+pub(crate) fn store_threads(node: &Node) -> Result<&RelayThreads, FetchError> {
     node.store.threads.get().ok_or(FetchError::NotOpen)
 }
 

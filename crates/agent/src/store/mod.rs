@@ -49,8 +49,8 @@ pub(crate) use admission::{fence_when_lost, ship_rest};
 pub(crate) use backup::move_log_on;
 pub use catalog_view::CatalogView;
 pub use connection::used_series;
-pub(crate) use coordinator::next_sample;
-pub(crate) use fetch::{BackupFolder, FetchError, plan_latest};
+pub(crate) use coordinator::{next_sample, ship_last_log};
+pub(crate) use fetch::{BackupFolder, FetchError, plan_latest, store_threads};
 pub(crate) use queries::{list_backups, preview_restore};
 pub(crate) use replay_gap::{back_up_after_gap, report_replay_error, report_replay_gap};
 pub(crate) use schedule::request_backup;
@@ -115,8 +115,11 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
 }
 
 /// The name of the cluster's folder in the store. A reformed consensus group may use the number of an epoch
-/// again, so it begins a series of its own.
+/// again, so it begins a series of its own. Sites share one.
 pub(crate) fn series_name(state: &ClusterState) -> String {
+    if let Some(series) = state.site().and_then(|site| site.series) {
+        return series;
+    }
     match state.generation {
         0 => state.cluster_id.clone(),
         generation => format!("{}.{generation}-{}", state.cluster_id, state.group),

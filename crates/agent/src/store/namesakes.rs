@@ -51,7 +51,10 @@ async fn writers(
     // A restore in place and a new consensus group add to the id, after a dot.
     let id_of = |series: &str| series.split('.').next().map(str::to_owned);
     for other in store.all_series().await? {
-        if other.cluster != own.cluster || id_of(&other.series) == id_of(cluster_id) {
+        if other.cluster != own.cluster
+            || other.series == own.series
+            || id_of(&other.series) == id_of(cluster_id)
+        {
             continue;
         }
         let last = last_pieces.entry(other.series.clone()).or_default();

@@ -120,7 +120,7 @@ fn silent_primary(node: &Node) -> Option<String> {
     ))
 }
 
-async fn carry_out(
+pub(super) async fn carry_out(
     cx: &Context,
     store: &Store,
     order: &ShipOrder,
@@ -162,8 +162,11 @@ async fn find_end(store: &Store, order: &ShipOrder) -> Result<Option<u64>, Store
 async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<LogRead, ShipOutcome> {
     let unavailable = |why: &str| ShipOutcome::Unavailable(why.to_owned());
     for _ in 0..LOG_POLLS.0 {
-        let read =
-            timeout(DATABASE_TIMEOUT, cx.source.read_log(&order.history, range.start, range.end)).await;
+        let read = match order.is_last {
+            true => cx.source.read_sealed_log(&order.history, range.start, range.end),
+            false => cx.source.read_log(&order.history, range.start, range.end),
+        };
+        let read = timeout(DATABASE_TIMEOUT, read).await;
         match read.map_err(|_| unavailable("the database does not answer"))? {
             Ok(LogRead::Gone) => return Err(ShipOutcome::Gone),
             Ok(LogRead::NotYet) => sleep(LOG_POLLS.1).await,
@@ -178,8 +181,7 @@ async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<
 pub(super) async fn keep_log(cx: &Context) {
     let state = &cx.node.store;
     loop {
-        let stored = state.order.borrow().as_ref().and_then(|order| order.stored);
-        let pause = match timeout(DATABASE_TIMEOUT, cx.source.keep_log(stored)).await {
+        let pause = match timeout(DATABASE_TIMEOUT, cx.source.keep_log(cx.node.stored_offset())).await {
             Ok(Ok(())) => KEEP_INTERVAL,
             // The database may be starting. Its own reports say if it fails.
             failed => {

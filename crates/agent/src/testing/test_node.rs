@@ -88,6 +88,7 @@ impl TestNode {
             endpoints: crate::node::Endpoints::default(),
             drill_work: crate::node::DrillWork::default(),
             comparisons: crate::node::Comparisons::default(),
+            site: crate::node::SiteState::default(),
             operations: crate::node::OperationState::default(),
             host: Arc::new(crate::replacement::ThisHost),
             lease: watch::Sender::default(),

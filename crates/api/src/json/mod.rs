@@ -17,6 +17,7 @@ pub(crate) mod restraints;
 pub(crate) mod rollout;
 pub(crate) mod rotation;
 pub(crate) mod settings;
+pub(crate) mod site;
 pub(crate) mod specification;
 pub(crate) mod status;
 pub(crate) mod store;

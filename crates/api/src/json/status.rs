@@ -117,11 +117,14 @@ pub struct FullStatus {
     /// The planned operations that have not ended. Those that keep others waiting come first.
     #[serde(default)]
     pub operations: Vec<trine_protocol::PlannedOperation>,
+    /// The source that the cluster follows, or its part among several sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<crate::SiteStatus>,
 }
 
 impl From<Status> for FullStatus {
     fn from(status: Status) -> Self {
-        Self { status, operations: Vec::new() }
+        Self { status, operations: Vec::new(), site: None }
     }
 }
 

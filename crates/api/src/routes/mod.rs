@@ -13,6 +13,7 @@ mod refusals;
 mod replicas;
 mod requests;
 mod rotation;
+mod site;
 mod specification;
 mod switchover;
 mod table;
@@ -98,6 +99,7 @@ fn routes() -> Routes {
             "/v1/activity/end",
             post(applications::end_session, "endSession", "End a session or statement"),
         )
+        .route("/v1/site", post(site::change, "changeSite", "Promote, demote, or follow"))
         .route("/v1/backup", post(backups::start, "startBackup", "Begin a base backup on this node"))
         .route("/v1/backups", get(backups::catalog, "listBackups", "What the store can restore"))
         .route("/v1/backups/plan", get(backups::plan, "planRestore", "What a restore would read"))

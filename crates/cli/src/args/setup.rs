@@ -33,6 +33,8 @@ pub(crate) struct InitArgs {
     /// One setting of trine.toml, such as timing.lease_ms=2000; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
+    #[command(flatten)]
+    pub(crate) source: super::site::SourceArgs,
 }
 
 #[derive(Debug, Args)]

@@ -21,6 +21,7 @@ use crate::args::{BackupArgs, BackupCommand, HoldCommand, StoreCommand};
 use crate::failure::CliResult;
 
 pub(crate) use open::{only_series, open_all};
+pub(crate) use restore::inherit::with_original;
 pub(crate) use restore::{clone, restore};
 pub(crate) use volume::with_preset;
 

@@ -54,10 +54,17 @@ pub(super) fn configured_store(
     dir: Option<&Path>,
 ) -> CliResult<(String, StoreConfig)> {
     let config = Place::here(config, dir)?.config()?;
-    let id = config.incarnation_id();
+    let id = own_series(&config);
     config.store.map(|store| (id, store)).ok_or_else(|| {
         Failure::wrong_use("this cluster has no store").hint("set store.url in trine.toml on every node")
     })
+}
+
+/// What the names of a cluster's series begin with. A second site writes to the series of the first.
+pub(super) fn own_series(config: &Config) -> String {
+    let (id, specification) = (config.incarnation_id(), trine_agent::loaded_specification(&config.dir));
+    let shared = specification.ok().flatten().and_then(|own| trine_agent::site_in(&own, config)?.series);
+    shared.filter(|series| !series.starts_with(&id)).map_or(id, |series| series + "/")
 }
 
 /// The configuration of the node that the arguments name. `None`: they name only a store.

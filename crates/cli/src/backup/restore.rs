@@ -5,7 +5,7 @@ mod display;
 mod event;
 mod explain;
 mod in_place;
-mod inherit;
+pub(super) mod inherit;
 mod machines;
 mod nodes;
 mod reach;
@@ -55,7 +55,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let (summary, old) = (display::summary(&job), args.delta.as_slice());
     if let Some(dir) = &args.dir {
         let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
-        let (set, values) = inherit::with_original(&job, &set, Some(dir)).await?;
+        let (set, values) = inherit::with_original((&job.store, job.plan.log.to), &set, Some(dir)).await?;
         let fill = async |config: &Config| {
             match &args.password_file {
                 Some(file) => volume::set_password(config, file)?,

@@ -57,16 +57,14 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
 
 /// Tries the database's settings for `trine init`. This machine may have another version of the database
 /// than the nodes will have, or none, so what depends on the version is only a warning.
-pub(crate) fn check_planned(config: &Config) -> CliResult {
+pub(crate) async fn check_planned(config: &Config) -> CliResult {
     if config.engine.parameters.is_empty() && config.engine.hba.is_empty() {
         return Ok(());
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| Failure::with_cause("can't start", &e))?;
     let is_node =
         config.members.iter().filter_map(|m| m.address.ip()).any(|ip| UdpSocket::bind((ip, 0)).is_ok());
     let mut errors = Vec::new();
-    for refusal in runtime.block_on(refusals(config, None)) {
+    for refusal in refusals(config, None).await {
         match refusal.cause {
             Cause::Certain => errors.push(refusal.message),
             Cause::Value if is_node => errors.push(refusal.message),

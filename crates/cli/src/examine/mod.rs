@@ -12,7 +12,7 @@ use trine_engine::postgres::missing_libraries;
 use trine_engine::postgres::move_checks::{DATABASES, LIBRARIES, OF_EACH_DATABASE, OF_OLD_SERVER};
 use trine_engine_core::{Finding, MoveCheck, Severity};
 
-pub(crate) use self::server::Server;
+pub(crate) use self::server::{Server, with_parameter};
 use crate::args::ExamineArgs;
 use crate::failure::{CliResult, Failure};
 use crate::print::Colors;

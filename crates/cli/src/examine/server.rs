@@ -55,21 +55,21 @@ fn find_program(bin_dir: Option<&Path>, names: &[&str]) -> CliResult<PathBuf> {
 }
 
 impl Server {
-    /// Connects once, to check the login and to learn the product.
-    pub(crate) fn at(url: &str, bin_dir: Option<&Path>) -> CliResult<Self> {
+    /// Does not connect, so it takes a MariaDB for a MySQL.
+    pub(crate) fn unchecked(url: &str, bin_dir: Option<&Path>) -> CliResult<Self> {
         let wrong = || {
             Failure::wrong_use("this is not the URL of a server").hint(
                 "write postgresql://USER@HOST:PORT or mysql://USER@HOST:PORT, with %40 for an @ in a name",
             )
         };
         let (scheme, url, password) = split_password(url).ok_or_else(wrong)?;
-        let mut this = match scheme {
+        Ok(match scheme {
             "postgres" | "postgresql" => {
                 // Without a name, libpq would look for a database with the user's name.
                 let place = url.split('?').next().unwrap_or_default();
                 let has_name =
                     url.contains("dbname=") || place.trim_end_matches('/').matches('/').count() > 2;
-                let url = if has_name { url } else { with_database(&url, "postgres") };
+                let url = if has_name { url } else { with_parameter(&url, "dbname", "postgres") };
                 Self {
                     dialect: None,
                     program: find_program(bin_dir, &["psql"])?,
@@ -90,11 +90,18 @@ impl Server {
                     None => arguments
                         .extend([format!("--host={host}"), format!("--port={}", url.port().unwrap_or(3306))]),
                 }
+                let tls = url.query_pairs().filter(|(key, _)| key.starts_with("ssl"));
+                arguments.extend(tls.map(|(key, value)| format!("--{key}={value}")));
                 let program = find_program(bin_dir, &["mariadb", "mysql"])?;
                 Self { dialect: Some(Dialect::MySql), program, arguments, password }
             }
             _ => return Err(wrong()),
-        };
+        })
+    }
+
+    /// Connects once, to check the login and to learn the product.
+    pub(crate) fn at(url: &str, bin_dir: Option<&Path>) -> CliResult<Self> {
+        let mut this = Self::unchecked(url, bin_dir)?;
         let version = this.rows(None, "select version()").map_err(|why| {
             Failure::failed(format!("can't log in: {why}"))
                 .hint("check the address and the password, which can be in PGPASSWORD or MYSQL_PWD")
@@ -117,31 +124,73 @@ impl Server {
         Self::at(&url, config.engine.bin_dir.as_deref())
     }
 
+    /// The URL with the password that the environment has, if it has none itself.
+    pub(crate) fn complete_url(url: &str) -> String {
+        let name = if url.trim().starts_with("postgres") { "PGPASSWORD" } else { "MYSQL_PWD" };
+        match (split_password(url), std::env::var(name)) {
+            (Some((_, url, None)), Ok(password)) => with_password(&url, &password),
+            _ => url.trim().to_owned(),
+        }
+    }
+
+    /// For PostgreSQL: the URL of a database, without the password.
+    pub(crate) fn url(&self, database: Option<&str>) -> String {
+        let url = self.arguments.concat();
+        database.map_or(url.clone(), |name| with_parameter(&url, "dbname", name))
+    }
+
+    /// For PostgreSQL: of several hosts, only the one that takes writes.
+    pub(crate) fn only_primary(&self) -> Self {
+        let arguments = vec![with_parameter(&self.url(None), "target_session_attrs", "read-write")];
+        Self { dialect: None, program: self.program.clone(), arguments, password: self.password.clone() }
+    }
+
+    /// The URL of a database with the password.
+    pub(crate) fn secret_url(&self, database: &str) -> String {
+        let url = self.url(Some(database));
+        self.password.as_ref().map_or(url.clone(), |password| with_parameter(&url, "password", password))
+    }
+
+    /// The variable with the password.
+    pub(crate) fn environment(&self) -> Option<(&'static str, &str)> {
+        Some((if self.dialect.is_some() { "MYSQL_PWD" } else { "PGPASSWORD" }, self.password.as_deref()?))
+    }
+
+    /// One of the programs beside the client, with the arguments for the login. `None`: the client itself.
+    pub(crate) fn tool(&self, name: Option<&str>, database: Option<&str>) -> Command {
+        let mut command =
+            Command::new(name.map_or(self.program.clone(), |name| self.program.with_file_name(name)));
+        if self.dialect.is_some() {
+            command.args(&self.arguments);
+        } else {
+            command.arg("-d").arg(self.url(database)).env("PGAPPNAME", "trine");
+            command.env("PGCLIENTENCODING", "UTF8").env("PGCONNECT_TIMEOUT", CONNECT_SECONDS);
+        }
+        command.envs(self.environment());
+        command
+    }
+
+    /// The client, which reads statements and prints bare rows.
+    pub(crate) fn client(&self, database: Option<&str>) -> Command {
+        let mut command = self.tool(None, database);
+        if self.dialect.is_some() {
+            command.args([
+                "--batch",
+                "--skip-column-names",
+                "--binary-mode",
+                "--default-character-set=utf8mb4",
+            ]);
+            command.arg(format!("--connect-timeout={CONNECT_SECONDS}"));
+        } else {
+            command.args(["-XAtqw0", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse"]);
+            command.args(["-c", "set search_path = ''", "-f", "-"]);
+        }
+        command
+    }
+
     /// Runs statements, and returns the rows. The error is the client's message.
     pub(crate) fn rows(&self, database: Option<&str>, statements: &str) -> Result<Vec<String>, String> {
-        let mut command = Command::new(&self.program);
-        if self.dialect.is_some() {
-            command.args(&self.arguments).args(["--batch", "--skip-column-names", "--binary-mode"]);
-            command
-                .args(["--default-character-set=utf8mb4", &format!("--connect-timeout={CONNECT_SECONDS}")]);
-            command.envs(self.password.iter().map(|password| ("MYSQL_PWD", password)));
-        } else {
-            let url = self.arguments.concat();
-            command.arg("-d").arg(database.map_or(url.clone(), |name| with_database(&url, name)));
-            command.args([
-                "-XAtqw0",
-                "-v",
-                "ON_ERROR_STOP=1",
-                "-v",
-                "VERBOSITY=terse",
-                "-c",
-                "set search_path = ''",
-                "-f",
-                "-",
-            ]);
-            command.env("PGCLIENTENCODING", "UTF8").env("PGCONNECT_TIMEOUT", CONNECT_SECONDS);
-            command.envs(self.password.iter().map(|password| ("PGPASSWORD", password)));
-        }
+        let mut command = self.client(database);
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = started.map_err(|e| format!("can't start {}: {e}", self.program.display()))?;
         // A client that has ended says why.
@@ -161,8 +210,17 @@ impl Server {
     }
 }
 
-fn with_database(url: &str, name: &str) -> String {
-    format!("{url}{}dbname={}", if url.contains('?') { '&' } else { '?' }, encoded(name))
+/// Adds a parameter to a URL of libpq.
+pub(crate) fn with_parameter(url: &str, key: &str, value: &str) -> String {
+    format!("{url}{}{key}={}", if url.contains('?') { '&' } else { '?' }, encoded(value))
+}
+
+/// `url` has no password.
+fn with_password(url: &str, password: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let user = rest.split(['/', '?']).next().and_then(|place| place.rsplit_once('@')).map(|(user, _)| user);
+    let place = user.and_then(|user| rest.get(user.len() + 1..)).unwrap_or(rest);
+    format!("{scheme}://{}:{}@{place}", user.unwrap_or_default(), encoded(password))
 }
 
 /// Undoes the escapes of `--batch`.
@@ -184,6 +242,9 @@ mod tests {
         ] {
             let (_, found, secret) = split_password(url).unwrap();
             assert_eq!((&*found, secret.as_deref()), (rest, password));
+            let (_, again, secret) =
+                split_password(&with_password(rest, "a@:/b")).map(|(_, a, b)| ((), a, b)).unwrap();
+            assert_eq!((&*again, secret.as_deref()), (rest, Some("a@:/b")));
         }
         assert_eq!(unescaped(r"a\\nb\n\\\t"), "a\\nb\n\\\t");
     }

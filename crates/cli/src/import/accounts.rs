@@ -52,14 +52,14 @@ struct Step {
 }
 
 #[derive(Clone)]
-pub(super) struct Accounts {
+pub(crate) struct Accounts {
     /// What has not succeeded yet.
     steps: Vec<Step>,
     notes: Vec<String>,
 }
 
 impl Accounts {
-    pub(super) fn read(source: &Server) -> CliResult<Self> {
+    pub(crate) fn read(source: &Server) -> CliResult<Self> {
         let read = match source.dialect {
             None => Self::of_postgres(source),
             Some(dialect) => Self::of_mysql(source, dialect),
@@ -103,6 +103,11 @@ impl Accounts {
     fn of_mysql(source: &Server, dialect: Dialect) -> Result<Self, String> {
         let (mut steps, mut notes) = (Vec::new(), Vec::new());
         for account in source.rows(None, &MYSQL.replace("OWN", OWN))? {
+            let grants = match source.rows(None, &format!("show grants for {account}")) {
+                // With `skip_name_resolve`, a server ignores the accounts with a host name.
+                Err(why) if why.contains("ERROR 1141") => continue,
+                grants => grants?,
+            };
             let mut add = |forms: Vec<String>| steps.push(Step { account: account.clone(), forms });
             if dialect == Dialect::MariaDb && !account.contains("'@'") {
                 add(vec![format!("create role if not exists {account}")]);
@@ -125,7 +130,7 @@ impl Accounts {
                 role.into_iter()
                     .for_each(|role| add(vec![format!("alter user {account} default role {role}")]));
             }
-            for grant in source.rows(None, &format!("show grants for {account}"))? {
+            for grant in grants {
                 if !grant.starts_with("GRANT PROXY ON ''@") && !grant.starts_with("GRANT PROXY ON ``@") {
                     add(vec![without_login(&grant)]);
                 }
@@ -136,7 +141,7 @@ impl Accounts {
 
     /// Runs the steps that can succeed now. Others need a later role, or a table of the dump. Returns their
     /// errors.
-    pub(super) fn apply(&mut self, target: &Server) -> Vec<String> {
+    pub(crate) fn apply(&mut self, target: &Server) -> Vec<String> {
         let guard = if target.dialect.is_some() {
             ONLY_ON_PRIMARY
         } else {
@@ -158,7 +163,7 @@ impl Accounts {
     }
 
     /// Runs the rest, and says what is missing.
-    pub(super) fn finish(mut self, target: &Server) {
+    pub(crate) fn finish(mut self, target: &Server) {
         let errors = self.apply(target);
         self.notes.iter().chain(&errors).for_each(|note| print::note(print::inline(note)));
         print::line(if errors.is_empty() {

@@ -1,7 +1,7 @@
 //! `trine import`: restores a dump on the primary in such a way that every node gets the data.
 
 mod accounts;
-mod mysql;
+pub(crate) mod mysql;
 mod postgres;
 mod statements;
 
@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use trine_api::{Client, Status};
 use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
 
-use self::accounts::Accounts;
+pub(crate) use self::accounts::Accounts;
 use crate::args::ImportArgs;
 use crate::client::node_api_url;
 use crate::create::io_failure;

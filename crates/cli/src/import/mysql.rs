@@ -51,13 +51,13 @@ struct RestoreSummary {
     left_out: Vec<String>,
 }
 
-async fn login(socket: &Path, user: &str, password: &str) -> Result<Conn, Error> {
+pub(crate) async fn login(socket: &Path, user: &str, password: &str) -> Result<Conn, Error> {
     let options = OptsBuilder::default().socket(Some(socket.display().to_string())).prefer_socket(Some(true));
     Conn::new(options.user(Some(user)).pass(Some(password))).await
 }
 
 /// Restores the dump `from`.
-pub(super) async fn import(
+pub(crate) async fn import(
     kind: EngineKind,
     socket: &Path,
     password: &str,
@@ -145,7 +145,9 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSum
             done.left_out.push(note());
             continue;
         }
-        match session.query_drop(text.as_slice()).await {
+        // MySQL dumps a trigger with the semicolon that a script had after it, and then refuses this text.
+        let trigger = text.strip_suffix(b"; */").map(|body| [body, b" */"].concat());
+        match session.query_drop(trigger.as_deref().unwrap_or(text)).await {
             Ok(()) => done.statements += 1,
             Err(Error::Server(e)) if SETTING_REFUSED.contains(&e.code) && is_server_setting(&words) => {
                 done.left_out.push(note());

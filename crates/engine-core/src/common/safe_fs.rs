@@ -184,8 +184,22 @@ pub fn write(path: &Path, content: &[u8], mode: u32, owner: Owner, durable: bool
 /// Opens a regular file for reading. Refuses everything else, such as a pipe, on which a reader could wait
 /// forever.
 pub fn open(path: &Path) -> io::Result<File> {
+    open_regular(path, OFlags::RDONLY)
+}
+
+/// Like [`open`], for writing into the file as it is.
+pub fn open_for_update(path: &Path) -> io::Result<File> {
+    let file = open_regular(path, OFlags::WRONLY)?;
+    // Its other name may be that of a file which the folder's owner must not change.
+    if fs::fstat(&file)?.st_nlink > 1 {
+        return Err(io::Error::other(format!("{} has several names", path.display())));
+    }
+    Ok(file)
+}
+
+fn open_regular(path: &Path, access: OFlags) -> io::Result<File> {
     let (folder, name) = open_parent(path)?;
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = fs::openat(&folder, name, flags, Mode::empty()).map_err(|e| match e {
         Errno::LOOP => untrusted_link(name),
         other => other.into(),

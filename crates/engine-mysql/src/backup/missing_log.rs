@@ -42,6 +42,19 @@ impl Mysql {
         self.close_channel(&mut session).await.and(applied).map(|()| true)
     }
 
+    pub(crate) async fn append_log(&self, log: LogReader) -> Result<u64, EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        self.must_be_standby("fetch its log")?;
+        let (mut session, from, to) = (self.new_session().await?, log.from, log.to);
+        if self.replication_status(&mut session).await?.is_some() {
+            self.stop_following(&mut session).await?;
+        }
+        let applied = self.apply_rounds(&mut session, log, from).await;
+        self.close_channel(&mut session).await.and(applied)?;
+        session.close().await;
+        Ok(to)
+    }
+
     async fn apply_rounds(
         &self,
         session: &mut MysqlSession,

@@ -26,7 +26,7 @@ use crate::paths::sync_dir;
 use crate::session::PgSession;
 
 /// How far the files may be ahead of the replay, in bytes.
-const MAX_AHEAD: u64 = 256 << 20;
+pub(super) const MAX_AHEAD: u64 = 256 << 20;
 /// A new copy is faster than the replay of a log that is longer than this, and than twice the data.
 const SHORT_LOG: u64 = 16 << 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -113,7 +113,7 @@ impl Postgres {
     }
 
     /// Waits until the replay has reached `offset`, or needs more log for a long record.
-    async fn await_replay(&self, session: &PgSession, offset: u64) -> Result<(), EngineError> {
+    pub(super) async fn await_replay(&self, session: &PgSession, offset: u64) -> Result<(), EngineError> {
         while self.replay_state(session).await.map(|now| now.replayed < offset && !now.waiting)? {
             sleep(POLL_INTERVAL).await;
         }

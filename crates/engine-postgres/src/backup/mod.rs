@@ -4,6 +4,7 @@
 //! archive works beside the store.
 
 pub(crate) mod altered;
+mod append;
 mod check;
 mod file_reader;
 mod files;
@@ -109,6 +110,17 @@ impl PostgresBackups {
         })
     }
 
+    async fn read_file(
+        &self,
+        layout: WalLayout,
+        history: &LogHistory,
+        from: u64,
+        to: u64,
+    ) -> Result<LogRead, EngineError> {
+        let path = self.postgres.paths.wal().join(layout.file_name(history, from));
+        blocking(move || layout.read(&path, from, to).map_err(EngineError::io("read", path))).await
+    }
+
     async fn primary_log(&self) -> Result<(Position, WalLayout), EngineError> {
         match self.log_state().await? {
             LogState { is_standby: false, flushed: Some(end), layout, .. } => Ok((end, layout)),
@@ -143,9 +155,16 @@ impl BackupSource for PostgresBackups {
         let Some(end) = flushed.filter(|end| end.epoch == history.epoch && end.offset > from) else {
             return Ok(LogRead::NotYet);
         };
-        let path = self.postgres.paths.wal().join(layout.file_name(history, from));
-        let to = to.min(end.offset);
-        blocking(move || layout.read(&path, from, to).map_err(EngineError::io("read", path))).await
+        self.read_file(layout, history, from, to.min(end.offset)).await
+    }
+
+    async fn read_sealed_log(
+        &self,
+        history: &LogHistory,
+        from: u64,
+        to: u64,
+    ) -> Result<LogRead, EngineError> {
+        self.read_file(self.log_state().await?.layout, history, from, to).await
     }
 
     async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError> {

@@ -10,10 +10,11 @@ use super::check_one;
 use super::file::{Settings, settings_in, text_of};
 use crate::Postgres;
 
-const DEFAULTS_FILE: &str = "trine.defaults.conf";
+/// The file with these settings, in the data directory.
+pub const DEFAULTS_FILE: &str = "trine.defaults.conf";
 
 /// The choices of initdb, and the other settings that decide what a stored value means.
-pub(crate) const LOCALE: [&str; 9] = [
+pub const LOCALE: [&str; 9] = [
     "datestyle",
     "default_text_search_config",
     "intervalstyle",

@@ -243,7 +243,8 @@ fn missing_log(end: u64, upstream: &Upstream, history: &EpochHistory) -> Option<
 }
 
 /// Whether an error of the WAL receiver means that this copy has log that the upstream does not have.
-pub(crate) fn has_diverged(error: &str) -> bool {
+#[must_use]
+pub fn has_diverged(error: &str) -> bool {
     let texts = [
         "is not in this server's history",
         "before current recovery point",
@@ -255,7 +256,8 @@ pub(crate) fn has_diverged(error: &str) -> bool {
 
 /// Whether an error of the WAL receiver means that the upstream no longer has the log that this copy needs.
 /// The text may change with PostgreSQL's versions, so this is only for callers that know no offsets.
-pub(crate) fn is_log_missing(error: &str) -> bool {
+#[must_use]
+pub fn is_log_missing(error: &str) -> bool {
     // From PostgreSQL 18 on, no standby can connect to a slot that has lost its log.
     error.contains("has already been removed") || error.contains("can no longer access replication slot")
 }

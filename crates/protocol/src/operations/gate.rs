@@ -42,6 +42,8 @@ pub enum Disruption<'a> {
     Upgrade,
     /// A drill kills the database of a node.
     Drill(&'a NodeName),
+    /// The primary stops, so that another site can be promoted.
+    Demotion,
 }
 
 /// The proof that [`admit`] has agreed.
@@ -100,13 +102,20 @@ impl<'a> Disruption<'a> {
             Self::Rebuild(node) | Self::ForcedRebuild(node) | Self::Repair(node) => Some(node),
             Self::Restart(node) | Self::UseTurn(node) | Self::Drill(node) => Some(node),
             Self::Replace(of) => Some(&of.node),
-            Self::NewVoters | Self::Upgrade => None,
+            Self::NewVoters | Self::Upgrade | Self::Demotion => None,
         }
     }
 
     /// Whether a person waits for the answer. Such a step does not wait for the controller.
     fn is_asked_for(self) -> bool {
-        matches!(self, Self::Switchover | Self::ForcedSwitchover | Self::Rebuild(_) | Self::ForcedRebuild(_))
+        matches!(
+            self,
+            Self::Switchover
+                | Self::ForcedSwitchover
+                | Self::Rebuild(_)
+                | Self::ForcedRebuild(_)
+                | Self::Demotion
+        )
     }
 
     /// The part of [`admit`] that needs no reports. Consensus applies it to replacements at every level.
@@ -163,7 +172,7 @@ impl<'a> Disruption<'a> {
         let is_same_node = other.node.is_some() && other.node.as_ref() == self.node(state);
         match (self, other.stage, other.kind) {
             (_, OperationStage::Waiting, _) | (Self::UseTurn(_), ..) => false,
-            (Self::Upgrade | Self::Drill(_), ..) => true,
+            (Self::Upgrade | Self::Drill(_) | Self::Demotion, ..) => true,
             (_, OperationStage::Running, _) => false,
             (Self::Replace(_), _, OperationKind::Members) => true,
             (Self::Replace(of), ..) => {

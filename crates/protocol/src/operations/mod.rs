@@ -17,7 +17,7 @@ pub use obstacle::Obstacle;
 pub use readiness::Readiness;
 pub use upgrade::{UpgradeOrder, UpgradeStage, upgrade_order};
 
-use crate::{ClusterState, NodeName, OperatorRequest, Record};
+use crate::{ClusterState, NodeName, OperatorRequest, Record, SiteStage};
 
 /// Work that changes the cluster, and has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +54,8 @@ pub enum OperationKind {
     MajorUpgrade,
     /// A new password or certificate authority.
     Rotation,
+    /// The cluster follows a source, or changes between following and leading.
+    Following,
     /// A kind that a later version has added.
     #[serde(other)]
     Other,
@@ -114,6 +116,10 @@ impl ClusterState {
         }
         if let Some(of) = &self.replacements.current {
             add(Kind::Replacement, Some(&of.node), Disrupting, format!("{of} is being replaced"));
+        }
+        if let Some(site) = self.site().filter(|site| site.stage != SiteStage::Leading) {
+            let stage = if site.holds_elections() { Disrupting } else { Running };
+            add(Kind::Following, None, stage, site.text().to_owned());
         }
         if let Some((number, request)) = &self.request {
             let (kind, node) = match request {

@@ -38,7 +38,7 @@ pub fn next_step(state: &ClusterState, reports: &RolloutReports<'_>) -> NextStep
 }
 
 fn plan(state: &ClusterState, nodes: &Readiness, reports: &Progress<'_>) -> NextStep {
-    if state.specification.is_unused() {
+    if state.specification.is_unused() || state.holds_elections() {
         return NextStep::Done;
     }
     let parts = || {

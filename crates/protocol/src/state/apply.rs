@@ -206,7 +206,7 @@ impl ClusterState {
     /// that never opened has acknowledged no commit and shown no data, so its own rules are not added. The
     /// rules of the last open epoch still guard all earlier data.
     #[expect(clippy::too_many_arguments, reason = "they are the fields of the change")]
-    fn begin_epoch(
+    pub(super) fn begin_epoch(
         &mut self,
         from: Epoch,
         epoch: Epoch,
@@ -256,6 +256,9 @@ impl ClusterState {
         self.check_epoch(epoch)?;
         if self.leadership().is_some() {
             return Err(format!("epoch {epoch} already has a primary"));
+        }
+        if self.holds_elections() {
+            return Err("the cluster does not lead".to_owned());
         }
         if !self.members.contains_key(primary) || rule.primary != *primary {
             return Err(format!("{primary} can't lead with this sync rule"));

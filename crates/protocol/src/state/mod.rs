@@ -11,6 +11,7 @@ mod members;
 mod replacements;
 mod requests;
 mod restraint;
+mod site;
 mod slowness;
 mod specification;
 mod trouble_record;

@@ -55,6 +55,8 @@ impl ClusterState {
         if ordered.is_some_and(is_at_work) && !upgrade_order(self).is_some_and(is_at_work) {
             Disruption::Upgrade.repeat_check(self)?;
         }
+        self.check_site(edit)?;
+        let stage = self.site().map(|site| site.stage);
         let before = overwrite(&mut new.values, &edit.values);
         overwrite(&mut new.records, &edit.records);
         if new.values.iter().chain(&new.records).map(|(k, v)| k.len() + v.len()).sum::<usize>() > MAX_BYTES {
@@ -87,7 +89,9 @@ impl ClusterState {
             new.values == new.values_at(new.settled),
         );
         self.specification = new;
-        if is_proved || edit.inherited.is_some() {
+        self.enter_stage(stage);
+        // No rollout tries the values of a cluster without a primary.
+        if is_proved || edit.inherited.is_some() || self.holds_elections() {
             self.settle();
         }
         NewEvent::new(EventKind::ConfigurationChange, text).recorded()

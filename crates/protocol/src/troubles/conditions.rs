@@ -11,7 +11,7 @@ use crate::goal::{SyncSetting, sync_setting};
 use crate::report::{CopyState, NodeReport, is_streaming};
 use crate::state::{ClusterState, Trouble, cut_text};
 use crate::trouble::{NodeProblem, ProblemKind, TroubleSeverity};
-use crate::{NodeName, SlowPart, SlowVerdicts};
+use crate::{NodeName, Site, SiteStage, SlowPart, SlowVerdicts};
 
 // After these times, a trouble becomes an alarm.
 
@@ -178,6 +178,13 @@ fn controller_alarm(state: &ClusterState, name: &str, text: &str) -> PresentTrou
 
 fn missing_primary(state: &ClusterState) -> Option<PresentTrouble> {
     let epoch = state.epoch;
+    match state.site().filter(Site::holds_elections) {
+        Some(site) if matches!(site.stage, SiteStage::Following | SiteStage::Cancelled) => return None,
+        Some(site) if state.leadership().is_none() => {
+            return Some(controller_alarm(state, NO_PRIMARY, site.text()));
+        }
+        _ => {}
+    }
     match state.leadership() {
         None => Some(controller_alarm(state, NO_PRIMARY, &format!("epoch {epoch} has no primary yet"))),
         Some(led) if !state.is_open() => {

@@ -49,7 +49,8 @@ impl Old {
         Ok(old)
     }
 
-    /// A server that starts deletes the temporary tables of other servers in its `tmpdir`, which crashes them.
+    /// A server that starts deletes the temporary tables of other servers in its `tmpdir`, which crashes
+    /// them.
     fn tmpdir(&self) -> String {
         format!("--tmpdir={}", self.data.with_file_name("").display())
     }

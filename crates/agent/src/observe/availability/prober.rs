@@ -63,6 +63,12 @@ impl Prober {
         let mut has_served = matches!(self.node.availability.oldest().await, Ok(Some(_)));
         loop {
             sleep(time_to_probe(self.node.clock.wall())).await;
+            if !self.node.admits_writers() {
+                // Nobody expects writes here.
+                self.node.availability.failures.send_replace(None);
+                (has_served, self.is_served) = (false, true);
+                continue;
+            }
             has_served |= self.node.state().is_open();
             if has_served && (!self.is_served || !can_leave_to_standbys(&self.node)) {
                 let probe = self.probe().await;

@@ -51,6 +51,9 @@ fn update_cluster(node: &Node, status: &Status, measured: &Measurements) {
     metrics.primary.set([], flag(status.primary.as_ref() == Some(node.me())));
     metrics.sync_member.set([], flag(own.is_some_and(|own| own.sync)));
     metrics.writable.set([], flag(status.writable));
+    let follows = node.site().is_some_and(|site| site.stage == trine_protocol::SiteStage::Following);
+    metrics.following.set([], flag(follows));
+    metrics.source_lag_seconds.replace(node.age_of(&node.site.report.borrow()).map(|age| ([], age)));
     metrics.paused.set([], flag(status.paused.is_some()));
     metrics.caution.set([], flag(status.caution.is_some()));
     metrics.avoided_zones.set([], status.avoided_zones.len() as f64);

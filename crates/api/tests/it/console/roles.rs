@@ -75,6 +75,7 @@ const ROUTES: &[(&str, Rights)] = &[
     ("POST /v1/specification", Admin),
     ("POST /v1/tokens", Admin),
     ("POST /v1/secrets", Admin),
+    ("POST /v1/site", Admin),
     ("GET /v1/certificates", Admin),
     ("POST /v1/certificates", Admin),
     ("POST /v1/upgrade", Admin),

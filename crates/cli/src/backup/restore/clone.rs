@@ -37,7 +37,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
             .hint("load the kernel module (modprobe fuse), or use `trine restore`"));
     }
     print::note(display::describe_as(&job, "clone"));
-    let (set, values) = inherit::with_original(&job, &set, Some(dir)).await?;
+    let (set, values) = inherit::with_original((&job.store, job.plan.log.to), &set, Some(dir)).await?;
     let fill = async |config: &Config| {
         match &args.password_file {
             Some(file) => volume::set_password(config, file)?,

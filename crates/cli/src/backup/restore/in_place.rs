@@ -73,7 +73,7 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     })?;
     // A restored cluster has no series before it is created.
     let waiting = IncarnationSwitch::waiting_origin(seed).map(|origin| format!("{}/", origin.series));
-    let cluster = args.cluster.clone().or(waiting).unwrap_or_else(|| seed.incarnation_id());
+    let cluster = args.cluster.clone().or(waiting).unwrap_or_else(|| crate::backup::open::own_series(seed));
     let mut all = Descriptor::list(&*url.bucket()?).await?;
     let chosen = cluster.trim_end_matches('/');
     let later = seed.later_series(seed.incarnation_of(chosen).unwrap_or(seed.incarnation), &all);

@@ -8,7 +8,7 @@ use trine_agent::{fit_specification, hand_down};
 use trine_config::{ACCOUNT_HOSTS, ClientTls, Config};
 use trine_protocol::{NodeSpecification, Values};
 use trine_restore::RestoreJob;
-use trine_store::PrimarySettings;
+use trine_store::{PrimarySettings, Store};
 
 use crate::failure::{CliResult, error_chain};
 use crate::print;
@@ -32,7 +32,7 @@ const JOBS: [(&str, &str, &str, &str, &str); 6] = [
 ];
 
 /// The values that the specification of a new cluster begins with. It has its own members and tokens.
-pub(super) struct InheritedValues(Values);
+pub(crate) struct InheritedValues(pub(crate) Values);
 
 impl InheritedValues {
     /// Takes the specification's keys out of `old`, so that the new files do not get them.
@@ -77,17 +77,17 @@ impl InheritedValues {
 
 /// Puts the settings of the original's files before those of `--set`. `local`: the folder of a new
 /// cluster that may share this machine with the original.
-pub(super) async fn with_original(
-    job: &RestoreJob,
+pub(crate) async fn with_original(
+    (store, end): (&Store, u64),
     set: &[String],
     local: Option<&Path>,
 ) -> CliResult<(Vec<String>, InheritedValues)> {
-    let (mut old, is_local) = (read(job).await?, local.is_some());
-    let jobs = local.map(|dir| job_switches(&job.store.descriptor().engine, &old, dir)).unwrap_or_default();
+    let (mut old, is_local) = (read(store, end).await?, local.is_some());
+    let jobs = local.map(|dir| job_switches(&store.descriptor().engine, &old, dir)).unwrap_or_default();
     let mut values = InheritedValues::take(&mut old, is_local);
     let keeps_hosts = old.hba.iter().any(|line| line == ACCOUNT_HOSTS);
     let mut kept = keep(old, is_local);
-    if !keeps_hosts && ["mariadb", "mysql"].contains(&job.store.descriptor().engine.as_str()) {
+    if !keeps_hosts && ["mariadb", "mysql"].contains(&store.descriptor().engine.as_str()) {
         // The default of a new cluster could lock the original's clients out.
         kept.push((ACCOUNT_HOSTS.to_owned(), false.into()));
     }
@@ -129,7 +129,7 @@ fn job_switches(engine: &str, old: &PrimarySettings, dir: &Path) -> Vec<(String,
 
 /// Names the settings of the original's files that a person's own `trine.toml` lacks.
 pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult<InheritedValues> {
-    let mut old = read(job).await?;
+    let mut old = read(&job.store, job.plan.log.to).await?;
     let values = InheritedValues::take(&mut old, false);
     old.hba.retain(|line| !config.engine.hba.contains(line));
     old.hba.retain(|line| line != ACCOUNT_HOSTS || !config.keeps_account_hosts());
@@ -146,9 +146,9 @@ pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult<Inhe
     Ok(values)
 }
 
-async fn read(job: &RestoreJob) -> CliResult<PrimarySettings> {
+async fn read(store: &Store, end: u64) -> CliResult<PrimarySettings> {
     let (all, why) = ("engine.hba, endpoint.tls, [engine.parameters]", "not in the store");
-    match job.store.settings_at(job.plan.log.to).await {
+    match store.settings_at(end).await {
         Ok(Some(old)) => {
             if old.since.is_none() {
                 note_dropped("[engine.parameters], and any archive_command", why);

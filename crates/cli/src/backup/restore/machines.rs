@@ -26,7 +26,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     let out = std::path::absolute(out).map_err(|e| io_failure("use", out, &e))?;
     let old = job.store.descriptor().clone();
     let set = volume::new_settings(&old, &args.set, args.password_file.as_deref())?;
-    let (set, values) = inherit::with_original(&job, &set, None).await?;
+    let (set, values) = inherit::with_original((&job.store, job.plan.log.to), &set, None).await?;
     let password = args.password_file.as_deref().map(volume::read_password).transpose()?;
     let overrides = settings::overrides(None, &set)?;
     let wanted = ClusterSpec {

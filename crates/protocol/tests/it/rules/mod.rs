@@ -13,6 +13,7 @@ mod patience;
 mod replacements;
 mod rollout;
 mod service;
+mod sites;
 mod slowness;
 mod standbys;
 mod successors;

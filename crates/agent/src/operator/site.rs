@@ -1,0 +1,230 @@
+//! Promotes and demotes the cluster for a person, and shows how it stands towards its source.
+
+use trine_api::{ApiError, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
+use trine_platform::error_chain;
+use trine_protocol::{Actor, ClusterState, Disruption, Site, SiteClaim, SiteSource, SiteStage, admit};
+use trine_store::{LogTail, Store, StoredClaim};
+
+use super::request::{check_change, propose, read_state};
+use crate::node::Node;
+use crate::site::{read_claim, site_change};
+
+/// A demotion stops the writes until the store has the rest of the log, so little may be left.
+const MAX_SECONDS_BEHIND: f64 = 5.0;
+
+pub(super) fn status(node: &Node, status: &Status) -> Option<SiteStatus> {
+    let (site, state) = (node.site()?, node.state());
+    let (view, mut shown) = (node.cluster_view.borrow().clone(), SiteStatus::from(&site));
+    let reports = view.site_reports();
+    let mut ages: Vec<f64> = reports.iter().filter_map(|report| node.age_of(report)).collect();
+    ages.sort_by(f64::total_cmp);
+    shown.lag_seconds = ages.get(site.copies_needed(&state).saturating_sub(1)).copied();
+    shown.progress = reports.iter().find_map(|report| report.progress.clone());
+    shown.kept_bytes = reports.iter().filter_map(|report| report.kept_bytes).max();
+    shown.newest_log_ms = reports.iter().filter_map(|report| report.newest_log_ms).max();
+    shown.is_clean = reports.iter().any(|report| report.is_clean);
+    if site.stage == SiteStage::Following {
+        let claim = node.site.claim.borrow().clone();
+        let lacking = lacking_copies(node, &state, &site);
+        let all_run = status.nodes.iter().all(|n| n.state == NodeState::Running && n.problem.is_none());
+        shown.is_well = all_run && lacking.is_none() && status.alarms.is_empty();
+        shown.obstacle = lacking.or_else(|| open_source(node, claim.as_ref().map(|c| &c.claim)));
+    }
+    Some(shown)
+}
+
+fn lacking_copies(node: &Node, state: &ClusterState, site: &Site) -> Option<String> {
+    let ready = node.cluster_view.borrow().site_reports().iter().filter(|report| report.is_ready).count();
+    let needed = site.copies_needed(state);
+    (ready < needed).then(|| match site.source.is_physical() {
+        true => format!("a promotion needs {needed} nodes with a complete copy, and there are {ready}"),
+        false => "the first copy is not complete".to_owned(),
+    })
+}
+
+/// Why the source may get further changes.
+fn open_source(node: &Node, claim: Option<&SiteClaim>) -> Option<String> {
+    match claim {
+        Some(claim) => {
+            claim.end.is_none().then(|| format!("{} still leads: run `trine demote` there", claim.cluster))
+        }
+        None => node.cluster_view.borrow().site_reports().iter().find_map(|report| report.obstacle.clone()),
+    }
+}
+
+/// Returns the effect, for people.
+pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> Result<String, ApiError> {
+    use SiteAction::{Allow, Cancel, Demote, Follow, Promote};
+    use SiteStage::{Cancelled, Demoting, Following, Leading, Promoting, Replaced};
+    let state = read_state(node).await?;
+    let Some(site) = state.site() else {
+        return match request.action {
+            Allow => {
+                let new = first_site(node, &state)?;
+                record(node, &state, Some(&new), request, actor).await.map(|()| new.text().to_owned())
+            }
+            Demote => {
+                Err(ApiError::wrong_use("no site follows this cluster: run `trine follow --allow` first"))
+            }
+            _ => Err(ApiError::wrong_use(
+                "this cluster follows nothing: `trine init --follow` makes one that does",
+            )),
+        };
+    };
+    let has_sites = site.source == SiteSource::Store;
+    let (new, effect) = match (request.action, site.stage) {
+        (Demote, Leading) if has_sites => {
+            check_demotion(node, &state, &site).await?;
+            (
+                Some(site.demote(&state)),
+                "the primary stops, and no site takes writes until one is promoted".to_owned(),
+            )
+        }
+        (Promote, Following | Promoting) => promotion(node, &state, &site, request.accept_data_loss).await?,
+        (Promote, Demoting) => return call_off(node, &state, &site, request.dry_run).await,
+        (Promote, Leading) if !node.has_term(&site) => return force_term(node, &site, request),
+        (Follow, Replaced) => {
+            let effect = "the nodes follow, and set a copy aside that has what the leading site lacks";
+            (Some(site.in_stage(Following)), effect.to_owned())
+        }
+        (Cancel, Following | Promoting) if !has_sites => (
+            Some(site.in_stage(Cancelled)),
+            "the nodes remove what the move has made on the source".to_owned(),
+        ),
+        (Cancel, Leading) if !has_sites => (None, "the nodes no longer clean up on the source".to_owned()),
+        (Allow, _) if has_sites => return Ok(site.text().to_owned()),
+        (Promote, Leading) | (Follow, Following) | (Cancel, Cancelled) => return Ok(site.text().to_owned()),
+        (Demote, Demoting | Following) if has_sites => return Ok(site.text().to_owned()),
+        _ => return Err(ApiError::wrong_use(format!("this does not apply now: {}", site.text()))),
+    };
+    record(node, &state, new.as_ref(), request, actor).await.map(|()| effect)
+}
+
+async fn record(
+    node: &Node,
+    state: &ClusterState,
+    new: Option<&Site>,
+    request: &SiteRequest,
+    actor: Actor,
+) -> Result<(), ApiError> {
+    let change = site_change(state, new);
+    check_change(node, state, change.clone()).map_err(ApiError::not_safe)?;
+    if request.dry_run { Ok(()) } else { propose(node, Some(actor), change).await.map(drop) }
+}
+
+fn first_site(node: &Node, state: &ClusterState) -> Result<Site, ApiError> {
+    if node.config().store.is_none() || node.claim.is_some() {
+        return Err(ApiError::wrong_use("only a cluster with a store can have a second site: set store.url"));
+    }
+    match node.store.open.borrow().as_ref() {
+        Some(open) if open.is_conditional => Ok(Site::first(state, crate::store::series_name(state))),
+        Some(_) => {
+            Err(ApiError::wrong_use("this storage overwrites objects, so sites can't take turns in it"))
+        }
+        None => Err(ApiError::not_safe("the store is not open: see `trine status`")),
+    }
+}
+
+async fn newest_claim(node: &Node, site: &Site) -> Result<(Store, StoredClaim), ApiError> {
+    let store = node
+        .site_store(site)
+        .ok_or_else(|| ApiError::not_safe("the store is not open: see `trine status`"))?;
+    let claim = read_claim(node, &store, false).await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+    Ok((store, claim.ok_or_else(|| ApiError::not_safe("the store has no claim of a site yet"))?))
+}
+
+async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Result<(), ApiError> {
+    admit(state, &node.readiness(state), Disruption::Demotion)
+        .map_err(|why| ApiError::not_safe(why.to_string()))?;
+    let (store, newest) = newest_claim(node, site).await?;
+    let tail = LogTail::open(&store).await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+    let is_near = super::status::status(node).store.is_some_and(|s| {
+        s.behind_seconds
+            < MAX_SECONDS_BEHIND
+                + node.config().store.as_ref().map_or(0.0, |store| store.interval.as_secs_f64())
+    });
+    if is_near
+        && tail.history().epoch == state.epoch
+        && site.owns(&newest.claim)
+        && newest.claim.epoch >= state.epoch
+    {
+        return Ok(());
+    }
+    Err(ApiError::not_safe(
+        "the store lacks the newest log, so writes would stop for long: see `trine status`",
+    ))
+}
+
+async fn promotion(
+    node: &Node,
+    state: &ClusterState,
+    site: &Site,
+    is_forced: bool,
+) -> Result<(Option<Site>, String), ApiError> {
+    let claim = match site.source {
+        SiteSource::Store => Some(newest_claim(node, site).await?.1.claim),
+        SiteSource::Subscriptions if is_forced => {
+            return Err(ApiError::wrong_use(
+                "without the source, the sequences can't be copied: bring it back",
+            ));
+        }
+        _ => None,
+    };
+    let open = open_source(node, claim.as_ref());
+    let obstacle = lacking_copies(node, state, site).or(open.clone().filter(|_| !is_forced));
+    if let Some(why) = obstacle.filter(|_| site.stage == SiteStage::Following) {
+        return Err(ApiError::not_safe(why));
+    }
+    let shown = status(node, &super::status::status(node));
+    let time = |ms: u64| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok();
+    let effect = match (&claim, shown) {
+        (Some(claim), shown) if is_forced && open.is_some() => {
+            let end = shown.and_then(|shown| time(shown.newest_log_ms?));
+            let end = end.map_or_else(|| "the end of the store's log".to_owned(), |end| end.to_string());
+            format!(
+                "each commit of {0} after {end} is lost. If {0} still runs and can't reach the store, it \
+                 goes on \
+                 taking writes",
+                claim.cluster
+            )
+        }
+        (None, shown) if is_forced => {
+            let age = shown.and_then(|shown| shown.lag_seconds).map(|age| format!(" of the last {age:.0} s"));
+            format!(
+                "the source's commits{} may be lost, and it may go on taking writes",
+                age.unwrap_or_default()
+            )
+        }
+        _ => "the cluster takes the source's last changes, and then the writes of clients".to_owned(),
+    };
+    let new = site
+        .promote(claim.as_ref(), is_forced)
+        .ok_or_else(|| ApiError::not_safe(open.unwrap_or_default()))?;
+    Ok((Some(new), effect))
+}
+
+/// Ends a demotion whose release is not in the store yet.
+async fn call_off(node: &Node, state: &ClusterState, site: &Site, dry_run: bool) -> Result<String, ApiError> {
+    let (store, newest) = newest_claim(node, site).await?;
+    if site.owns(&newest.claim) && !dry_run {
+        let added =
+            store.add_site_claim(Some(&newest), site.take_over(state, &newest.claim), newest.access.clone());
+        added.await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+    }
+    // The next request finds out which of the two has won.
+    Err(ApiError::not_safe("the demotion has not ended yet"))
+}
+
+/// Lets a site go on that can't see in the store whether it still leads.
+fn force_term(node: &Node, site: &Site, request: &SiteRequest) -> Result<String, ApiError> {
+    if !request.accept_data_loss {
+        return Err(ApiError::not_safe(
+            "the store does not say whether another site was promoted: repair it, or add --accept-data-loss",
+        ));
+    }
+    if !request.dry_run {
+        node.update_site_report(|report| report.confirmed = Some(site.term));
+    }
+    Ok("this site takes writes again. If another one was promoted, they are lost when the store is back"
+        .to_owned())
+}

@@ -1,0 +1,101 @@
+//! Runs `trine follow-server`, which does the work of a move from a running server.
+//!
+//! The worker uses the database's own tools, so it is a process. It gets each new record as a line of JSON,
+//! and prints its reports likewise. It kills its process group when its input ends, also after a crash of the
+//! agent.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+use tokio::time::sleep;
+use trine_engine_core::guard::own_program;
+use trine_platform::Blocking;
+use trine_protocol::{Epoch, Site, SiteReport, SiteSource, SiteStage};
+
+use crate::node::Node;
+
+/// The file in a node's folder with the source's URL and password.
+pub const SOURCE_FILE: &str = "source.url";
+
+const INTERVAL: Duration = Duration::from_millis(50);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+
+/// A worker does one job. Another job needs another process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Job {
+    /// The epoch of the primary on which it works. `None`: it runs a standby of the source.
+    epoch: Option<Epoch>,
+    is_cancelled: bool,
+}
+
+fn job(node: &Node) -> Option<(Job, Site)> {
+    let state = node.state();
+    let site = state.site().filter(|site| site.source != SiteSource::Store)?;
+    let epoch = node.serving.epoch().filter(|epoch| *epoch == state.epoch && state.is_open());
+    let is_due = (epoch.is_some() || site.holds_elections()) && node.disks.missing.borrow().is_none();
+    is_due.then_some((Job { epoch, is_cancelled: site.stage == SiteStage::Cancelled }, site))
+}
+
+/// Never returns.
+pub(super) async fn supervise(node: &Node) {
+    let mut states = node.consensus.state();
+    loop {
+        drop(
+            states.wait_for(|state| state.site().is_some_and(|site| site.source != SiteSource::Store)).await,
+        );
+        let Some((began, _)) = job(node) else {
+            node.site.report.send_replace(SiteReport::default());
+            sleep(INTERVAL).await;
+            continue;
+        };
+        node.site.has_foreign_server.send_replace(began.epoch.is_none());
+        let ended = run(node, began).await;
+        node.site.has_foreign_server.send_replace(false);
+        if let Err(error) = ended {
+            node.update_site_report(|report| {
+                *report = SiteReport::default();
+                report.problem = Some(format!("the work on the move has ended: {error}. See log/move.log"));
+            });
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+}
+
+/// Returns when the worker has ended.
+async fn run(node: &Node, began: Job) -> io::Result<()> {
+    let config = node.config();
+    let log = std::fs::OpenOptions::new().create(true).append(true).open(config.dir.join("log/move.log"))?;
+    let mut command = Command::from(own_program::command(own_program::PATH));
+    command.args(["follow-server", "--config"]).arg(&config.file).process_group(0);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;
+    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+    let (mut lines, mut told) = (BufReader::new(output).lines(), None);
+    let talk = async {
+        while let Some((_, site)) = job(node).filter(|(now, _)| *now == began) {
+            if told.replace(site.clone()).as_ref() != Some(&site) {
+                input.write_all(format!("{}\n", serde_json::json!(site)).as_bytes()).await?;
+            }
+            tokio::select! {
+                line = lines.next_line() => {
+                    if let Ok(new) = serde_json::from_str(&line?.ok_or(io::ErrorKind::UnexpectedEof)?) {
+                        node.update_site_report(|report| *report = new);
+                    }
+                }
+                () = sleep(INTERVAL) => {}
+            }
+        }
+        Ok(())
+    };
+    let ended = talk.await;
+    drop(input);
+    child.wait().await.and(ended)
+}
+
+/// Removes the source's password when the move is over.
+pub(super) async fn forget_source(node: &Node) {
+    let path = node.config().dir.join(SOURCE_FILE);
+    drop(Blocking::Threads.run(move || std::fs::remove_file(path)).await);
+}

@@ -1,0 +1,103 @@
+//! The JSON of a cluster that follows a source, or has a second site.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trine_protocol::{Site, SiteSource, SiteStage};
+
+/// How a cluster stands towards its source.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SiteStatus {
+    /// The kind of source.
+    pub source: SiteSource,
+    /// The stage.
+    pub stage: SiteStage,
+    /// The same for people.
+    pub text: String,
+    /// Whether it follows with all of its nodes, and nothing fails.
+    pub is_well: bool,
+    /// How far the first copy is.
+    pub progress: Option<String>,
+    /// The age of the data in the copies that a promotion needs.
+    pub lag_seconds: Option<f64>,
+    /// The time of the newest log in the store, in milliseconds since the Unix epoch.
+    pub newest_log_ms: Option<u64>,
+    /// How much log a server keeps for the cluster. For MariaDB and MySQL: its whole binary log.
+    pub kept_bytes: Option<u64>,
+    /// What keeps `trine promote` from working now.
+    pub obstacle: Option<String>,
+    /// Why the latest promotion was given up.
+    pub failure: Option<String>,
+    /// Whether nothing of a cancelled move is left on the source.
+    pub is_clean: bool,
+}
+
+impl From<&Site> for SiteStatus {
+    fn from(site: &Site) -> Self {
+        Self {
+            source: site.source,
+            stage: site.stage,
+            text: site.text().to_owned(),
+            is_well: false,
+            progress: None,
+            lag_seconds: None,
+            newest_log_ms: None,
+            kept_bytes: None,
+            obstacle: None,
+            failure: site.failure.clone(),
+            is_clean: false,
+        }
+    }
+}
+
+/// What a person wants of a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SiteAction {
+    /// Let other sites follow this cluster.
+    Allow,
+    /// Stop taking writes, and follow.
+    Demote,
+    /// Take writes.
+    Promote,
+    /// Follow the site that has replaced this one.
+    Follow,
+    /// Give the move from a server up.
+    Cancel,
+}
+
+/// A request about a site. It is refused as unsafe while something is in its way that may pass.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SiteRequest {
+    /// What to do.
+    pub action: SiteAction,
+    /// Promotes without the source's last changes.
+    #[serde(default)]
+    pub accept_data_loss: bool,
+    /// Only checks the request.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl From<SiteAction> for SiteRequest {
+    fn from(action: SiteAction) -> Self {
+        Self { action, accept_data_loss: false, dry_run: false }
+    }
+}
+
+/// The answer to a [`SiteRequest`]. The status shows when it is done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SiteAnswer {
+    /// What the request does, for people.
+    pub effect: String,
+}
+
+impl From<String> for SiteAnswer {
+    fn from(effect: String) -> Self {
+        Self { effect }
+    }
+}

@@ -1,0 +1,153 @@
+//! `trine promote`, `trine demote` and `trine follow`, and the work of a move from a running server.
+
+mod binlog;
+mod binlog_dump;
+mod binlog_text;
+mod source;
+mod streaming;
+mod subscriptions;
+mod worker;
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trine_api::{Client, ClientError, ErrorCode, FullStatus, SiteAction, SiteRequest, SiteStatus, Status};
+use trine_protocol::{SiteSource, SiteStage};
+
+pub(crate) use self::source::Source;
+pub(crate) use self::worker::work;
+use crate::args::{FollowArgs, PromoteArgs, SiteArgs};
+use crate::confirm::confirm;
+use crate::failure::{CliResult, Failure};
+use crate::print::Colors;
+use crate::{connect, local_time, print};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
+    let (client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
+    let mut request = SiteRequest::from(SiteAction::Promote);
+    request.accept_data_loss = args.accept_data_loss;
+    if args.accept_data_loss && !options.dry_run {
+        request.dry_run = true;
+        let effect = ask(&client, &request, options).await?;
+        if args.yes { print::note(effect) } else { confirm(&client.status().await?, &effect)? }
+    }
+    // After streaming, the primary has yet to make the user of the printed URIs.
+    let is_done = |full: &FullStatus| {
+        full.status.writable && full.site.as_ref().is_none_or(|site| site.source != SiteSource::Streaming)
+    };
+    carry_out(&client, request, options, is_done, "the cluster takes writes").await
+}
+
+pub(crate) async fn demote(args: &SiteArgs) -> CliResult {
+    let client = connect::to_cluster(&args.target)?.client;
+    let is_done = |full: &FullStatus| stage(full) == Some(SiteStage::Following);
+    let done =
+        "this site takes no writes, and the store has all of its log: run `trine promote` on the other";
+    carry_out(&client, SiteAction::Demote.into(), args, is_done, done).await
+}
+
+pub(crate) async fn follow(args: &FollowArgs) -> CliResult {
+    let (client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
+    if args.allow {
+        let done = "other sites may follow: create one with `trine init --follow`";
+        carry_out(&client, SiteAction::Allow.into(), options, |full| full.site.is_some(), done).await
+    } else if args.cancel {
+        let is_done = |full: &FullStatus| full.site.as_ref().is_none_or(|site| site.is_clean);
+        carry_out(&client, SiteAction::Cancel.into(), options, is_done, "the nodes no longer use the source")
+            .await
+    } else {
+        let is_done = |full: &FullStatus| stage(full) == Some(SiteStage::Following);
+        let done = "this site follows. `trine events` says which copies it sets aside";
+        carry_out(&client, SiteAction::Follow.into(), options, is_done, done).await
+    }
+}
+
+fn stage(full: &FullStatus) -> Option<SiteStage> {
+    full.site.as_ref().map(|site| site.stage)
+}
+
+/// Repeats a request while something is in its way. Returns its effect.
+async fn ask(client: &Client, request: &SiteRequest, args: &SiteArgs) -> CliResult<String> {
+    let (began, mut said) = (Instant::now(), String::new());
+    loop {
+        match client.change_site(request).await {
+            Err(ClientError::Refused(r))
+                if r.code == ErrorCode::Unsafe && !args.dry_run && began.elapsed().as_secs() < args.wait =>
+            {
+                if said != r.message {
+                    print::note(print::inline(&format!("waiting: {}", r.message)));
+                    said = r.message;
+                }
+            }
+            answer => return Ok(answer?.effect),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn carry_out(
+    client: &Client,
+    mut request: SiteRequest,
+    args: &SiteArgs,
+    is_done: impl Fn(&FullStatus) -> bool,
+    done: &str,
+) -> CliResult {
+    request.dry_run = args.dry_run;
+    let was_done = client.full_status().await.is_ok_and(|full| is_done(&full));
+    let effect = ask(client, &request, args).await?;
+    let (began, mut failed_at) = (Instant::now(), None);
+    while !args.dry_run {
+        // The nodes' APIs may not answer for a moment.
+        let full = client.full_status().await.ok();
+        if full.as_ref().is_some_and(&is_done) {
+            break;
+        }
+        let site = full.and_then(|full| full.site).filter(|_| request.action == SiteAction::Promote);
+        match site.filter(|site| site.stage == SiteStage::Following).and_then(|site| site.failure) {
+            // A node that has not heard of this attempt yet still shows the failure of the last one.
+            Some(why) if failed_at.get_or_insert_with(Instant::now).elapsed() > 10 * POLL_INTERVAL => {
+                return Err(Failure::not_safe(why).hint("the cluster still follows"));
+            }
+            Some(_) => {}
+            None => failed_at = None,
+        }
+        if began.elapsed().as_secs() >= args.timeout {
+            return Err(
+                Failure::failed(format!("not done after {} s", args.timeout)).hint(crate::wait::TIMEOUT_HINT)
+            );
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    if args.target.json {
+        print::json(&serde_json::json!({ "effect": effect, "done": !args.dry_run }));
+    } else {
+        print::line(if args.dry_run || was_done {
+            format!("{effect}; nothing was changed")
+        } else {
+            done.to_owned()
+        });
+    }
+    Ok(())
+}
+
+/// Changes the first lines of `trine status`, which are about the primary and the sync rule.
+pub(crate) fn add_to_status(lines: &mut Vec<String>, status: &Status, site: &SiteStatus, width: usize) {
+    let colors = Colors::stdout();
+    let mut facts = vec![site.text.clone()];
+    facts.extend(site.progress.clone());
+    facts.extend(site.lag_seconds.map(|lag| format!("{lag:.1} s behind")));
+    facts.extend(site.newest_log_ms.map(|ms| format!("the newest log is of {}", local_time::from_ms(ms))));
+    facts.extend(site.kept_bytes.map(|bytes| format!("the source keeps {} of log", print::bytes(bytes))));
+    let obstacle = site.obstacle.iter().map(|why| format!("before a promotion: {why}"));
+    let texts = [facts.join("; ")].into_iter().chain(obstacle);
+    let own = texts.flat_map(|text| print::wrap(&print::inline(&text), width, 2));
+    let replaced = if status.primary.is_none() && site.stage != SiteStage::Leading { 1..2 } else { 2..2 };
+    lines.splice(replaced, own);
+    if let Some(head) = lines.first_mut().filter(|_| site.stage == SiteStage::Following) {
+        let state =
+            if site.is_well { colors.good("following") } else { colors.warning("following, not ready") };
+        *head = format!("{}  {}  {state}", colors.bold(&status.cluster), status.engine);
+    }
+}
