@@ -6,9 +6,12 @@
 # make demo-launch
 #                launches machines from user data, destroys them under load, and counts the lost rows
 #                (as root; PART=solo, nodes or repairs; SIZE_MB=1000; TRINE_BIN=FILE compiles nothing)
+# make demo-kubernetes
+#                installs the chart on a kubelet of its own, ends pods and volumes, and counts the lost rows
+#                (as root; ENGINE=postgres or mariadb; CONTEXT=NAME IMAGE=NAME:TAG uses that cluster instead)
 # make build     builds the program for release: target/release/trine
-# make package   builds dist/: a deb, an rpm, a tarball, an OCI image with PostgreSQL, and their checksums
-#                (FORMATS="deb rpm tar oci"; TRINE_BIN=FILE packs this program, and compiles nothing)
+# make package   builds dist/: a deb, an rpm, a tarball, an OCI image with the database, and checksums
+#                (FORMATS="deb rpm tar oci"; ENGINE=postgres or mariadb; TRINE_BIN=FILE compiles nothing)
 # make docs      builds the manual as a site with a search: target/manual/index.html
 # make check     the lints, the stored forms, and the unit tests of the crates that you changed
 # make test      unit tests, model, simulation, and real faults on PostgreSQL, MariaDB and a volume
@@ -30,7 +33,7 @@ DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
 
-.PHONY: help demo demo-down demo-restore demo-launch
+.PHONY: help demo demo-down demo-restore demo-launch demo-kubernetes
 .PHONY: build package docs lint check test soak fuzz bench torture sim model
 
 help:
@@ -47,6 +50,9 @@ demo-restore:
 
 demo-launch:
 	@bash scripts/demo-launch.sh $(PART)
+
+demo-kubernetes:
+	@bash scripts/demo-kubernetes.sh
 
 build:
 	cargo build --release -p trine

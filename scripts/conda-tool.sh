@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the path of a program that Debian does not have, and gets it from conda-forge if it is missing.
-# Usage: conda-tool.sh NAME VERSION
+# Usage: conda-tool.sh NAME VERSION [PACKAGE]
 #
 # Exit code 3: the machine has neither the program nor micromamba.
 set -euo pipefail
@@ -13,6 +13,6 @@ if [ ! -x "$dir/bin/$name" ]; then
         echo "$name is missing: install version $version, or micromamba, which then gets it" >&2
         exit 3
     fi
-    micromamba create -qy -p "$dir" -c conda-forge "$name=$version" >&2
+    micromamba create -qy -p "$dir" -c conda-forge "${3:-$name}=$version" >&2
 fi
 echo "$dir/bin/$name"

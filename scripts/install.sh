@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Names the missing programs, and installs them from the distribution's packages.
-# Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint|deb|rpm|oci|machines|jq …
+# Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint|deb|rpm|oci|machines|jq
+#                   |kubernetes …
 #
 # `tests` is what `make test` needs, and `ci` is what the other tiers need. No service is started.
 # For mysql, the script installs only the C compiler. mysql-for-tests.sh provides MySQL itself.
@@ -77,6 +78,8 @@ package() {
         dpkg-shlibdeps) apt=dpkg-dev dnf=dpkg-dev  apk=dpkg-dev   pacman=dpkg ;;
         rpmbuild)  apt=rpm        dnf=rpm-build    apk=rpm        pacman=rpm-tools ;;
         systemd-nspawn) apt=systemd-container dnf=systemd-container apk='' pacman=systemd ;;
+        cni)       apt=containernetworking-plugins dnf='' apk='' pacman='' ;;
+        containerd|runc|tini) apt=$1 dnf=$1        apk=$1         pacman=$1 ;;
         mmdebstrap|umoci|jq) apt=$1 dnf=$1         apk=$1         pacman=$1 ;;
         cc)        apt=gcc        dnf=gcc          apk="gcc musl-dev" pacman=gcc ;;
         c++)       apt=g++        dnf=gcc-c++      apk=g++        pacman=gcc ;;
@@ -103,6 +106,10 @@ for what in "$@"; do
         oci) need_programs dpkg-shlibdeps mmdebstrap umoci jq; continue ;;
         machines) need_programs mmdebstrap systemd-nspawn ip; continue ;;
         jq) need_programs jq; continue ;;
+        kubernetes)
+            need_programs containerd runc tini etcd ip iptables openssl umoci jq
+            [ -x /usr/lib/cni/bridge ] || need cni
+            continue ;;
     esac
     if [ "$what" = fuzz ]; then
         # libFuzzer is compiled from its sources.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Lints shell, Python, JavaScript and TypeScript, and checks the types of what is not a test. The files in
 # lint/exempt.txt are older than this check, and are left out. A tool is installed when a file needs it.
-# Also lints the workflows, and builds the manual.
+# Also lints the workflows and the chart, and builds the manual.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -55,6 +55,7 @@ with_conda_tool() {
         failed=1
     fi
 }
+with_conda_tool "the chart" bash scripts/check-chart.sh
 with_conda_tool "the manual" bash scripts/docs.sh
 # shellcheck disable=SC2016 # The inner shell expands the variable.
 with_conda_tool "the workflows" bash -c \

@@ -4,7 +4,8 @@
 #
 #   TRINE_BIN  the program to pack (default: a new release build)
 #   DIST       the folder for the packages (default: dist)
-#   SUITE      the image's release of Debian, which decides the version of PostgreSQL (default: trixie)
+#   ENGINE     the image's database: postgres (default) or mariadb
+#   SUITE      the image's release of Debian, which decides the database's version (default: trixie)
 set -euo pipefail
 umask 022
 program=${TRINE_BIN:+$(realpath -e "$TRINE_BIN")}
@@ -107,14 +108,21 @@ build_rpm() {
 
 build_oci() {
     build_deb
-    local layout=$work/oci image=$work/oci:$version manifest
+    local layout=$work/oci image=$work/oci:$version manifest title=trine packages=postgresql
+    case ${ENGINE:-postgres} in
+        postgres) ;;
+        mariadb) title=trine-mariadb packages=mariadb-server,mariadb-backup ;;
+        *) echo "error: there is no image for $ENGINE: use postgres or mariadb" >&2; exit 2 ;;
+    esac
     # The image must have no database of Debian's, no private key, and nothing about this machine.
     # shellcheck disable=SC2016 # mmdebstrap gives each hook the root folder as $1.
-    mmdebstrap --quiet --variant=apt --include=postgresql,ca-certificates,tini \
+    mmdebstrap --quiet --variant=apt --include="$packages,ca-certificates,curl,tini" \
         --setup-hook='mkdir -p "$1/etc/postgresql-common/createcluster.d"' \
         --setup-hook='echo create_main_cluster=false >"$1/etc/postgresql-common/createcluster.d/trine.conf"' \
         --customize-hook="upload '$dist/$name.deb' /trine.deb" \
         --customize-hook='chroot "$1" dpkg -i /trine.deb' \
+        --customize-hook='chroot "$1" useradd --uid 6432 --user-group --home-dir /tmp trine' \
+        --customize-hook='rm -rf "$1"/var/lib/mysql/*' \
         --customize-hook='cd "$1" && rm -f trine.deb etc/hostname etc/resolv.conf etc/ssl/*/*snakeoil*' \
         "${SUITE:-trixie}" "$work/layer.tar" </dev/null
     umoci init --layout "$layout"
@@ -127,10 +135,10 @@ build_oci() {
     umoci gc --layout "$layout"
     # Docker's own image store reads only manifest.json.
     manifest=$(jq -r '.manifests[0].digest' "$layout/index.json")
-    jq --arg tag "trine:$version" 'def blob: "blobs/" + (.digest | sub(":"; "/"));
+    jq --arg tag "$title:$version" 'def blob: "blobs/" + (.digest | sub(":"; "/"));
         [{Config: (.config | blob), RepoTags: [$tag], Layers: (.layers | map(blob))}]' \
         "$layout/blobs/${manifest/://}" >"$layout/manifest.json"
-    tar -C "$layout" --owner=root:0 --group=root:0 -cf "$dist/$name.oci.tar" \
+    tar -C "$layout" --owner=root:0 --group=root:0 -cf "$dist/$title${name#trine}.oci.tar" \
         oci-layout index.json manifest.json blobs
 }
 

@@ -21,6 +21,7 @@ for version in 8.0 8.4; do
 done
 for engine in postgres mariadb mysql redis; do part make torture "ENGINE=$engine" "SEED=$RANDOM"; done
 part make test-aws
+for engine in postgres mariadb; do part make demo-kubernetes "ENGINE=$engine"; done
 part make fuzz
 
 [ ${#failed[@]} -gt 0 ] || exit 0

@@ -16,22 +16,12 @@ fetch_variables() {
     done
 }
 
-# `trine init` checks and merges the settings. Only the founder of a cluster uses the draft's secrets.
+# `trine init` checks and merges the settings.
 make_draft() {
-    local args=("${members[@]/#/--node=}")
-    if [ "$role" = node ]; then
-        if provides volume-attach; then args+=(--set="replace.volume=['$here/replace.sh']"); fi
-        if provides instance-end; then
-            args+=(--set="replace.machine=['$here/replace.sh']" --set="replace.ca_dir=$etc/ca")
-        fi
-    else
-        args=("--node=solo=127.0.0.1,zone=solo")
-    fi
     write "$etc/settings.toml" "$config" 644
     rm -rf "$draft"
     local output
-    output=$(trine init --out "$draft" --node-dir "$dir" --engine="$engine" "${args[@]}" \
-        ${store:+"--set=store.url=$store"} "${settings[@]}" 2>&1) || die "$output"
+    output=$(trine init --out "$draft" --node-dir "$dir" "${node_args[@]}" 2>&1) || die "$output"
 }
 
 mount_store() {
@@ -129,7 +119,7 @@ case $role in
     solo) step 'fetching the key' prepare_solo; end_founding ;;
     replica) step 'fetching the secrets' "$here/secrets.sh" fetch ;;
     node)
-        step "taking the place of $node" "$here/node.sh" "$draft"
+        step "taking the place of $node" "$here/node.sh"
         end_founding
         mount_replacements
         adopt_files

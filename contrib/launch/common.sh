@@ -140,6 +140,16 @@ disks() {
 settings=(--cluster="$cluster" --config="$etc/settings.toml")
 [ -z "$registry_user" ] || settings+=(--set=database.registry.helper=trine)
 settings+=("${set[@]/#/--set=}")
+# What `trine init` and `trine node prepare` get.
+node_args=("--node=solo=127.0.0.1,zone=solo")
+if [ "$role" = node ]; then
+    node_args=("${members[@]/#/--node=}")
+    if provides volume-attach; then node_args+=(--set="replace.volume=['$here/replace.sh']"); fi
+    if provides instance-end; then
+        node_args+=(--set="replace.machine=['$here/replace.sh']" --set="replace.ca_dir=$etc/ca")
+    fi
+fi
+node_args+=(--engine="$engine" ${store:+"--set=store.url=$store"} "${settings[@]}")
 
 # Prints the folder of the store, or nothing for a bucket.
 store_folder() {

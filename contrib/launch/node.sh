@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Gives this instance its node's place: the volume, the folder and the name.
-# Usage: node.sh DRAFT     DRAFT is a new output of `trine init` with the settings of the launch.
 # shellcheck source=contrib/launch/common.sh
 . "$(dirname "$0")/common.sh"
-draft=$1
+given=$run/given
+rm -rf "$given"
+trap 'rm -rf "$given"' EXIT
 
 # An empty node makes the cluster drop the old vote, and two machines must never use one vote.
 succeed_old_instance() {
@@ -21,7 +22,7 @@ succeed_old_instance() {
 found_cluster() {
     local new ca key
     [ ! -e "$dir/trine.toml" ] || die "the secret cluster-id is missing: put it back from $dir/trine.toml"
-    [ -e "$draft/$node/seed" ] || die "the secret cluster-id does not exist: waiting for the first member"
+    [ -e "$run/draft/$node/seed" ] || die "the secret cluster-id does not exist: waiting for the first member"
     new=$(secret_if_any new)
     [ "$new" = yes ] ||
         die "the secret cluster-id does not exist: for a new, empty cluster, set the secret \`new\` to yes"
@@ -31,17 +32,19 @@ found_cluster() {
         die "the secret cluster-id is missing: put it back, or delete ca and store-key if they are unused"
     say "founding the cluster $cluster"
     create_store_folder
-    id=$(<"$draft/$node/seed")
+    trine node create-secrets --out "$given" >/dev/null
+    id=$(<"$given/cluster-id")
     write "$dir/seed" "$id" 644
-    put_secret ca "$(cat "$draft"/ca/ca.{pem,key})"
-    put_secret ca-cert "$(<"$draft/ca/ca.pem")"
-    put_secret secrets "$(<"$draft/$node/secrets.toml")"
-    [ -z "$store" ] || put_secret store-key "$(<"$draft/ca/store.key")"
+    put_secret ca "$(cat "$given"/ca.{pem,key})"
+    put_secret ca-cert "$(<"$given/ca.pem")"
+    put_secret secrets "$(<"$given/secrets.toml")"
+    [ -z "$store" ] || put_secret store-key "$(<"$given/store.key")"
+    rm -r "$given"
     put_secret cluster-id "$id"
 }
 
-fill_folder() {
-    local replaced value pair dns_zone names=("$host") deadline=$((SECONDS + 60))
+fetch_for_empty_folder() {
+    local replaced value pair deadline=$((SECONDS + 60))
     # A replacement revokes the node's certificates, so new ones should come after it.
     while :; do
         replaced=$(secret_if_any "replaced-$node")
@@ -53,13 +56,10 @@ fill_folder() {
         die "the secret ca is not the cluster's present CA: put the text of ca.pem and ca.key there"
     for pair in secrets-history:secrets-history.json incarnation:incarnation; do
         value=$(secret_if_any "${pair%:*}")
-        [ -z "$value" ] || write "$dir/${pair#*:}" "$value"
+        [ -z "$value" ] || write "$given/${pair#*:}" "$value"
     done
-    fetch_secret secrets "$dir/secrets.toml"
-    dns_zone=$(toml_string zone <(sed -n '/^\[dns\]/,/^\[/p' "$draft/$node/trine.toml"))
-    [ -z "$dns_zone" ] || names+=({"$node","$cluster"{,-ro},console}".${dns_zone%.}")
-    rm -rf "$dir/tls"
-    trine cert --ca "$etc/ca" --node "$node" "${names[@]/#/--address=}" --out "$dir/tls" >/dev/null
+    fetch_secret secrets "$given/secrets.toml"
+    cp "$etc"/ca/ca.{pem,key} "$given"
     write "$dir/launch/replaced" "$replaced"
 }
 
@@ -69,16 +69,12 @@ if provides volume-attach; then "$here/volume.sh" "${volume:-main}" "$dir"; fi
 id=$(secret_if_any cluster-id)
 [ -n "$id" ] || found_cluster
 [[ $id =~ ^[A-Za-z0-9_-]+$ ]] || die "the secret cluster-id is damaged: put it back from a node's trine.toml"
-if [ -e "$dir/trine.toml" ]; then
-    owner="$(toml_string node "$dir/trine.toml") of $(toml_string cluster_id "$dir/trine.toml")"
-    [ "$owner" = "$node of $id" ] || die "$dir belongs to $owner, not to $node of $id: check the volume"
-fi
-[ "$(content "$dir/seed")" = "$id" ] || [ -e "$dir/trine.toml" ] || rm -f "$dir/seed"
+write "$given/cluster-id" "$id"
+prepare() { trine node prepare "$node" --dir "$dir" --secrets "$given" "${node_args[@]}"; }
+# The folder of another node is refused before its keys are exchanged.
+[ ! -e "$dir/trine.toml" ] || prepare
 "$here/secrets.sh" fetch
-# trine.toml comes last, and so it marks a complete folder.
-[ -e "$dir/trine.toml" ] || fill_folder
-text=$(sed "0,/^cluster_id = .*/s//cluster_id = \"$id\"/" "$draft/$node/trine.toml")
-write "$dir/trine.toml" "$text" 644
+[ -e "$dir/trine.toml" ] || { fetch_for_empty_folder; prepare; }
 # Another new instance may have taken the place meanwhile.
 succeed_old_instance
 if provides name-take; then provider name-take "$host" || die "can't point $host at this instance"; fi

@@ -113,6 +113,11 @@ impl ClusterPlan {
         self.nodes.iter().map(|n| &n.config)
     }
 
+    /// The configuration of a node, and its text.
+    pub(crate) fn node(&self, name: &NodeName) -> Option<(&Config, &str)> {
+        self.nodes.iter().find(|node| node.spec.name == *name).map(|node| (&node.config, node.text.as_str()))
+    }
+
     /// The node that creates the cluster: the first one that may lead.
     fn seed(&self) -> Option<&PlannedNode> {
         self.nodes.iter().find(|n| n.spec.voter && n.config.me.priority > 0)

@@ -31,6 +31,7 @@ mod log;
 mod members;
 mod notify;
 mod place;
+mod prepare;
 mod print;
 mod progress;
 mod replica;
@@ -179,6 +180,8 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Node(NodeCommand::Add(args)) => members::add(&args).await,
         CliCommand::Node(NodeCommand::Move(args)) => members::move_node(&args).await,
         CliCommand::Node(NodeCommand::Join(args)) => members::join(&args).await,
+        CliCommand::Node(NodeCommand::CreateSecrets { out }) => prepare::create_secrets(&out),
+        CliCommand::Node(NodeCommand::Prepare(args)) => prepare::prepare(&args).await,
         CliCommand::Node(NodeCommand::Remove(args)) => members::remove(&args).await,
         CliCommand::Agent(_)
         | CliCommand::CloneFiles(_)

@@ -128,6 +128,14 @@ pub(crate) enum NodeCommand {
     Rebuild(RebuildArgs),
     /// Give a node another machine (--address), or let it join again after its state was lost
     Replace(NewMachineArgs),
+    /// Create the secrets of a new cluster whose nodes use `trine node prepare`
+    CreateSecrets {
+        /// The folder for the files. If it has a cluster's secrets, they stay
+        #[arg(long, value_name = "DIR")]
+        out: std::path::PathBuf,
+    },
+    /// Fill a node's folder from read-only settings and secrets, before each start of its agent
+    Prepare(super::PrepareArgs),
 }
 
 #[derive(Debug, Args)]

@@ -38,6 +38,41 @@ pub(crate) struct InitArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(override_usage = "trine node prepare NAME --cluster NAME --node NODE --secrets DIR")]
+pub(crate) struct PrepareArgs {
+    /// This node's name
+    #[arg(value_parser = value::node)]
+    pub(crate) name: NodeName,
+    /// The cluster's name
+    #[arg(long)]
+    pub(crate) cluster: String,
+    /// A member: NAME=ADDRESS,zone=ZONE[,priority=N][,voter=false]; repeat it for each node
+    #[arg(long = "node", required = true, value_name = "NODE")]
+    pub(crate) nodes: Vec<NodeSpec>,
+    /// The folder with the files of `trine node create-secrets`. It is only read
+    #[arg(long, value_name = "DIR")]
+    pub(crate) secrets: PathBuf,
+    /// The node's folder
+    #[arg(long, value_name = "DIR", default_value = super::OWN_DIR)]
+    pub(crate) dir: PathBuf,
+    /// If this file exists, the node may found the cluster, and the file is deleted. Give it to one node
+    #[arg(long, value_name = "FILE")]
+    pub(crate) seed: Option<PathBuf>,
+    /// A further name for the node's first certificate, such as that of a load balancer; may be repeated
+    #[arg(long = "address", value_name = "ADDRESS")]
+    pub(crate) addresses: Vec<HostAddress>,
+    /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
+    #[arg(long, default_value = "postgres", value_parser = value::engine)]
+    pub(crate) engine: String,
+    /// Settings to merge into trine.toml
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// One setting of trine.toml, such as timing.lease_ms=2000; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct CertArgs {
     /// The folder with the cluster's CA, which `trine init` has created: ca.pem and ca.key
     #[arg(long, value_name = "DIR")]

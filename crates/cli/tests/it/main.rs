@@ -10,6 +10,7 @@ mod check;
 mod help;
 mod init;
 mod launch;
+mod prepare;
 mod requests;
 mod sql;
 mod store;

@@ -1,0 +1,62 @@
+# postgres or mariadb. It can't change later.
+engine: postgres
+
+image:
+  # By default trine, or trine-mariadb. `make package FORMATS=oci` builds the image.
+  repository: ""
+  # By default the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The database's buffers and connections follow the memory limit. A limit for the CPU slows commits down.
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# Kubernetes lets neither change through an upgrade. To grow a volume, edit its claim.
+storage:
+  size: 10Gi
+  className: ""
+
+# Keys of trine.toml, such as engine.parameters.work_mem: 64MB.
+settings:
+  # A pod gets no real-time priority, so its leases need more time.
+  timing.profile: wan
+# Further text for trine.toml, such as [[notify]].
+config: ""
+
+store:
+  # Where backups go: s3://BUCKET/PREFIX, az://…, gs://…, or file:///mnt/store/NAME with a claim.
+  url: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID. A restore uses it too.
+  envSecret: ""
+  # A ReadWriteMany claim, which is mounted at /mnt/store.
+  claim: ""
+
+# Only the first installation looks at these.
+restore:
+  # The store of the old cluster.
+  from: ""
+  # A Secret with its store.key, such as RELEASE-cluster of the old release.
+  keySecret: ""
+  # As for `trine restore --to` and `--cluster`.
+  to: latest
+  cluster: ""
+
+monitoring:
+  # Lets everybody who reaches a pod read /metrics on its port 8008.
+  public: false
+  # Creates a PodMonitor of the Prometheus operator, and implies public.
+  podMonitor: false
+  labels: {}
+
+# preferred: the pods are in separate zones and on separate machines where there are enough.
+# machines, zones: a pod waits for one of its own.
+spread: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# For the pods' account, such as a role that may use the bucket.
+serviceAccountAnnotations: {}
+clusterDomain: cluster.local

@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Lints the chart, validates its objects against Kubernetes's schemas, and checks that it refuses mistakes.
+# lint.sh runs it, after it has installed the tools of Python. Exit code 3: helm is not available.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+helm=$(bash scripts/conda-tool.sh helm 4 kubernetes-helm)
+chart=deploy/helm/trine objects=$(mktemp --suffix .yaml)
+trap 'rm -f "$objects"' EXIT
+die() { echo "error: $*" >&2; exit 1; }
+
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+grep -qx "appVersion: $version" $chart/Chart.yaml || die "the chart's appVersion must be $version"
+grep -q "trine:$version}" deploy/compose/compose.yaml || die "the Compose file must name trine:$version"
+
+all=engine=mariadb,spread=zones,store.url=file:///mnt/store/a,store.claim=a,store.envSecret=a
+all+=',restore.from=s3://a,restore.keySecret=a,storage.className=a'
+all+=',image.pullSecrets={a},monitoring.public=true'
+for values in spread=preferred "$all"; do
+    "$helm" lint --quiet --strict $chart --set "$values" || exit 1
+    "$helm" template db $chart --set "$values" >"$objects" || exit 1
+    said=$("${XDG_CACHE_HOME:-$HOME/.cache}/trine/lint/bin/kubernetes-validate" --strict "$objects") ||
+        die "$said"
+done
+for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3://a; do
+    said=$("$helm" template db $chart --set $mistake 2>&1) && die "the chart takes $mistake"
+    [[ $said = *"${mistake%%[.=]*}"* ]] || die "the chart does not name the mistake $mistake: $said"
+done
