@@ -21,7 +21,7 @@ storage:
 
 # Keys of trine.toml, such as engine.parameters.work_mem: 64MB.
 settings:
-  # A pod gets no real-time priority, so its leases need more time.
+  # A pod gets no real-time priority, so its leases need more time. Later, only `trine set` changes this.
   timing.profile: wan
 # Further text for trine.toml, such as [[notify]].
 config: ""

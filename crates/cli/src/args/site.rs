@@ -65,7 +65,7 @@ pub(crate) struct SourceArgs {
     #[arg(long, value_name = "FILE", requires = "follow")]
     pub(crate) key_file: Option<PathBuf>,
     /// With a store of several clusters: the name or the id of the one to follow
-    #[arg(long, value_name = "NAME", requires = "key_file")]
+    #[arg(long = "source", value_name = "NAME", requires = "key_file")]
     pub(crate) source_cluster: Option<String>,
     /// With PostgreSQL: move by subscriptions, even if streaming would do
     #[arg(long, requires = "follow", conflicts_with = "key_file")]

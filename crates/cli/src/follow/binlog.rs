@@ -6,10 +6,11 @@
 //! transactions. A definition commits by itself, so the place is removed before it: after a crash at that
 //! moment, the copy begins anew.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use tokio::time::Instant;
 use trine_engine::mysql::Dialect;
 use trine_protocol::Position;
 

@@ -98,10 +98,10 @@ async fn carry_out(
     let was_done = client.full_status().await.is_ok_and(|full| is_done(&full));
     let effect = ask(client, &request, args).await?;
     let (began, mut failed_at) = (Instant::now(), None);
-    while !args.dry_run {
+    loop {
         // The nodes' APIs may not answer for a moment.
         let full = client.full_status().await.ok();
-        if full.as_ref().is_some_and(&is_done) {
+        if args.dry_run || full.as_ref().is_some_and(&is_done) {
             break;
         }
         let site = full.and_then(|full| full.site).filter(|_| request.action == SiteAction::Promote);

@@ -178,7 +178,7 @@ async fn shared_series(all: Vec<Store>) -> CliResult<(Store, StoredClaim)> {
             Some(last) if shared.iter().all(|(other, _)| id_of(other) == id_of(&last.0)) => return Ok(last),
             Some(_) => {
                 return Err(Failure::wrong_use("several clusters in this store may be followed")
-                    .hint("choose one with --source-cluster"));
+                    .hint("choose one with --source"));
             }
             None => tokio::time::sleep(CLAIM_POLLS.1).await,
         }

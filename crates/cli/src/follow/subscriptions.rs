@@ -2,8 +2,9 @@
 //!
 //! A subscription exists only together with its database's schema. Its comment is the hash of this schema.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use trine_protocol::Position;
 
 use super::worker::{Move, ask, literal, now_ms, output};

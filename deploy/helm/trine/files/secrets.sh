@@ -17,7 +17,7 @@ if [ -n "$found" ]; then
     exit 0
 fi
 trine node create-secrets --out /tmp/new
-cd /tmp/new
+cd /tmp/new || exit
 api DELETE "configmaps/$RELEASE-new" >/dev/null
 api DELETE "secrets/$RELEASE-app" >/dev/null
 create ConfigMap "$RELEASE-new" "seed=$(<seed)"

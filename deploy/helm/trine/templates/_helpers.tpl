@@ -7,6 +7,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "trine.domain" }}{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}{{ end }}
 
+{{- define "trine.fixed" -}}
+{{ with .Values }}engine={{ .engine }},storage.size={{ .storage.size }},storage.className={{ .storage.className }},clusterDomain={{ .clusterDomain }}{{ end }}
+{{- end }}
+
 {{/* What each pod has. The policy "restricted" admits it. */}}
 {{- define "trine.pod" -}}
 automountServiceAccountToken: false
@@ -30,7 +34,7 @@ priorityClassName: {{ quote .Values.priorityClassName }}
 
 {{- define "trine.container" -}}
 {{- $name := .Values.image.repository | default (eq .Values.engine "postgres" | ternary "trine" "trine-mariadb") -}}
-image: {{ printf "%s:%s" $name (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ printf "%s:%v" $name (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 resources: {{ toJson .Values.resources }}

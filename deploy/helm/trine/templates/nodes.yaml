@@ -20,6 +20,8 @@ metadata:
   name: {{ .Release.Name }}
   labels:
     {{- include "trine.selector" . | nindent 4 }}
+  annotations:
+    trine/fixed: {{ include "trine.fixed" . | quote }}
 spec:
   replicas: 3
   serviceName: {{ .Release.Name }}-nodes

@@ -25,6 +25,14 @@
 {{- if and (regexMatch "^(file:|/)" $url) (not (and .Values.store.claim (regexMatch "^(file:/*)?/mnt/store(/|$)" $url))) }}
 {{- fail "a store in a folder would be lost with its pod: set store.claim, and use a URL below file:///mnt/store" }}
 {{- end }}
+{{- /* Kubernetes would take the Services and the settings, and refuse only the rest. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $wanted := include "trine.fixed" $ }}
+{{- $found := get .metadata.annotations "trine/fixed" }}
+{{- if ne $found $wanted }}
+{{- fail (printf "these values can't change: the release has %s, not %s" $found $wanted) }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
