@@ -186,8 +186,9 @@ fn print_primary(options: &RequestArgs, status: &Status) -> CliResult {
 pub(crate) fn primary_text(status: &Status) -> String {
     let primary = status.primary.as_ref().map_or("none", NodeName::as_str);
     let yet = match (status.writable, is_survivor(status)) {
-        (true, false) => "",
-        (true, true) => "; it writes alone until a standby is back",
+        // The alarm lasts for a moment after a standby has come back.
+        (true, true) if status.sync.acks == 0 => "; it writes alone until a standby is back",
+        (true, _) => "",
         (false, true) => "; it takes no writes yet: bring a standby back, or repeat this with --write-alone",
         (false, false) => "; it takes no writes yet, see `trine status`",
     };

@@ -201,9 +201,10 @@ async fn stopping_ends_a_login() {
     let db = env.database(Target::Local).await;
     let (mut client, _silent) = (env.connect().await, db.accept().await);
     env.shutdown.cancel();
-    // The database has accepted the connection, but the session may not know that yet. The text of the error
-    // is a different one then.
-    let said = error(&client.rest().await, 0, 1927, "");
+    // The database has accepted the connection, but the session may not know that yet. It refuses the
+    // client then, with another code and text.
+    let packet = client.rest().await;
+    let said = error(&packet, 0, if packet[5..7] == 1053_u16.to_le_bytes() { 1053 } else { 1927 }, "");
     assert!(said.contains("trine is being stopped on this node"), "{said}");
     env.running.await.unwrap();
 }
