@@ -26,8 +26,8 @@ const METRICS_PAGE: &str = include_str!("../../../../docs/metrics.md");
 /// The beginnings of the names of alerts that say something about the machine of the tests.
 const ALERTS_ABOUT_THE_MACHINE: [&str; 3] = ["TrineDisk", "TrineCommitsSlow", "TrineLeaseMargin"];
 
-/// The only metric of the rules that this cluster lacks, because it has no targets for notifications.
-const WITHOUT_SERIES: &str = "trine_notifications_waiting";
+/// The metrics of the rules that this cluster lacks, because it notifies nobody and follows nothing.
+const WITHOUT_SERIES: [&str; 2] = ["trine_notifications_waiting", "trine_source_lag_seconds"];
 
 /// `promtool` wants seconds everywhere. But the availability is counted in minutes, as an SLA counts it.
 const ACCEPTED_REMARK: &str =
@@ -134,7 +134,7 @@ fn each_panel_has_data_and_a_healthy_cluster_has_no_alerts() {
         ensure!(!rules.is_empty(), "Prometheus has no rules");
         wait_until("metrics for each rule, and no alert", SOON, || {
             for (alert, expression) in &rules {
-                for metric in metrics_of(expression).filter(|metric| *metric != WITHOUT_SERIES) {
+                for metric in metrics_of(expression).filter(|metric| !WITHOUT_SERIES.contains(metric)) {
                     ensure!(!prometheus.query(metric)?.is_empty(), "{alert}: there is no {metric}");
                 }
                 let found = prometheus.query(expression)?;

@@ -1,11 +1,13 @@
 //! A second site follows through the store, and the two take turns.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
+use trine_tests::health_poller::{HEALTH_PORT, get};
 use trine_tests::scenario::Writer;
 use trine_tests::store::{TestStore, verify_deep, wait_restorable};
 use trine_tests::wait::{now_ns, seconds_between};
@@ -68,6 +70,12 @@ fn there_and_back(database: TestDatabase) {
         first.trine_ok(&["switchover"])?;
         here.wait_acked(20)?;
         wait_readable(second, &here)?;
+        let address = SocketAddr::new(second.node("n1").address.parse()?, HEALTH_PORT);
+        wait_until("the metrics of a following site", SOON, || {
+            let metrics = second.node_namespace("n1").enter(move || get(address, "/metrics"))?;
+            let follows = |line: &str| line.starts_with("trine_following{") && line.ends_with(" 1.0");
+            Ok(metrics.contains("trine_source_lag_seconds{") && metrics.lines().any(follows))
+        })?;
         switch(first, second)?;
         let there = writer(second, 1 << 32)?;
         wait_readable(first, &there)?;
