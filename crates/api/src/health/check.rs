@@ -22,7 +22,7 @@ pub fn check_health(path: &str, query: &str, view: &HealthView) -> Option<Answer
         "" | "primary" | "master" | "leader" | "read-write" => {
             answer(view.role == ServingRole::Primary, "primary", view.role.as_str())
         }
-        // There is no cluster that follows another cluster.
+        // Each node of a following site reads the store itself, so none leads the others.
         "standby-leader" => unavailable(view.role.as_str()),
         "replica" => standby(false, None),
         "read-only" => standby(true, None),

@@ -295,10 +295,8 @@ mod soak {
             ensure!(!value(cluster, &admin, LEFT)?.is_empty());
             cluster.kill_node("n3")?;
             wait_until("the command", SOON, || cluster.trine_ok(&["follow", "--cancel"]).map(|_| true))?;
-            std::thread::sleep(Duration::from_secs(3));
-            let left = value(cluster, &admin, LEFT)?;
-            ensure!(left.is_empty(), "{left}");
-            Ok(())
+            // Each node cleans up, because it may have made its slot again before it heard of the command.
+            wait_until("a clean source", SOON, || Ok(value(cluster, &admin, LEFT)?.is_empty()))
         })
     }
 

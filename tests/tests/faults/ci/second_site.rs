@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::health_poller::{HEALTH_PORT, get};
 use trine_tests::scenario::Writer;
-use trine_tests::store::{TestStore, verify_deep, wait_restorable};
+use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
 use trine_tests::wait::{now_ns, seconds_between};
 use trine_tests::writer::{WriterOptions, rows_sql};
 use trine_tests::{Cluster, Options, checks, scenario, wait_until};
@@ -23,7 +23,10 @@ fn writer(site: &Cluster, first_id: i64) -> Result<Writer> {
     writer.wait_acked(5).map(|()| writer)
 }
 
-fn with_two_sites(database: TestDatabase, body: impl FnOnce(&Cluster, &Cluster, Writer) -> Result<()>) {
+fn with_two_sites(
+    database: TestDatabase,
+    body: impl FnOnce(&Cluster, &Cluster, Writer, &TestStore) -> Result<()>,
+) {
     let (store, plain) = (TestStore::create("sites").unwrap(), Options::network().with(database));
     scenario("site-a", &store.options(plain.clone().set("store.interval_ms=200")), |s| {
         let (first, writer) = (&s.cluster, writer(&s.cluster, 0)?);
@@ -35,7 +38,7 @@ fn with_two_sites(database: TestDatabase, body: impl FnOnce(&Cluster, &Cluster, 
             ensure!(first.writers()? == second.writers()?, "the passwords differ");
             let refusal = second.trine(&["promote", "--wait", "0s"])?;
             ensure!(refusal.status.code() == Some(3), "{refusal:?}");
-            body(first, second, writer)?;
+            body(first, second, writer, &store)?;
             verify_deep(first).map(drop)
         })
     });
@@ -65,7 +68,7 @@ fn wait_readable(site: &Cluster, writer: &Writer) -> Result<()> {
 }
 
 fn there_and_back(database: TestDatabase) {
-    with_two_sites(database, |first, second, here| {
+    with_two_sites(database, |first, second, here, _| {
         // A following site takes part in no failover of the other.
         first.trine_ok(&["switchover"])?;
         here.wait_acked(20)?;
@@ -130,7 +133,7 @@ mod soak {
 
     #[test]
     fn a_switch_goes_on_after_a_crash_at_any_moment() {
-        with_two_sites(TestDatabase::Postgres, |first, second, here| {
+        with_two_sites(TestDatabase::Postgres, |first, second, here, _| {
             let (mut writers, mut sites) = (vec![here], [first, second]);
             for (round, after_ms) in [0, 40, 100, 200, 400, 800].into_iter().enumerate() {
                 sites[1].wait_site("is_well", true)?;
@@ -146,14 +149,18 @@ mod soak {
     }
 
     fn lost_site(database: TestDatabase) {
-        with_two_sites(database, |first, second, here| {
+        with_two_sites(database, |first, second, here, store| {
+            // The store never gets these commits.
+            let series = fs::read_dir(store.objects())?.flatten().map(|entry| entry.path().join("log"));
+            let outage = StoreOutage::begin(store, series.filter(|log| log.is_dir()).last().unwrap())?;
             here.wait_acked(20)?;
             first.kill_nodes(&ALL)?;
-            let (lost_ns, acked) = (now_ns(), here.progress().acked);
+            drop(outage);
+            let lost_ns = now_ns();
+            second.wait_site("is_well", true)?;
             let said = second.trine_ok(&["promote", "--accept-data-loss", "--dry-run"])?;
             ensure!(said.contains("is lost"), "{said}");
-            second.trine_ok(&["promote", "--accept-data-loss", "--yes"])?;
-            println!("the promotion has taken {:.1} s", seconds_between(lost_ns, now_ns()));
+            second.trine_ok(&["promote", "--accept-data-loss", "--yes", "--wait", "60s"])?;
             let there = writer(second, 1 << 32)?;
 
             ALL.iter().try_for_each(|node| first.start_node(node))?;
@@ -161,13 +168,13 @@ mod soak {
             there.wait_acked(50)?;
             let old = here.stop()?;
             ensure!(old.acks.iter().all(|ack| ack.sent_ns < lost_ns), "the old site has taken writes");
-            let is_whole = checks::nothing_lost(second, std::slice::from_ref(&old));
-            println!("of {acked} commits: {is_whole:?}");
+            let loss = format!("{:?}", checks::nothing_lost(second, &[old]));
+            ensure!(loss.contains("LOST"), "the old site has nothing of its own: {loss}");
             first.trine_ok(&["follow"])?;
             switch(second, first)?;
             let kept = first.nodes().iter().flat_map(|node| fs::read_dir(node.home()).unwrap().flatten());
             let kept = kept.filter(|entry| entry.file_name().to_string_lossy().starts_with("before-follow"));
-            ensure!(is_whole.is_ok() || kept.count() >= 2, "the lost commits are in no copy any more");
+            ensure!(kept.count() >= 2, "the lost commits are in no copy any more");
             checks::nothing_lost(first, &[there.stop()?])
         });
     }
