@@ -7,13 +7,17 @@ class Load {
     static final String INSERT = "insert into moves (driver, number) values (?, ?)";
     static final int DEFAULT_POOL_SIZE = 10;
     static final int PAUSE_MS = 20;
+    static final int PATIENCE_MS = 60_000;
 
     public static void main(String[] args) throws Exception {
         System.setProperty("org.slf4j.simpleLogger.defaultLogLevel", "warn");
         var pool = new HikariDataSource();
         pool.setJdbcUrl(args[1]);
-        // On a busy machine, the first TLS handshake of a new JVM takes longer than a connection may.
-        pool.setInitializationFailTimeout(60_000);
+        // On a busy machine, the first TLS handshake of a new JVM takes longer than a connection may, and
+        // a switchover longer than the 5 s after which the pool gives up a connection that it checks.
+        pool.setInitializationFailTimeout(PATIENCE_MS);
+        pool.setValidationTimeout(PATIENCE_MS);
+        pool.setConnectionTimeout(2 * PATIENCE_MS);
         for (int turn = 0, number = 0; ; turn++) {
             var taken = new ArrayList<Connection>();
             for (int index = 0; index < (turn % 10 == 0 ? DEFAULT_POOL_SIZE : 1); index++) {

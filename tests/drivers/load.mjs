@@ -10,7 +10,8 @@ const DEFAULT_POOL_SIZE = 10;
 const PAUSE_MS = 20;
 
 function postgres() {
-  const pool = new (load("pg").Pool)({ connectionString: url });
+  // On a busy machine, ten rounds and a switchover outlast the 10 s after which an idle connection is closed.
+  const pool = new (load("pg").Pool)({ connectionString: url, idleTimeoutMillis: 0 });
   return {
     take: () => pool.connect(),
     ask: async (connection) => (await connection.query({ name: "ask", text: ask })).rows[0],
