@@ -1,7 +1,7 @@
 //! Finds and kills processes: all descendants of this process, or all processes that work in a folder.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal};
@@ -89,6 +89,8 @@ fn is_descendant(process: u32) -> bool {
 pub fn children(of: u32) -> Vec<u32> {
     match fs::read_to_string(format!("/proc/{of}/task/{of}/children")) {
         Ok(list) => list.split_ascii_whitespace().filter_map(|p| p.parse().ok()).collect(),
+        // The process has ended. When thousands end at once, a search for each would take their square.
+        Err(_) if Path::new("/proc/thread-self/children").exists() => Vec::new(),
         Err(_) => all_processes().into_iter().filter(|&p| parent(p) == Some(of)).collect(),
     }
 }
@@ -152,7 +154,7 @@ impl ProcessFilter {
     }
 }
 
-fn name_of(program: &std::path::Path) -> String {
+fn name_of(program: &Path) -> String {
     program.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
@@ -283,6 +285,21 @@ mod tests {
             child.kill().unwrap();
         }
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn the_children_of_an_ended_process_are_not_searched_among_all_processes() {
+        let reads = || -> u64 {
+            let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+            counters.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+        };
+        let mut child = Command::new("true").spawn().unwrap();
+        child.wait().unwrap();
+        let (first, second) = (reads(), reads());
+        assert_eq!(children(child.id()), Vec::<u32>::new());
+        let (own, with_children) = (second - first, reads() - second);
+        // The counters' own text may have grown, and need another read.
+        assert!(with_children <= own + 1, "{with_children} reads instead of {own}");
     }
 
     #[test]
