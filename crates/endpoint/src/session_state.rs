@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
@@ -119,21 +119,55 @@ type SharedAnswer = Arc<OnceCell<Result<Arc<[String]>, Unmovable>>>;
 
 /// Answers that are the same for many sessions. Each survey and each switchover begins without any.
 #[derive(Default)]
-pub(crate) struct SharedAnswers(Mutex<HashMap<(&'static str, String), SharedAnswer>>);
+pub(crate) struct SharedAnswers(Mutex<Questions>);
+
+#[derive(Default)]
+struct Questions {
+    /// The number of the last question.
+    last: u64,
+    answers: HashMap<(&'static str, String), (u64, SharedAnswer)>,
+}
 
 impl SharedAnswers {
-    pub(crate) fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    fn questions(&self) -> MutexGuard<'_, Questions> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn entry(&self, question: &'static str, subject: &str) -> SharedAnswer {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let answer = all.entry((question, subject.to_owned())).or_default();
-        // A failure counts for the sessions that have waited for it, so they don't try one after the other.
-        if answer.get().is_some_and(Result::is_err) {
-            *answer = SharedAnswer::default();
-        }
-        answer.clone()
+    pub(crate) fn clear(&self) {
+        self.questions().answers.clear();
+    }
+
+    /// Each question that is asked from now on has a higher number than this.
+    pub(crate) fn last_question(&self) -> u64 {
+        self.questions().last
+    }
+
+    /// Runs `ask`, unless this question about this subject was asked with a number higher than `after`.
+    async fn get(
+        &self,
+        (question, subject): (&'static str, &str),
+        after: u64,
+        ask: impl Future<Output = Result<Vec<String>, MoveError>>,
+    ) -> Result<Arc<[String]>, MoveError> {
+        let answer = {
+            let Questions { last, answers } = &mut *self.questions();
+            let (number, answer) = answers.entry((question, subject.to_owned())).or_default();
+            // A failure counts for the sessions that have waited for it, so they don't try one after the
+            // other.
+            if *number <= after || answer.get().is_some_and(Result::is_err) {
+                *last += 1;
+                (*number, *answer) = (*last, SharedAnswer::default());
+            }
+            answer.clone()
+        };
+        let ask = || async {
+            match ask.await {
+                Ok(texts) => Ok(Ok(Arc::from(texts))),
+                Err(MoveError::Unmovable(why)) => Ok(Err(why)),
+                Err(MoveError::Connection(error)) => Err(error),
+            }
+        };
+        Ok(answer.get_or_try_init(ask).await?.clone()?)
     }
 }
 
@@ -142,6 +176,8 @@ pub(crate) struct MoveContext<'a> {
     pub(crate) dialer: &'a dyn Dialer,
     pub(crate) target: &'a Target,
     pub(crate) answers: &'a SharedAnswers,
+    /// The session has run nothing since the shared question with this number.
+    pub(crate) rests_since: u64,
     /// The next database may be behind this one.
     pub(crate) is_reader: bool,
 }
@@ -154,15 +190,18 @@ impl MoveContext<'_> {
         subject: &str,
         ask: impl Future<Output = Result<Vec<String>, MoveError>>,
     ) -> Result<Arc<[String]>, MoveError> {
-        let answer = self.answers.entry(question, subject);
-        let ask = || async {
-            match ask.await {
-                Ok(texts) => Ok(Ok(Arc::from(texts))),
-                Err(MoveError::Unmovable(why)) => Ok(Err(why)),
-                Err(MoveError::Connection(error)) => Err(error),
-            }
-        };
-        Ok(answer.get_or_try_init(ask).await?.clone()?)
+        self.answers.get((question, subject), 0, ask).await
+    }
+
+    /// Like [`Self::shared`], for what the session's own statements can change. The answer is from the
+    /// session's database, and was asked for after its last statement.
+    pub(crate) async fn shared_at_rest(
+        &self,
+        question: &'static str,
+        subject: &str,
+        ask: impl Future<Output = Result<Vec<String>, MoveError>>,
+    ) -> Result<Arc<[String]>, MoveError> {
+        self.answers.get((question, &format!("{:?} {subject}", self.target)), self.rests_since, ask).await
     }
 
     /// See [`Dialer::password_hashes`].
@@ -174,5 +213,25 @@ impl MoveContext<'_> {
             })
         };
         self.shared("password", user, ask).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_answer_serves_the_sessions_that_were_at_rest_before_its_question() {
+        let answers = SharedAnswers::default();
+        let get = async |after, now: &str| {
+            let answer = answers.get(("locks", "app"), after, async { Ok(vec![now.to_owned()]) }).await;
+            answer.unwrap().concat()
+        };
+        let early = answers.last_question();
+        assert_eq!(get(early, "first").await, "first");
+        assert_eq!(get(early, "second").await, "first");
+        let late = answers.last_question();
+        assert_eq!(get(late, "second").await, "second");
+        assert_eq!(get(early, "third").await, "second");
     }
 }

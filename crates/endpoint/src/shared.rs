@@ -92,9 +92,16 @@ impl EndpointContext {
         self.kind != EndpointKind::Instance && self.dialer.moves_sessions()
     }
 
+    /// For a session that is at rest from now on.
     pub(crate) fn move_context<'a>(&'a self, target: &'a Target) -> MoveContext<'a> {
-        let is_reader = self.kind == EndpointKind::Reader;
-        MoveContext { dialer: &*self.dialer, target, answers: &self.sessions.answers, is_reader }
+        let (answers, is_reader) = (&self.sessions.answers, self.kind == EndpointKind::Reader);
+        MoveContext {
+            dialer: &*self.dialer,
+            target,
+            answers,
+            rests_since: answers.last_question(),
+            is_reader,
+        }
     }
 
     /// The monitor of a session that was connected to `target` under the route `began`.

@@ -241,6 +241,8 @@ impl<'a, 'r> Mover<'a, 'r> {
 
     async fn capture(&mut self, orders: &Orders) -> Result<(), SessionEnd> {
         let (shared, relay, target) = (self.shared, &mut *self.relay, self.monitor.target.clone());
+        // Made before the wait for a turn, so that the answers to the sessions ahead serve this one, too.
+        let context = shared.move_context(&target);
         let turn = tokio::select! {
             biased;
             () = std::future::ready(()), if self.plan.is_paused => None,
@@ -261,7 +263,7 @@ impl<'a, 'r> Mover<'a, 'r> {
                 Some(urgent)
             }
         };
-        let (context, mut for_client) = (shared.move_context(&target), Vec::new());
+        let mut for_client = Vec::new();
         let tracker = relay.tracker.as_mut().ok_or(SessionEnd::Server)?;
         let capture = tracker.capture(&mut relay.backend, &context, &mut for_client);
         let captured = match unless_ended(self.monitor, capture).await? {

@@ -119,6 +119,10 @@ impl Port {
 
     async fn pause(&self) {
         within(self.endpoint.survey()).await;
+        self.drain().await;
+    }
+
+    async fn drain(&self) {
         self.routes.send_modify(|route| *route = route.clone().draining(true));
         within(self.endpoint.busy().watch().wait_for(|busy| *busy == 0)).await.unwrap();
         within(self.endpoint.settle_listeners()).await;
@@ -438,6 +442,15 @@ async fn a_lock_gets_its_time_before_the_pause_while_others_go_on() {
     port.switch_over().await;
     other.run("select 1").await;
     forgotten.expect_end(Unmovable::Busy).await;
+
+    // Sessions share a reading of the locks, but none that is older than their last statement.
+    port.endpoint.call_off();
+    within(port.endpoint.survey()).await;
+    migration.run("select pg_advisory_lock(2)").await;
+    port.drain().await;
+    port.resume();
+    other.run("select 1").await;
+    migration.expect_end(Unmovable::Lock).await;
 }
 
 async fn keeps_stale_statements_and_those_of_tenants(port: &Port, admin: &mut Client) {

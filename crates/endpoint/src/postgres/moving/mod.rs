@@ -22,7 +22,7 @@ use std::fmt;
 use self::exchange::{Exchange, Inbox};
 use self::login::{Credential, HeardLogin};
 use self::recorder::Recorder;
-use self::snapshot::Snapshot;
+use self::snapshot::{Snapshot, read_lock_holders};
 use self::wire::{Parameters, put_message};
 use crate::Conn;
 use crate::session_state::{MoveContext, MoveError, Unmovable};
@@ -112,6 +112,13 @@ impl FollowedSession {
         let is_converted = server.parameter("client_encoding") != server.parameter("server_encoding");
         if is_converted && !self.recorder.hints.settings.iter().all(|name| name.is_ascii()) {
             return Err(Unmovable::Setting.into());
+        }
+        // Asked for each session: a lost lock lets two clients into one critical section, and no search of
+        // texts finds every way to take one.
+        let process = self.recorder.cancel_key.first_chunk().ok_or(Unmovable::Inspection)?;
+        let holders = context.shared_at_rest("locks", &account, read_lock_holders(server)).await?;
+        if holders.contains(&u32::from_be_bytes(*process).to_string()) {
+            return Err(Unmovable::Lock.into());
         }
         let snapshot = Snapshot::capture(server, &self.recorder, &names).await?;
         self.capture_last_value(server).await.map(|()| snapshot)

@@ -13,14 +13,11 @@ use super::wire::{OWN_STATEMENT, Request, Row, columns, refusal};
 use crate::session_state::{MoveError, Unmovable};
 
 /// Rows of a kind, a name and a text. The query uses no operator and no table, so the search path has no
-/// effect, and a new server process has little to load. It always reads the locks: a lost one lets two
-/// clients into one critical section, and no search of texts finds every way to take one.
+/// effect, and a new server process has little to load.
 const HOLDINGS: &str = "SELECT CASE WHEN from_sql THEN 'sql' ELSE 'parsed' END, name, \
     pg_catalog.left(statement, 4194305) FROM pg_catalog.pg_prepared_statement() \
     UNION ALL SELECT 'channel', c, '' FROM pg_catalog.pg_listening_channels() c \
     UNION ALL SELECT 'cursor', '', '' FROM pg_catalog.pg_cursor() WHERE is_holdable \
-    UNION ALL SELECT 'lock', '', '' FROM pg_catalog.pg_lock_status() \
-    WHERE pg_catalog.texteq(locktype, 'advisory') AND pg_catalog.int4eq(pid, pg_catalog.pg_backend_pid()) \
     UNION ALL SELECT 'temporary schema', '', '' WHERE pg_catalog.oidne(pg_catalog.pg_my_temp_schema(), '0') \
     UNION ALL SELECT 'position', '', CASE WHEN pg_catalog.pg_is_in_recovery() \
     THEN pg_catalog.pg_last_wal_replay_lsn() ELSE pg_catalog.pg_current_wal_lsn() END::pg_catalog.text";
@@ -35,6 +32,14 @@ const MAX_SIZE: usize = 4 << 20;
 const CATCH_UP: (usize, Duration) = (50, Duration::from_millis(20));
 /// The settings that [`Exchange::shield`] overrides. To set one ends the override.
 const SHIELDED: &[&str] = &["client_encoding", "lock_timeout", "transaction_timeout", "statement_timeout"];
+
+/// The processes that hold advisory locks. The server visits a slot for each possible connection, so one
+/// reading for each session would take the square of their number.
+pub(super) async fn read_lock_holders(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
+    let sql = "SELECT DISTINCT pid::text FROM pg_lock_status() WHERE locktype = 'advisory'";
+    let (answer, step) = server.ask_catalog(sql).await?;
+    Ok(answer.rows(step)?.iter().map(columns).map(|[pid]| pid.escape_ascii().to_string()).collect())
+}
 
 #[derive(Default)]
 pub(super) struct Snapshot {
@@ -83,7 +88,6 @@ impl Snapshot {
         let mut snapshot = Self { settings, ..Self::default() };
         for [kind, name, mut text] in rows.iter().map(columns) {
             match kind {
-                b"lock" => return Err(Unmovable::Lock),
                 b"cursor" => return Err(Unmovable::Cursor),
                 b"temporary schema" => snapshot.has_temporary_schema = true,
                 b"position" => snapshot.position = text.to_vec(),
