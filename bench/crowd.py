@@ -61,11 +61,10 @@ class Session(threading.Thread):
                 time.sleep(random.uniform(1.5, 2.5))
 
 
-def until_all_work(sessions: list[Session]) -> float:
+def until_all_work(sessions: list[Session]) -> None:
     began = time.monotonic()
     while any(session.asked < began for session in sessions):
         time.sleep(0.1)
-    return time.monotonic() - began
 
 
 def measure(count: int) -> str:
@@ -80,8 +79,10 @@ def measure(count: int) -> str:
     ended, longest = sum(s.logins > 0 for s in sessions), max(s.longest_wait for s in sessions)
     primary = trine("status", "--json")["primary"]
     # The clients are connected to the former primary's node, which stays.
+    began = time.monotonic()
     trine("local", "kill-node", primary)
-    back = until_all_work(sessions)
+    until_all_work(sessions)
+    back = time.monotonic() - began
     for session in sessions:
         session.is_wanted = False
     for session in sessions:
