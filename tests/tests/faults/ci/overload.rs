@@ -18,7 +18,9 @@ fn stays_up(name: &str, database: TestDatabase, statement: &str, seconds: u64) {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         let (epoch, dsn) = (cluster.wait_healthy()?.epoch, cluster.writers()?);
         ensure!(String::from_utf8(cluster.trine(&["doctor"])?.stdout)?.contains("higher priority"));
-        let limits = ["n1", "n2", "n3"].map(|node| cluster.starve(node, 25));
+        let (mut nodes, primary) = (["n1", "n2", "n3"], cluster.primary()?);
+        nodes.sort_by_key(|node| *node != primary);
+        let limits = nodes.map(|node| cluster.starve(node, 25));
         let limits = limits.into_iter().collect::<Result<Vec<_>>>()?;
         let end = now_ns() + seconds * 1_000_000_000;
         let client = || {
