@@ -78,8 +78,8 @@ def measure(count: int) -> str:
     until_all_work(sessions)
     ended, longest = sum(s.logins > 0 for s in sessions), max(s.longest_wait for s in sessions)
     primary = trine("status", "--json")["primary"]
-    # The clients are connected to the former primary's node, which stays.
     began = time.monotonic()
+    # The clients are connected to the former primary's node, which stays.
     trine("local", "kill-node", primary)
     until_all_work(sessions)
     back = time.monotonic() - began

@@ -113,8 +113,8 @@ impl FollowedSession {
         if is_converted && !self.recorder.hints.settings.iter().all(|name| name.is_ascii()) {
             return Err(Unmovable::Setting.into());
         }
-        // Asked for each session: a lost lock lets two clients into one critical section, and no search of
-        // texts finds every way to take one.
+        // No session skips this check: a lost lock lets two clients into one critical section, and no search
+        // of texts finds every way to take one.
         let process = self.recorder.cancel_key.first_chunk().ok_or(Unmovable::Inspection)?;
         let holders = context.shared_at_rest("locks", &account, read_lock_holders(server)).await?;
         if holders.contains(&u32::from_be_bytes(*process).to_string()) {
