@@ -239,6 +239,7 @@ test("each page shows the cluster's own data, without errors", async (t) => {
         overview: /\d+ minutes? up, \d+ down, [\d,]+ unknown/,
         timeline: /Switchover from n\d to n\d/,
         performance: /state\s*[\d.]+ m?s/,
+        sessions: /\d+ of [\d,]+ sessions? are active/,
         nodes: /127\.0\.0\.3/,
         backups: /Ships the log\s*n\d/,
         drills: /acknowledged rows/,

@@ -222,3 +222,21 @@ test("the sessions show a blocker, keep statements as text, and end one after a 
     await blocker.getByRole("button", { name: "End the session" }).click();
     assert.deepEqual((await sent).postDataJSON(), { node: "n1", id: 41, only_statement: false });
 });
+
+test("a page claims nothing about what it has not read", async (t) => {
+    const unknown = (page, name) => page.locator(".headline.unknown").getByRole("heading", { name }).waitFor();
+    const { page, server } = await open(t);
+    const asked = new Promise((resolve) => page.route("**/v1/activity", resolve));
+    await page.getByRole("link", { name: "Sessions" }).click();
+    await unknown(page, "Reading the sessions.");
+    const silent = { node: "n1", problem: "its database does not answer", sessions: [], statements: [] };
+    await (await asked).fulfill({ json: { nodes: [silent] } });
+    await unknown(page, "The sessions of n1 are not known.");
+
+    // The stream brings the status, but no event.
+    const body = `event: status\ndata: ${JSON.stringify(server.cluster.status)}\n\n`;
+    await page.route("**/v1/stream*", (route) => route.fulfill({ body, contentType: "text/event-stream" }));
+    await page.getByRole("link", { name: "Timeline" }).click();
+    await page.reload();
+    await unknown(page, "Reading the events.");
+});

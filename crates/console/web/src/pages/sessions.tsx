@@ -5,10 +5,10 @@ import { useState } from "preact/hooks";
 import { type ApiFailure, api } from "../api/client";
 import type { Activity, DatabaseSession, EndSessionRequest } from "../api/types";
 import { useReading } from "../api/use-reading";
-import { count, duration, sentence } from "../format";
+import { count, duration, list, sentence } from "../format";
 import { access, lackOf } from "../state/session";
 import { Headline, Note, Prose, Section, Table } from "../ui/parts";
-import { verdict } from "../verdict";
+import { type Verdict, verdict } from "../verdict";
 import { LoginForm } from "./login";
 
 const PAUSE_MS = 2000;
@@ -48,25 +48,34 @@ function waitOf(node: string, { blocked_by, wait }: DatabaseSession): string {
     return blocked_by.map((id) => `${node}/${id}`).join(", ") || (wait ?? "");
 }
 
+const isBusy = ({ state }: DatabaseSession): boolean => state !== "idle";
+
+function judge(activity: Activity | null, failure: ApiFailure | null): Verdict {
+    if (failure) return verdict("unknown", "The sessions are not known.", sentence(failure.message));
+    if (!activity) return verdict("unknown", "Reading the sessions.", "This takes a moment.");
+    const all = activity.nodes.flatMap(({ sessions }) => sessions);
+    const busy = all.filter(isBusy);
+    const blocked = busy.filter(({ blocked_by }) => blocked_by.length > 0).length;
+    const summary = `${busy.length} of ${count(all.length, "session")} are active or in a transaction.`;
+    if (blocked > 0) return verdict("warn", `Locks hold up ${count(blocked, "session")}.`, summary);
+    const silent = activity.nodes.filter(({ problem }) => problem).map(({ node }) => node);
+    if (silent.length === 0) return verdict("good", "No session waits for a lock.", summary);
+    return verdict("unknown", `The sessions of ${list(silent)} are not known.`, "No other waits for a lock.");
+}
+
 function Sessions() {
     const [[version, problem], setOutcome] = useState<[number, string]>([0, ""]);
     const [activity, failure] = useReading<Activity>("/v1/activity", PAUSE_MS, String(version));
     const nodes = activity?.nodes ?? [];
-    const all = nodes.flatMap(({ node, sessions }) => sessions.map((session) => ({ node, session })));
-    const busy = all.filter(({ session }) => session.state !== "idle");
-    const blocked = busy.filter(({ session }) => session.blocked_by.length > 0).length;
+    const busy = nodes.flatMap(({ node, sessions }) =>
+        sessions.filter(isBusy).map((session) => ({ node, session })),
+    );
     const costs = nodes.flatMap(({ node, statements }) => statements.map((cost) => ({ node, ...cost })));
     const notes = new Set(nodes.flatMap(({ note }) => note ?? []));
-    const summary = `${busy.length} of ${count(all.length, "session")} are active or in a transaction.`;
-    const head = failure
-        ? verdict("unknown", "The sessions are not known.", sentence(failure.message))
-        : blocked > 0
-          ? verdict("warn", `Locks hold up ${count(blocked, "session")}.`, summary)
-          : verdict("good", activity ? "No session waits for a lock." : "Asking the nodes …", summary);
     const onDone = (text: string) => setOutcome([version + 1, text]);
     return (
         <>
-            <Headline {...head} />
+            <Headline {...judge(activity, failure)} />
             {problem && <Note tone="warn">{sentence(problem)}</Note>}
             {nodes.map(
                 ({ node, problem }) =>

@@ -97,6 +97,9 @@ function byDay(items: (Incident | EventView)[]): [string, (Incident | EventView)
 
 /** What the last day asks of a person. */
 function judgeDay(): Verdict {
+    // The status may arrive before the events.
+    if (events.value.length === 0 && status.value?.last_event)
+        return { tone: "unknown", headline: "Reading the events.", todo: "This takes a moment." };
     const open = status.value ? alarmsOf(status.value).filter((alarm) => alarm.acknowledged_by === null) : [];
     const recent = group(events.value)
         .filter(isIncident)
