@@ -81,8 +81,9 @@ fn the_cluster_does_not_return_to_a_node_whose_log_nobody_can_take() {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         let old = fails_over(cluster, "no replication stream", |node| close(cluster, node, "--dport 6500"))?;
         cluster.wait_status("the node to stream", SOON, |status| status.sync.standbys.contains(&old))?;
-        // A node's status has its own finding before the controller does. Another node's comes from there.
-        let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != old).collect();
+        // A node shows its own finding before the controller has it. So wait for the findings of both nodes.
+        let others: Vec<&str> =
+            cluster.nodes().iter().map(|n| n.name.as_str()).filter(|n| *n != old).collect();
         wait_problem(cluster, &old, &format!("{} can't connect to port 6500", others.join(", ")))?;
         let refused = cluster.trine(&["switchover", "--to", &old])?;
         let said = String::from_utf8_lossy(&refused.stderr);
