@@ -84,6 +84,8 @@ pub(super) struct Mysql {
     pub(super) barriers: Barriers,
     pub(super) gate: PrimaryGate,
     pub(super) logins: LoginCheck,
+    /// What people should hear once. It outlasts a restart of the database.
+    notices: Mutex<RecentMessages>,
     /// Held during a query for a client, so that a crowd of clients takes one connection.
     pub(super) client_lock: AsyncMutex<()>,
     /// These count, not the passwords of `config`.
@@ -133,8 +135,6 @@ pub(super) struct RunningState {
     /// account.
     pub(super) refuses: bool,
     pub(super) memory: MemoryState,
-    /// What people should hear once about this run of the database.
-    pub(super) notice: Option<String>,
     /// For how long flow control holds acknowledgements.
     pub(super) commit_delay: std::time::Duration,
     /// The primary that the database follows, and its epoch.
@@ -196,6 +196,7 @@ impl Mysql {
             barriers: Barriers::default(),
             gate: PrimaryGate::default(),
             logins: LoginCheck::default(),
+            notices: Mutex::default(),
             client_lock: AsyncMutex::default(),
             standby_registry: StandbyRegistry::default(),
             unacknowledged_since: Mutex::default(),
@@ -224,6 +225,14 @@ impl Mysql {
     /// Adds the defaults that are derived from the machine.
     pub(super) fn with_fitted(&self, parameters: &Parameters) -> Parameters {
         self.fitted.borrow().0.clone().into_iter().chain(parameters.clone()).collect()
+    }
+
+    pub(super) fn notice(&self, text: String) {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).add(text, self.clock.now());
+    }
+
+    pub(super) fn recent_notices(&self) -> Vec<String> {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now())
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, RunningState> {

@@ -21,6 +21,8 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_FAILURES: u32 = 2;
 /// A standby is restarted after this time without a login. The agent fences a primary.
 const RESTART_AFTER: Duration = Duration::from_secs(3);
+/// The longest time for which the alarm about a restart stands. The next login ends it sooner.
+const RESTART_ALARM: Duration = Duration::from_secs(10);
 /// A longer pause between two answered inspections shows that open sessions are slow, too.
 const MAX_INSPECTION_GAP: Duration = Duration::from_millis(1500);
 /// With more tasks than this for each processor, the machine's load explains a slow login.
@@ -40,6 +42,9 @@ struct Logins {
     is_loaded: bool,
     /// The failures in a row: their number, the beginning of the first, and the last reason.
     failures: Option<(u32, Instant, String)>,
+    /// When which process was ended, and the alarm about it. It outlasts the process, because the result of
+    /// one inspection may come too late for the agent.
+    restart: Option<(Instant, u32, String)>,
 }
 
 impl LoginCheck {
@@ -55,14 +60,32 @@ impl LoginCheck {
         guard: &GuardClient,
         login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
     ) {
-        let Some(database) = seen.database_pid.filter(|_| seen.role.is_some()) else { return };
-        let Some((lasted, why)) = self.poll(database, is_machine_loaded, login) else { return };
-        let why = format!("it takes no new session: {why}");
-        if seen.role == Some(Role::Standby) && lasted >= RESTART_AFTER {
-            seen.alarm = Some(format!("its database is restarted, because {why}"));
+        if self.judge(seen, login) {
             guard.kill();
         }
+    }
+
+    /// Returns whether the database must be restarted.
+    fn judge(
+        &self,
+        seen: &mut Inspection,
+        login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
+    ) -> bool {
+        let restart = self.logins().restart.clone().filter(|(at, ..)| at.elapsed() < RESTART_ALARM);
+        if seen.alarm.is_none() && seen.role != Some(Role::Primary) {
+            seen.alarm = restart.map(|(.., alarm)| alarm);
+        }
+        let Some(database) = seen.database_pid.filter(|_| seen.role.is_some()) else { return false };
+        let Some((lasted, why)) = self.poll(database, is_machine_loaded, login) else { return false };
+        let why = format!("it takes no new session: {why}");
+        let restarts = seen.role == Some(Role::Standby) && lasted >= RESTART_AFTER;
+        if restarts {
+            let alarm = format!("its database is restarted, because {why}");
+            self.logins().restart = Some((Instant::now(), database, alarm.clone()));
+            seen.alarm = Some(alarm);
+        }
         (seen.process, seen.silent, seen.unwell) = (ProcessState::Hung, lasted, Some(why));
+        restarts
     }
 
     /// Returns for how long logins have kept failing, and why.
@@ -74,7 +97,8 @@ impl LoginCheck {
     ) -> Option<(Duration, String)> {
         let (mut logins, now) = (self.logins(), Instant::now());
         if logins.database != database {
-            *logins = Logins { database, began: Some(now), ..Logins::default() };
+            *logins =
+                Logins { database, began: Some(now), restart: logins.restart.take(), ..Logins::default() };
         }
         let is_late = logins.inspected.replace(now).is_some_and(|at| now - at > MAX_INSPECTION_GAP);
         if logins.is_running {
@@ -97,6 +121,7 @@ impl LoginCheck {
         if logins.database != database {
             return;
         }
+        logins.restart.take_if(|(_, ended, _)| *ended != database);
         let before = logins.failures.take();
         let counts = |error: &EngineError| match (error, io_kind(error)) {
             (EngineError::Timeout(_), _) => !logins.is_loaded,
@@ -165,5 +190,28 @@ mod tests {
         assert_eq!(hung_after(None, || true, 501).await, None);
         assert_eq!(hung_after(None, || false, 1900).await, None);
         assert_eq!(hung_after(Some(ErrorKind::WouldBlock), || false, 501).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_alarm_about_a_restart_stands_until_the_new_process_takes_a_session() {
+        let check = LoginCheck::default();
+        let inspect = async |database: Option<u32>| {
+            tokio::time::sleep(Duration::from_millis(501)).await;
+            let mut seen = Inspection::of(crate::CopyState::Complete, ProcessState::Running);
+            (seen.database_pid, seen.role) = (database, database.map(|_| Role::Standby));
+            let refused = EngineError::io("connect to", "socket")(ErrorKind::NotFound.into());
+            let login = if database == Some(7) { Err(refused) } else { Ok(()) };
+            (check.judge(&mut seen, std::future::ready(login)), seen.alarm)
+        };
+        let mut last = (false, None);
+        while !last.0 {
+            assert_eq!(last.1, None);
+            last = inspect(Some(7)).await;
+        }
+        assert!(last.1.as_ref().is_some_and(|alarm| alarm.starts_with("its database is restarted")));
+        for database in [None, Some(8), Some(8), Some(8), Some(8), Some(8)] {
+            assert_eq!(inspect(database).await, (false, last.1.clone()));
+        }
+        assert_eq!(inspect(Some(8)).await, (false, None));
     }
 }

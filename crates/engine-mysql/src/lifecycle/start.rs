@@ -183,8 +183,9 @@ impl Mysql {
             if let Err(e) = self.adapt_to_series().await {
                 // Most of the database works without, and the next start tries again.
                 let text = format!("the system tables of {} are not upgraded: {}", self.config.me, e.chain());
-                self.running().notice =
-                    matches!(e, EngineError::Tool { .. } | EngineError::Io { .. }).then_some(text);
+                if matches!(e, EngineError::Tool { .. } | EngineError::Io { .. }) {
+                    self.notice(text);
+                }
             }
             if let Err(e) = self.save_variables().await {
                 tracing::debug!(error = %e.chain(), "can't save the settings of this start");

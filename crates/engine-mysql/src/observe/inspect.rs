@@ -48,7 +48,7 @@ impl Mysql {
     /// Adds what is known without an answer from the database. A database that runs and did not answer hangs.
     fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
         seen.add_process_state(self.guard.pids(), answered, self.clock.now());
-        seen.notices.extend(self.running().notice.clone());
+        seen.notices.extend(self.recent_notices());
         self.report_memory_tables(&mut seen);
         let following = self.running().following.clone().map(|(node, _)| node);
         seen.following = following.filter(|_| seen.role == Some(Role::Standby));

@@ -104,7 +104,7 @@ impl Mysql {
                          commits: can't read /proc/{database}/mem ({error}). Give the agent CAP_SYS_PTRACE",
                         self.config.me
                     );
-                    self.running().notice = Some(text);
+                    self.notice(text);
                 });
                 Trace::Count { safe: self.count_killed_waits().await?.into(), counter: counter.ok() }
             }

@@ -134,7 +134,7 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
     // The next start applies the relay log, and begins a new one.
     let Some(engine) = route.engine.upgrade() else { return };
     tracing::error!(why, "the database is restarted");
-    engine.running().notice = Some(format!("the database of {} is restarted: {why}", engine.config.me));
+    engine.notice(format!("the database of {} is restarted: {why}", engine.config.me));
     engine.guard.kill();
 }
 
