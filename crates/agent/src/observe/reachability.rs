@@ -110,13 +110,31 @@ fn record(node: &Node, to: &NodeName, kind: PathKind, result: io::Result<()>) {
         // A database that does not run says nothing against the network, so the row of failures begins anew.
         node.paths.record(to, kind, now, None, suspect_ms);
     }
+    node.paths.record(to, kind, now, result.err().map(|error| describe(node, to, kind, &error)), suspect_ms);
+}
+
+fn describe(node: &Node, to: &NodeName, kind: PathKind, error: &io::Error) -> String {
     let path = match kind {
         PathKind::Log => format!("the database of {to}"),
         _ => format!("the agent of {to} (port {})", node.config().ports.peer),
     };
-    let error =
-        result.err().map(|error| format!("no new connection to {path} works: {}", error_chain(&error)));
-    node.paths.record(to, kind, now, error, suspect_ms);
+    format!("no new connection to {path} works: {}", error_chain(error))
+}
+
+/// Tries now, for at most `limit`, whether this node could follow `to` and lead its clients there. The
+/// regular checks need seconds for a verdict, and its report can be late.
+pub(crate) async fn check_paths_now(node: &Node, to: &NodeName, limit: Duration) -> Result<(), String> {
+    let check = async |kind| {
+        let attempt = async || match kind {
+            PathKind::Log => reach_log(node, to).await,
+            _ => probe(node, to).await,
+        };
+        let twice = async { if in_time(attempt()).await.is_ok() { Ok(()) } else { attempt().await } };
+        let result = timeout(limit, twice).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        result
+            .map_err(|error| format!("{} can't reach {to}: {}", node.me(), describe(node, to, kind, &error)))
+    };
+    tokio::try_join!(check(PathKind::Log), check(PathKind::Sessions)).map(drop)
 }
 
 async fn probe(node: &Node, to: &NodeName) -> io::Result<()> {

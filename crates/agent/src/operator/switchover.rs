@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use trine_engine_core::OffsetUnit;
-use trine_protocol::{Epoch, NodeName};
+use trine_protocol::{Epoch, NodeName, OperatorRequest};
 
 use crate::node::Node;
+use crate::observe::check_paths_now;
 
 /// How long open transactions may take to finish. After this time, the remaining sessions end with the
 /// primary.
@@ -18,6 +19,9 @@ pub(super) const FORCE_HINT: &str = "`trine switchover --force` does not wait fo
 
 /// How long the successor may take to receive the primary's log before a switchover begins.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long new connections to the successor may take. It is shorter than the wait for open transactions.
+const REACH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The pauses between two checks of the successor's progress.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -54,9 +58,12 @@ pub(crate) async fn check_switchover(node: &Node, to: Option<&NodeName>) -> Swit
     SwitchoverObstacles { work: ddl.or(write).or(lacking_slot(node, to).await), successor }
 }
 
-/// Checks on the primary that `to` receives the primary's log, and has applied nearly all of it.
+/// Checks on the primary that `to` can be reached, receives the primary's log, and has applied nearly all of
+/// it.
 pub(crate) async fn check_successor(node: &Node, to: &NodeName) -> Result<(), String> {
-    wait_for_standby(node, to, SUCCESSOR_TIMEOUT).await?;
+    let (received, reached) =
+        tokio::join!(wait_for_standby(node, to, SUCCESSOR_TIMEOUT), check_paths_now(node, to, REACH_TIMEOUT));
+    received.and(reached)?;
     if let Some(text) = node.comparisons.differing.borrow().get(to) {
         return Err(format!("{to}: {text}"));
     }
@@ -186,6 +193,17 @@ pub(crate) async fn wait_drained(node: &Node, epoch: Epoch) -> Result<(), String
         paused.settle(node).await;
     }
     Ok(())
+}
+
+/// Checks that the successor which the controller has chosen can be reached. A switchover that names its
+/// target was checked before the pause, and a caretaker must hand over in any case.
+pub(crate) async fn reach_successor(node: &Node) -> Result<(), String> {
+    let state = node.state();
+    let is_chosen = matches!(state.request, Some((_, OperatorRequest::Switchover { to: None })));
+    match state.leadership().and_then(|led| led.successor.as_ref()) {
+        Some(to) if is_chosen && to != node.me() => check_paths_now(node, to, REACH_TIMEOUT).await,
+        _ => Ok(()),
+    }
 }
 
 /// Waits until the successor has, durably, the whole log that this primary has now.

@@ -13,7 +13,7 @@ use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, SyncRule, SyncSet
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
 use crate::node::{FenceReason, Node, Replication};
-use crate::operator::{take_over_differences, wait_drained, wait_for_successor};
+use crate::operator::{reach_successor, take_over_differences, wait_drained, wait_for_successor};
 
 /// How long a promotion may take. It normally takes about 0.1 s. After this time it counts as hung, and
 /// another node should lead.
@@ -172,9 +172,9 @@ pub(super) fn give_up(node: &Arc<Node>, epoch: Epoch, why: &str) {
 pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome, ReconcileError> {
     node.update_reconciler(|r| r.work = Some("handing over: waiting for open transactions"));
     let started = Instant::now();
-    let ready = wait_drained(node, epoch).await;
+    let (ready, reached) = tokio::join!(wait_drained(node, epoch), reach_successor(node));
     let drained = started.elapsed();
-    let ready = match ready {
+    let ready = match ready.and(reached) {
         Ok(()) => wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await,
         stays => stays,
     };

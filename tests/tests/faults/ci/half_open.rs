@@ -81,18 +81,32 @@ fn the_cluster_does_not_return_to_a_node_whose_log_nobody_can_take() {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         let old = fails_over(cluster, "no replication stream", |node| close(cluster, node, "--dport 6500"))?;
         cluster.wait_status("the node to stream", SOON, |status| status.sync.standbys.contains(&old))?;
+        is_refused(cluster, &["switchover", "--to", &old], &old)?;
         // A node shows its own finding before the controller has it. So wait for the findings of both nodes.
         let others: Vec<&str> =
             cluster.nodes().iter().map(|n| n.name.as_str()).filter(|n| *n != old).collect();
         wait_problem(cluster, &old, &format!("{} can't connect to port 6500", others.join(", ")))?;
-        let refused = cluster.trine(&["switchover", "--to", &old])?;
-        let said = String::from_utf8_lossy(&refused.stderr);
-        ensure!(!refused.status.success() && said.contains(&format!("can't reach {old}")), "{said}");
         cluster.trine_ok(&["switchover"])?;
         ensure!(cluster.primary()? != old, "a switchover went to {old}");
         writer.wait_acked(20)?;
-        heal(cluster).map(drop)
+
+        // The controller chooses before any node has noticed these ports.
+        let before = heal(cluster)?;
+        before.standbys().iter().try_for_each(|node| close(cluster, node, "--dport 6500"))?;
+        is_refused(cluster, &["switchover"], "")?;
+        writer.wait_acked(20)?;
+        ensure!(heal(cluster)?.epoch == before.epoch, "a refused switchover has ended the epoch");
+        Ok(())
     });
+}
+
+/// Checks that the primary's own new connection to the database of `node` stops a switchover.
+fn is_refused(cluster: &Cluster, switchover: &[&str], node: &str) -> Result<()> {
+    let refused = cluster.trine(switchover)?;
+    let said = String::from_utf8_lossy(&refused.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    let because = format!("no new connection to the database of {node}");
+    ensure!(!refused.status.success() && said.contains(&because), "{}: {said}", refused.status);
+    Ok(())
 }
 
 #[test]
