@@ -1,12 +1,14 @@
 //! Network faults: connections that are cut in both directions, in one direction, or between two nodes only.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::{CLIENT, DATABASE_PORT, PEER_PORT};
+use trine_tests::health_poller::{HEALTH_PORT, get};
 use trine_tests::namespace::Switch;
 use trine_tests::scenario::wait_event;
-use trine_tests::{Options, Scenario, WriterOptions, chain, scenario};
+use trine_tests::{Options, Scenario, WriterOptions, chain, scenario, wait_until};
 
 /// A network fault leaves the primary without a majority. Clients elsewhere get a new primary. Clients on the
 /// old primary's own machine stay connected to it, but no commit of theirs is acknowledged, and they read
@@ -126,6 +128,7 @@ fn pair_cut_changes_no_primary(s: &Scenario) -> Result<()> {
         s.cluster.switch().cut_pair(&primary, &standby)?;
         writer.wait_acked(500)?;
         s.cluster.switch().heal()?;
+        wait_renewal(s, &primary, &standby)?;
         let now = s.cluster.wait_healthy()?;
         ensure!(
             now.epoch == status.epoch,
@@ -134,6 +137,23 @@ fn pair_cut_changes_no_primary(s: &Scenario) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Waits until `voter` renews the lease again. A short cut can end before the status shows it, and to cut the
+/// other voter before this one has a new connection would leave the primary alone.
+fn wait_renewal(s: &Scenario, primary: &str, voter: &str) -> Result<()> {
+    let address = SocketAddr::new(s.cluster.node(primary).address.parse()?, HEALTH_PORT);
+    let renewals = || -> Result<u64> {
+        let metrics = s.cluster.node_namespace(primary).enter(move || get(address, "/metrics"))?;
+        let mut counts = metrics.lines().filter(|l| l.starts_with("trine_lease_renewal_seconds_count"));
+        let line = counts.find(|line| line.contains(&format!("peer=\"{voter}\"")));
+        Ok(line
+            .and_then(|line| line.rsplit(' ').next())
+            .with_context(|| format!("no count of renewals: {metrics}"))?
+            .parse()?)
+    };
+    let before = renewals()?;
+    wait_until("a renewal of the lease", Duration::from_secs(20), || Ok(renewals()? > before + 1))
 }
 
 fn standby_isolated_and_back(s: &Scenario) -> Result<()> {
@@ -161,7 +181,7 @@ fn all_cut_from_each_other(s: &Scenario) -> Result<()> {
     let primary = status.primary.as_deref().expect("a healthy cluster has a primary");
     // The lease can't be renewed. So the guard must have ended the database, although no other node can
     // take over.
-    trine_tests::wait_until("the isolated primary to be fenced", Duration::from_secs(20), || {
+    wait_until("the isolated primary to be fenced", Duration::from_secs(20), || {
         Ok(s.cluster.postmaster(primary).is_err()
             || s.cluster.sql(primary, "app")?.value("select pg_is_in_recovery()")? == "t")
     })?;
