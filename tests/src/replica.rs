@@ -1,7 +1,6 @@
 //! A read replica of a test cluster.
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -60,7 +59,7 @@ impl<'a> TestReplica<'a> {
     /// The process can't be started.
     pub fn start(&mut self) -> Result<()> {
         let log = File::options().create(true).append(true).open(self.dir.with_extension("log"))?;
-        self.child = Some(self.command().stdout(log.try_clone()?).stderr(log).process_group(0).spawn()?);
+        self.child = Some(self.command().arg("--session").stdout(log.try_clone()?).stderr(log).spawn()?);
         Ok(())
     }
 

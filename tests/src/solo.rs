@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -79,12 +78,13 @@ impl SoloGroup {
     pub fn start_with(&self, name: &str, more: &[&str]) -> Result<Child> {
         let log = File::options().create(true).append(true).open(self.dir(name).with_extension("log"))?;
         let mut c = self.machines.node_namespace(name).command(trine_binary()?.as_os_str());
-        c.args(["agent", "--solo", "--store", &self.store.url, "--key-file"]).arg(self.store.key_file());
+        c.args(["agent", "--session", "--solo", "--store", &self.store.url, "--key-file"])
+            .arg(self.store.key_file());
         c.args(["--address", &self.machines.node(name).address, "--dir"]).arg(self.dir(name));
         c.args(["--lease-ms", &SOLO_LEASE.as_millis().to_string()]).args(self.options.engine()).args(more);
         c.arg("--set=engine.machine_percent=0");
         c.args(self.options.set.iter().flat_map(|setting| ["--set", setting])).envs(S3_CREDENTIALS);
-        Ok(c.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0).spawn()?)
+        Ok(c.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
     /// Starts an instance. Does not wait.

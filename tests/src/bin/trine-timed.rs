@@ -14,12 +14,15 @@ use trine_tests::process::{own_id, reaped_seconds};
 use trine_tests::wait::{now_ns, seconds_between};
 
 fn main() -> Result<ExitCode> {
-    let mut command = Command::new(env::args_os().nth(1).context("no program is named")?);
-    command.args(env::args_os().skip(2));
+    let program = env::args_os().nth(1).context("no program is named")?;
     // nextest also calls the program to list its tests.
     let Some(test) = env::args().skip_while(|word| word != "--exact").nth(1) else {
-        return Err(command.exec().into());
+        return Err(Command::new(program).args(env::args_os().skip(2)).exec().into());
     };
+    // The kernel shares the processors among sessions, so in one session the tests would starve each other.
+    // nextest's signals then reach only this process, and the test must end with it.
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "setsid"]).args(env::args_os().skip(1));
     let table = PathBuf::from(env::var_os("TRINE_TEST_TIMES").context("TRINE_TEST_TIMES is not set")?);
     let set_up_file = table.with_extension(own_id().to_string());
 

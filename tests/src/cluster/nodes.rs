@@ -1,7 +1,6 @@
 //! The processes of a cluster's nodes, and the faults that tests cause on nodes.
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -244,10 +243,12 @@ impl Cluster {
                 // Real machines have host names of their own.
                 let named = format!("hostname host-{node} && exec \"$@\"");
                 c.args(["--uts", "sh", "-c", &named, "sh"]).arg(self.program(node));
-                c.args(["agent", "--config"])
+                // The kernel shares the processors among sessions. In the test's own, the agent would get a
+                // part of what each single backend of PostgreSQL gets.
+                c.args(["agent", "--session", "--config"])
                     .arg(self.config(node))
                     .envs(self.log.map(|log| ("TRINE_LOG", log)));
-                c.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out).process_group(0);
+                c.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
                 let mut child = c.spawn().with_context(|| format!("starting {node}"))?;
                 // Reaps the agent when it ends. Otherwise the agent would stay as a zombie.
                 std::thread::spawn(move || child.wait());
