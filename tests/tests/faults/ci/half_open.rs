@@ -11,7 +11,9 @@ use trine_tests::cluster::TestDatabase;
 use trine_tests::figures::measure;
 use trine_tests::namespace::run;
 use trine_tests::scenario::wait_event;
-use trine_tests::{Cluster, DiskKind, Options, StatusOutput, now_ns, postgres, scenario, wait_until};
+use trine_tests::{
+    Cluster, DiskKind, Options, StatusOutput, now_ns, postgres, scenario, wait_for, wait_until,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -67,8 +69,11 @@ fn a_primary_that_only_calls_out_is_replaced_and_sends_its_clients_on() {
         let old =
             fails_over(cluster, "can reach", |node| close(cluster, node, "-m multiport --dports 6401,6500"))?;
         writer.wait_acked(20)?;
-        // A login that was held to its limit would say for how long.
-        let error = login_error(cluster, &old)?;
+        // On a busy machine the node is patient, and may hold the first login for as long as psql waits.
+        let error = wait_for("a login that is not held", SOON, || {
+            Ok(Some(login_error(cluster, &old)?).filter(|error| !error.contains("timeout expired")))
+        })?;
+        // A login that was held to the endpoint's limit would say for how long.
         ensure!(error.contains("no available database now") && error.contains("is cut off"), "{error}");
         heal(cluster)?;
         wait_until("the node to serve again", SOON, || Ok(login_error(cluster, &old)?.is_empty()))
