@@ -245,7 +245,7 @@ impl Cluster {
     /// # Errors
     /// There is no such primary in time.
     pub fn wait_new_primary(&self, after_epoch: u64) -> Result<StatusOutput> {
-        self.wait_status(&format!("a primary after epoch {after_epoch}"), Duration::from_secs(30), |s| {
+        self.wait_status(&format!("a primary after epoch {after_epoch}"), HEALTHY_WITHIN, |s| {
             s.epoch > after_epoch && s.primary.is_some() && s.health != "unavailable"
         })
     }

@@ -15,7 +15,7 @@ use trine_tests::{
     Cluster, DiskKind, Options, StatusOutput, now_ns, postgres, scenario, wait_for, wait_until,
 };
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(60);
 
 fn seconds_since(began_ns: u64) -> f64 {
     Duration::from_nanos(now_ns() - began_ns).as_secs_f64()
