@@ -88,6 +88,9 @@ fn primary_whose_log_nobody_can_take() {
         let primary = status.primary.clone().expect("a healthy cluster has a primary");
         let writer = s.writer()?;
         writer.wait_acked(20)?;
+        // A start on a busy machine makes the nodes patient for 15 s. A check of a path that begins then can
+        // outlast that patience, and the epoch would end for a stall that nothing explains yet.
+        std::thread::sleep(Duration::from_secs(18));
         s.cluster.switch().cut_port(&primary, DATABASE_PORT)?;
         let next = s.cluster.wait_new_primary(status.epoch)?;
         ensure!(

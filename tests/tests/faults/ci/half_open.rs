@@ -84,7 +84,7 @@ fn a_primary_that_only_calls_out_is_replaced_and_sends_its_clients_on() {
 fn the_cluster_does_not_return_to_a_node_whose_log_nobody_can_take() {
     scenario("log-closed", &Options::network(), |s| {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
-        let old = fails_over(cluster, "no replication stream", |node| close(cluster, node, "--dport 6500"))?;
+        let old = fails_over(cluster, "can reach", |node| close(cluster, node, "--dport 6500"))?;
         cluster.wait_status("the node to stream", SOON, |status| status.sync.standbys.contains(&old))?;
         is_refused(cluster, &["switchover", "--to", &old], &old)?;
         // A node shows its own finding before the controller has it. So wait for the findings of both nodes.
