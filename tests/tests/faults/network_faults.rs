@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::{CLIENT, DATABASE_PORT, PEER_PORT};
 use trine_tests::health_poller::{HEALTH_PORT, get};
-use trine_tests::namespace::Switch;
+use trine_tests::namespace::{Switch, run};
 use trine_tests::scenario::wait_event;
 use trine_tests::{Options, Scenario, WriterOptions, chain, scenario, wait_until};
 
@@ -88,9 +88,10 @@ fn primary_whose_log_nobody_can_take() {
         let primary = status.primary.clone().expect("a healthy cluster has a primary");
         let writer = s.writer()?;
         writer.wait_acked(20)?;
-        // A start on a busy machine makes the nodes patient for 15 s. A check of a path that begins then can
-        // outlast that patience, and the epoch would end for a stall that nothing explains yet.
-        std::thread::sleep(Duration::from_secs(18));
+        // The firewall refuses new connections. A patient standby would wait long for a silent port, and the
+        // epoch could end first for a stall that nothing explains yet.
+        let refuse = format!("-w -A INPUT -i eth0 -p tcp --syn --dport {DATABASE_PORT} -j REJECT");
+        run(s.cluster.node_namespace(&primary).command("iptables".as_ref()).args(refuse.split(' ')))?;
         s.cluster.switch().cut_port(&primary, DATABASE_PORT)?;
         let next = s.cluster.wait_new_primary(status.epoch)?;
         ensure!(
