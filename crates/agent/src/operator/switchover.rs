@@ -195,8 +195,8 @@ pub(crate) async fn wait_drained(node: &Node, epoch: Epoch) -> Result<(), String
     Ok(())
 }
 
-/// Checks that the successor which the controller has chosen can be reached. A switchover that names its
-/// target was checked before the pause, and a caretaker must hand over in any case.
+/// Checks that the successor which the controller has chosen can be reached. A target that a person names
+/// is checked before the pause, and a caretaker must hand over in any case.
 pub(crate) async fn reach_successor(node: &Node) -> Result<(), String> {
     let state = node.state();
     let is_chosen = matches!(state.request, Some((_, OperatorRequest::Switchover { to: None })));
