@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use trine_config::{CONFIG_FILE, Config};
@@ -19,6 +20,10 @@ const RECORD_FILE: &str = "cluster.json";
 
 /// The folder that keeps the folders of former nodes.
 pub(super) const REMOVED: &str = "removed";
+
+/// How long a killed agent may take to end. Its ports are in use until then.
+const END_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The record of a local cluster, as `trine local up` has created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +197,25 @@ impl LocalNode {
             let all = processes::of_node(&self.dir);
             all.into_iter().find(|(_, component)| *component == Component::Agent).map(|(p, _)| p)
         })
+    }
+
+    /// Like [`agent`](Self::agent), but waits for the end of an agent that was killed. Blocks.
+    pub(crate) fn running_agent(&self) -> CliResult<Option<Process>> {
+        let deadline = Instant::now() + END_TIMEOUT;
+        while let Some(agent) = self.agent() {
+            if !agent.is_ending() {
+                return Ok(Some(agent));
+            }
+            if Instant::now() >= deadline {
+                let message = format!(
+                    "the former agent of {} (process {}) was killed, but does not end",
+                    self.name, agent.pid
+                );
+                return Err(Failure::failed(message).hint("it hangs in the kernel, likely on a broken disk"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(None)
     }
 
     /// Starts the node's agent in a session of its own, so that the agent continues after the shell has

@@ -13,7 +13,7 @@ use trine_protocol::NodeSpecification;
 use crate::args::{LocalNodeArgs, StartNodeArgs};
 use crate::client::node_api_url;
 use crate::create::{create_file, create_folder, io_failure, rename_durably};
-use crate::failure::{CliResult, Failure};
+use crate::failure::CliResult;
 use crate::print;
 use crate::wait;
 
@@ -22,9 +22,6 @@ use super::{down, ports};
 
 /// How long the command checks whether a new agent ends early. It stops when the agent answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a killed agent may take to end. Its ports are in use until then.
-const END_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Kills all processes of a node at once.
 pub(crate) async fn kill_node(args: &LocalNodeArgs) -> CliResult {
@@ -55,20 +52,9 @@ pub(crate) async fn start_node(args: &StartNodeArgs) -> CliResult {
 pub(crate) async fn start(cluster: &LocalCluster, node: &LocalNode) -> CliResult {
     let config = node.config()?;
     let lock = cluster.lock()?;
-    let deadline = Instant::now() + END_TIMEOUT;
-    while let Some(agent) = node.agent() {
-        if !agent.is_ending() {
-            print::note(format!("{} already runs (process {})", node.name, agent.pid));
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let message = format!(
-                "the former agent of {} (process {}) was killed, but does not end",
-                node.name, agent.pid
-            );
-            return Err(Failure::failed(message).hint("it hangs in the kernel, likely on a broken disk"));
-        }
-        sleep(POLL_INTERVAL).await;
+    if let Some(agent) = node.running_agent()? {
+        print::note(format!("{} already runs (process {})", node.name, agent.pid));
+        return Ok(());
     }
     ports::check(&config)?;
     let mut started = node.start()?;

@@ -58,9 +58,9 @@ impl Process {
         Self::of(self.pid).is_some_and(|now| now.start == self.start)
     }
 
-    /// Whether the process was killed and is about to end.
+    /// Whether the process was killed and is about to end, or has ended since it was read.
     pub(crate) fn is_ending(&self) -> bool {
-        fs::read_to_string(format!("/proc/{}/status", self.pid)).is_ok_and(|status| is_exiting(&status))
+        fs::read_to_string(format!("/proc/{}/status", self.pid)).map_or(true, |status| is_exiting(&status))
     }
 
     fn read(pid: u32) -> Option<Self> {
@@ -260,6 +260,16 @@ mod tests {
         assert!(is_exiting(&status("D (disk sleep)", "0000000000000100", "0000000000000000")));
         assert!(is_exiting(&status("D (disk sleep)", "0000000000000000", "0000000000000100")));
         assert!(!is_exiting(&status("S (sleeping)", "0000000000004000", "0000000000000200")));
+    }
+
+    #[test]
+    fn a_process_that_is_gone_before_the_second_look_does_not_count_as_running() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let found = Process::of(child.id()).unwrap();
+        assert!(!found.is_ending());
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(found.is_ending());
     }
 
     #[test]

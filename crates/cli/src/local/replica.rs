@@ -33,7 +33,7 @@ pub(super) fn start(cluster: &LocalCluster, replica: &LocalNode) -> CliResult<Op
         return Err(Failure::wrong_use("read replicas follow the store, and this cluster has none")
             .hint("stop the cluster, and start it with --set store.url=file:///PATH"));
     };
-    if replica.agent().is_some_and(|agent| !agent.is_ending()) {
+    if replica.running_agent()?.is_some() {
         return Ok(None);
     }
     for folder in [&cluster.replicas_dir(), &replica.dir].into_iter().filter(|folder| !folder.exists()) {

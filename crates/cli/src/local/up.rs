@@ -259,7 +259,7 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
         create::complete_certificates(&cluster.dir.join("ca"), &config)?;
         create::complete_store_key(&cluster.dir.join("ca"), &config, &node.dir)?;
         access::check(&config, &node.dir)?;
-        if node.agent().is_none() {
+        if node.running_agent()?.is_none() {
             ports::check(&config)?;
         }
     }
@@ -308,7 +308,7 @@ async fn start_cluster(
 ) -> CliResult<(Uris, Option<String>)> {
     let lock = cluster.lock()?;
     for node in &cluster.nodes {
-        if node.agent().is_none() {
+        if node.running_agent()?.is_none() {
             started.push(node.start()?);
         }
     }

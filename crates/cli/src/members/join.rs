@@ -32,7 +32,7 @@ pub(crate) async fn join(args: &JoinArgs) -> CliResult {
     if has_service && !systemctl(&["enable", "--now", "trine"]) {
         return Err(Failure::failed("the service trine does not start")
             .hint("`sudo trine check` and `sudo journalctl -u trine` say why"));
-    } else if !has_service && node.agent().is_none() {
+    } else if !has_service && node.running_agent()?.is_none() {
         started = Some(node.start()?);
         print::note(format!("started the agent. After a reboot, a service of yours must run: {command}"));
     }
