@@ -34,15 +34,19 @@ struct Failures {
     first: Moment,
     latest: Moment,
     error: String,
+    /// The limit that they have outlasted. Patience that grows afterwards does not open the path again.
+    outlasted: Option<Duration>,
 }
 
 impl Failures {
-    fn after(before: Option<Self>, now: Moment, error: String) -> Self {
-        Self { first: before.map_or(now, |before| before.first), latest: now, error }
+    fn after(before: Option<Self>, now: Moment, error: String, limit: Duration) -> Self {
+        let (first, outlasted) = before.map_or((now, None), |before| (before.first, before.outlasted));
+        let outlasted = outlasted.or((now.since(first) >= limit).then_some(limit));
+        Self { first, latest: now, error, outlasted }
     }
 
     fn lasting_error(&self) -> Option<String> {
-        (self.latest.since(self.first) >= patient(CLOSED_AFTER)).then(|| self.error.clone())
+        self.outlasted.map(|_| self.error.clone())
     }
 }
 
@@ -94,8 +98,12 @@ impl PathTable {
     ) {
         let mut peers = self.peers();
         let result = peers.entry(to.clone()).or_default().results.entry(kind).or_default();
-        *result = error.map(|error| Failures::after(result.take(), now, error));
-        self.judge(&peers, patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)));
+        let limit = match kind {
+            PathKind::Calls => patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)),
+            PathKind::Sessions | PathKind::Log => patient(CLOSED_AFTER),
+        };
+        *result = error.map(|error| Failures::after(result.take(), now, error, limit));
+        self.judge(&peers);
     }
 
     /// The addresses at which nodes say they are, although the cluster knows others.
@@ -112,7 +120,7 @@ impl PathTable {
         let mut peers = self.peers();
         peers.retain(|name, _| is_member(name));
         if peers.is_empty() {
-            self.judge(&peers, LOST_AFTER);
+            self.judge(&peers);
         }
     }
 
@@ -164,7 +172,7 @@ impl PathTable {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn judge(&self, peers: &BTreeMap<NodeName, Peer>, lost_after: Duration) {
+    fn judge(&self, peers: &BTreeMap<NodeName, Peer>) {
         let (mut new, mut silent) = (PathVerdicts::default(), BTreeSet::new());
         for (name, peer) in peers {
             let failures = |kind| peer.results.get(&kind).and_then(Option::as_ref);
@@ -176,11 +184,12 @@ impl PathTable {
             let closed = sessions.and_then(|s| s.lasting_error().or_else(|| calls.map(|_| s.error.clone())));
             new.no_sessions.extend(closed.map(|error| (name.clone(), error)));
             new.no_log.extend(log.and_then(Failures::lasting_error).map(|error| (name.clone(), error)));
-            let lost = calls.filter(|c| sessions.is_some() && c.latest.since(c.first) >= lost_after);
+            let lost = sessions.and(calls).and_then(|calls| Some((calls.latest, calls.outlasted?)));
             add(&mut new.lost, lost.is_some());
-            let is_heard =
-                |c: &Failures| peer.heard.is_some_and(|at| c.latest.since(at) < lost_after + PING_INTERVAL);
-            add(&mut silent, lost.is_some_and(|calls| !is_heard(calls)));
+            let is_heard = |(latest, limit): (Moment, Duration)| {
+                peer.heard.is_some_and(|at| latest.since(at) < limit + PING_INTERVAL)
+            };
+            add(&mut silent, lost.is_some_and(|lost| !is_heard(lost)));
         }
         self.silent.send_if_modified(|old| std::mem::replace(old, silent) != *old);
         self.verdicts.send_if_modified(|old| {
@@ -220,6 +229,19 @@ mod tests {
         assert!(!table.takes_sessions(&n2) && !table.has_lost(&n2));
         fail(&table, PathKind::Calls, 64_500);
         assert!(table.has_lost(&n2));
+    }
+
+    #[test]
+    fn only_an_answer_brings_a_lost_node_back() {
+        let (table, n2) = (PathTable::default(), name("n2"));
+        fail(&table, PathKind::Sessions, 1000);
+        fail(&table, PathKind::Calls, 1000);
+        fail(&table, PathKind::Calls, 2500);
+        assert!(table.has_lost(&n2));
+        table.record(&n2, PathKind::Calls, at(3000), Some("no answer".to_owned()), 60_000);
+        assert!(table.has_lost(&n2), "a longer limit is no news of the node");
+        table.record(&n2, PathKind::Calls, at(3500), None, 60_000);
+        assert!(!table.has_lost(&n2));
     }
 
     #[test]
