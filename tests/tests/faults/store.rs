@@ -85,7 +85,7 @@ mod ci {
     fn each_time_and_position_is_restored_across_failovers() -> Result<()> {
         let store = TestStore::create("times")?;
         scenario("store-times", &store.options(Options::local()), |s| {
-            let (cluster, _writer) = (&s.cluster, s.writer()?);
+            let (cluster, _writer) = (&s.cluster, s.light_writer()?);
             wait_restorable(cluster)?;
             let mut expected = vec![(add_step(cluster, "a")?, "a")];
 

@@ -187,7 +187,7 @@ fn a_dump_with_its_log_switched_off_is_on_all_nodes(database: TestDatabase) {
 #[test]
 fn postgres_a_damaged_page_is_found() {
     scenario("copies", &Options::local(), |s| {
-        let writer = s.writer()?;
+        let writer = s.light_writer()?;
         writer.wait_acked(50)?;
         let status = s.cluster.wait_healthy()?;
         let (primary, standby) = (status.primary.clone().unwrap(), status.standbys()[0].clone());

@@ -36,7 +36,7 @@ fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str)
     scenario(name, &store.options(options.clone()), |s| {
         let cluster = &s.cluster;
         check_version(cluster, version)?;
-        let writer = if database == TestDatabase::Mysql { s.light_writer()? } else { s.writer()? };
+        let writer = s.light_writer()?;
         wait_restorable(cluster)?;
 
         let (epoch, lost) = (cluster.status()?.epoch, cluster.primary()?);
