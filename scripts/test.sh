@@ -46,7 +46,11 @@ if [ "$tier" = default ] && [ -z "${CI:-}" ] && [ ! -w /dev/fuse ]; then
     set -- -E 'not (binary(mount) or (kind(test) and test(/(^|::)volume\w*::/)))' "$@"
 fi
 
-at_once=${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 1))}
+# A cluster's agents take their share of the processors first, however little its test gets done. So more
+# clusters than processors starve each other. In `make test`, the simulation takes the further place.
+at_once=$(nproc)
+[ "$tier" != default ] || at_once=$((at_once + 1))
+at_once=${TRINE_TESTS_AT_ONCE:-$at_once}
 # A scenario takes half the time in memory, and shows the same: its power-off is a kill, which no unflushed
 # write notices. `make soak` keeps the delays of a real disk.
 free_gib=$(awk '/^MemAvailable/ { print int($2 / 2^20) }' /proc/meminfo)

@@ -20,7 +20,8 @@ function postgres() {
 }
 
 function mysql() {
-  const pool = load("mysql2/promise").createPool(url);
+  // A busy machine can need more than the default 10 s for the logins of all drivers.
+  const pool = load("mysql2/promise").createPool({ uri: url, connectTimeout: 60_000 });
   return {
     take: () => pool.getConnection(),
     ask: async (connection) => (await connection.query(ask))[0][0],

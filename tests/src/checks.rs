@@ -61,7 +61,7 @@ pub fn nothing_lost(cluster: &Cluster, reports: &[WriterReport]) -> Result<()> {
     let tables: BTreeSet<&str> = reports.iter().map(|r| r.table.as_str()).collect();
     let mut writers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for table in tables {
-        let rows = select(cluster, &dsn, &writer::rows_sql(&dsn, table), Duration::from_secs(20))?;
+        let rows = select(cluster, &dsn, &writer::rows_sql(&dsn, table), Duration::from_secs(60))?;
         let mut have = BTreeSet::new();
         for row in rows {
             let [Some(id), Some(node), Some(epoch)] = row.as_slice() else {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 /// The time limit for a connection and for each statement.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A session of the role `trine` over a node's unix socket.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Waits for states, with a deadline. Also contains the clock that all processes on this machine share.
 
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Result, bail};
 use trine_platform::{BootClock, Clock};
@@ -25,14 +25,29 @@ pub fn seconds_between(from_ns: u64, to_ns: u64) -> f64 {
     Duration::from_nanos(to_ns.saturating_sub(from_ns)).as_secs_f64()
 }
 
+/// For how long some task of this machine has waited for a processor, since its boot. Zero if the kernel does
+/// not say.
+fn processor_pressure() -> Duration {
+    let text = fs::read_to_string("/proc/pressure/cpu").unwrap_or_default();
+    let total = text.split_whitespace().find_map(|word| word.strip_prefix("total=")?.parse().ok());
+    Duration::from_micros(total.unwrap_or(0))
+}
+
+/// The part of a wait that counts towards its deadline. Saturated processors slow all work, and make the
+/// agents patient, so such time counts a third.
+fn counted(waited: Duration, pressure: Duration) -> Duration {
+    waited.saturating_sub(pressure.min(waited) * 2 / 3)
+}
+
 /// Calls `check` until it returns a value. An error of `check` counts as "not yet". If the deadline passes,
-/// the message contains the error of the last call.
+/// the message contains the error of the last call. On a saturated machine, the deadline is up to three times
+/// as late.
 ///
 /// # Errors
 /// The deadline has passed.
 pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let clock = BootClock;
-    let start = clock.now();
+    let (start, pressure) = (clock.now(), processor_pressure());
     loop {
         let last = match check() {
             Ok(Some(value)) => return Ok(value),
@@ -40,10 +55,10 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Resu
             Err(e) => Some(e),
         };
         let waited = clock.now().since(start);
-        if waited > within {
+        if waited > within && counted(waited, processor_pressure().saturating_sub(pressure)) > within {
             match last {
-                Some(e) => bail!("waited {within:?} in vain for: {what}; the last look failed: {e:#}"),
-                None => bail!("waited {within:?} in vain for: {what}"),
+                Some(e) => bail!("waited {waited:.0?} in vain for: {what}; the last look failed: {e:#}"),
+                None => bail!("waited {waited:.0?} in vain for: {what}"),
             }
         }
         thread::sleep(pause_after(waited));
@@ -70,5 +85,17 @@ pub(crate) async fn while_running<T>(
         if result.is_ok() || was_stopped {
             return result;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pressure_puts_a_deadline_off_but_not_for_ever() {
+        let of_a_minute =
+            |pressure| counted(Duration::from_secs(60), Duration::from_secs(pressure)).as_secs();
+        assert_eq!([0, 30, 60, 61].map(of_a_minute), [60, 40, 20, 20]);
     }
 }

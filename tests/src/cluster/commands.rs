@@ -199,7 +199,7 @@ impl Cluster {
             last = Some(s);
             Ok(found)
         })
-        .map_err(|e| e.context(format!("the last status: {last:#?}")))
+        .map_err(|e| anyhow::anyhow!("{e:#}; the last status: {last:?}"))
     }
 
     /// Waits until the cluster is healthy. The status must also name the processes that run now. A status

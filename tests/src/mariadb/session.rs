@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::sql::SecretsFile;
 
 /// The time limit for a connection and for each statement.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A session over a unix socket. A socket is found by its path, so the network namespace of the database
 /// makes no difference.
