@@ -248,8 +248,8 @@ async fn start_on(
     };
     let connect = async {
         let addresses = config.members.iter().map(|m| (m.name.clone(), m.socket_address(config.ports.peer)));
-        let peers =
-            Arc::new(Peers::new(identity.clone(), network.clone(), addresses.collect::<BTreeMap<_, _>>()));
+        let peers = Peers::new(identity.clone(), network.clone(), addresses.collect::<BTreeMap<_, _>>());
+        let peers = Arc::new(peers.with_clock(clock.clone()));
         crate::rollout::set_peers(&peers, &specification, config.ports.peer);
         let raft = consensus(&config, start_mode, &disk, &peers).await?;
         Ok::<_, AgentError>((peers, raft))
@@ -297,8 +297,8 @@ async fn start_on(
         inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
         last_streaming: watch::channel(None).0,
         sealed_copy: Mutex::default(),
-        paths: crate::node::PathTable::default(),
-        strain: crate::node::Strain::default(),
+        paths: crate::node::PathTable::new(clock.clone()),
+        strain: crate::node::Strain::new(clock.clone()),
         reconciler: watch::channel(ReconcilerState::default()).0,
         cluster_view: watch::channel(ClusterView::default()).0,
         positions: Mutex::default(),

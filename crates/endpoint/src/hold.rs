@@ -201,11 +201,11 @@ impl WaitingClient<'_> {
             Arrival::Listener => (&shared.listener_queue, Ipv4Addr::UNSPECIFIED.into()),
             Arrival::New | Arrival::Moved => (&shared.dial_queue, Ipv4Addr::UNSPECIFIED.into()),
         };
-        let entered = queues.enter(from, shared.limits().login_eviction_age());
+        let entered = queues.enter(from, shared.limits().login_eviction_age(), &*shared.clock);
         // The patience grows only after a storm of logins has begun.
         let late = async {
-            while began.elapsed() < trine_platform::patient(left) {
-                tokio::time::sleep_until(began + trine_platform::patient(left)).await;
+            while began.elapsed() < shared.clock.patient(left) {
+                tokio::time::sleep_until(began + shared.clock.patient(left)).await;
             }
         };
         let outcome = tokio::select! {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
-use trine_platform::{PendingConnection, PendingConnections, network_of, patient};
+use trine_platform::{Clock, PendingConnection, PendingConnections, network_of};
 
 /// How many sessions of an endpoint connect at a time, apart from logins.
 pub(crate) const DIALS_AT_ONCE: usize = 32;
@@ -62,6 +62,7 @@ impl LoginQueues {
         &self,
         from: IpAddr,
         eviction_age: Duration,
+        clock: &dyn Clock,
     ) -> Result<LoginTurn, AcquireError> {
         let network = network_of(from);
         let mut acquire = std::pin::pin!(async {
@@ -78,7 +79,7 @@ impl LoginQueues {
                 return Ok(LoginTurn { holder: None, _permits: permits?, network, holders });
             }
             // On an overloaded machine, an honest login is slow, too.
-            self.holders.evict(patient(eviction_age));
+            self.holders.evict(clock.patient(eviction_age));
         }
     }
 
@@ -95,6 +96,8 @@ impl LoginQueues {
 
 #[cfg(test)]
 mod tests {
+    use trine_platform::BootClock;
+
     use super::*;
 
     #[tokio::test]
@@ -103,7 +106,7 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         for (addresses, all) in [(0..1, 16), (1..10, 25), (10..11, 26), (11..99, 32)] {
             for last in addresses.flat_map(|last| [last; 20]) {
-                let enter = queues.enter(IpAddr::from([10, 0, 0, last]), Duration::from_secs(5));
+                let enter = queues.enter(IpAddr::from([10, 0, 0, last]), Duration::from_secs(5), &BootClock);
                 if let Poll::Ready(turn) = std::pin::pin!(tokio::task::unconstrained(enter)).poll(&mut cx) {
                     turns.push(turn.unwrap());
                 }

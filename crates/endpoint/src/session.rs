@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::{debug, info};
-use trine_platform::{PendingConnection, patient};
+use trine_platform::PendingConnection;
 
 use crate::conn::{PrefixedStream, accept_tls, begins_tls};
 use crate::counters::CountGuard;
@@ -80,7 +80,8 @@ pub(crate) async fn serve(
             let free = CountGuard::increment_below(&shared.counters.open, shared.limits().max_connections);
             // If a client that has not logged in is told to leave, its place will be free in a moment.
             let evict_login = || {
-                let is_evicted = shared.logins.evict(patient(shared.limits().login_eviction_age()));
+                let is_evicted =
+                    shared.logins.evict(shared.clock.patient(shared.limits().login_eviction_age()));
                 is_evicted.then(|| CountGuard::increment(&shared.counters.open))
             };
             let Some(_open) = free.or_else(evict_login) else {
@@ -251,7 +252,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
                 client = is;
                 tracker.iter_mut().filter(|_| is_followed).for_each(Tracker::follow_state);
                 let (half_closed, counters) = (shared.limits().half_closed_timeout, &shared.counters);
-                let limit = (!is_raw).then_some(patient(shared.limits().login_timeout));
+                let limit = (!is_raw).then_some(shared.clock.patient(shared.limits().login_timeout));
                 let mut relay =
                     Relay::new(&mut client, server, received, tracker, half_closed, busy, counters);
                 if may_begin_tls {

@@ -7,7 +7,7 @@ use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::time::{Instant, timeout};
 use trine_engine_core::EngineError;
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 
 use super::agent_sessions::{AgentSession, AgentSessions};
 use super::dialect_info::DialectInfo;
@@ -64,7 +64,7 @@ impl MysqlSession {
             .pass(Some(password))
             .prefer_socket(Some(true))
             .setup(vec![info.session]);
-        let conn = timeout(patient(CONNECT_TIMEOUT), Conn::new(options)).await;
+        let conn = timeout(BootClock.patient(CONNECT_TIMEOUT), Conn::new(options)).await;
         let conn = conn
             .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
             .map_err(EngineError::mysql("accept the agent's connection"))?;

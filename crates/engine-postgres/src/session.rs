@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
 use trine_engine_core::EngineError;
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 
 use super::message_limit::MessageLimit;
 
@@ -88,7 +88,7 @@ impl PgSession {
     async fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         connect: impl Future<Output = Result<(Client, Connection<S, NoTlsStream>), tokio_postgres::Error>>,
     ) -> Result<Self, EngineError> {
-        let (client, mut connection) = timeout(patient(CONNECT_TIMEOUT), connect)
+        let (client, mut connection) = timeout(BootClock.patient(CONNECT_TIMEOUT), connect)
             .await
             .map_err(|_| EngineError::Timeout("accept the agent's connection"))?
             .map_err(EngineError::sql("accept the agent's connection"))?;
@@ -111,7 +111,7 @@ impl PgSession {
         let lift: String = known.map(|(_, name)| format!("set {name} = 0;")).collect();
         if !lift.is_empty() {
             let action = "accept the agent's connection";
-            let lifted = timeout(patient(CONNECT_TIMEOUT), session.run(action, &lift)).await;
+            let lifted = timeout(BootClock.patient(CONNECT_TIMEOUT), session.run(action, &lift)).await;
             lifted.map_err(|_| EngineError::Timeout(action))??;
         }
         Ok(session)

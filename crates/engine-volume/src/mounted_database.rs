@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use trine_description::{DatabaseSpec, Instance, clear_folder, describe_exit};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, ProcessState};
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 use trine_protocol::Epoch;
 use trine_volume::{Ino, Mount, MountBackend, MountOptions, Volume};
 
@@ -156,7 +156,7 @@ impl MountedDatabase {
             self.sync().await
         };
         if self.volume.close_reason().is_none()
-            && !matches!(timeout(patient(SAVE_TIMEOUT), save).await, Ok(Ok(())))
+            && !matches!(timeout(BootClock.patient(SAVE_TIMEOUT), save).await, Ok(Ok(())))
         {
             tracing::warn!("what the database has written without a sync may be lost");
         }

@@ -1,9 +1,11 @@
-//! The clock that measures leases.
+//! The clock that measures leases, and stretches time limits under load.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use trine_protocol::Moment;
+use trine_protocol::{Moment, Patience};
+
+use crate::patience;
 
 /// The time, as the agent reads it. Timers (`tokio::time`) may only decide *when to look*. Only
 /// [`Clock::now`] decides whether a deadline has passed.
@@ -17,6 +19,26 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// The wall clock in milliseconds since the Unix epoch, as events and reports contain it.
     fn wall_ms(&self) -> u64 {
         u64::try_from(self.wall().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the time limit that is `usual` without load. For each limit whose end kills something, or makes
+    /// it begin anew.
+    #[expect(clippy::disallowed_methods, reason = "a real process runs one node")]
+    fn patient(&self, usual: Duration) -> Duration {
+        patience::patient(usual)
+    }
+
+    /// Sets the factor of [`Self::patient`]. By default it holds for the whole process, so the clocks of nodes
+    /// that share a process override both methods.
+    #[expect(clippy::disallowed_methods, reason = "a real process runs one node")]
+    fn set_patience(&self, patience: Patience) {
+        patience::set_patience(patience);
+    }
+
+    /// Returns the factor by which this machine counts as slowed, if the agent has `measured` this one. The
+    /// cluster's patience follows from it. Tests pin it, and the simulation varies it.
+    fn strain(&self, measured: u32) -> u32 {
+        measured
     }
 }
 
@@ -34,6 +56,10 @@ impl Clock for BootClock {
     #[expect(clippy::disallowed_methods, reason = "this call goes through libc, so a test can shift it")]
     fn wall(&self) -> Duration {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    }
+
+    fn strain(&self, measured: u32) -> u32 {
+        patience::PINNED_STRAIN.unwrap_or(measured)
     }
 }
 

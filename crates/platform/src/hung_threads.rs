@@ -6,6 +6,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::{BootClock, Clock as _};
+
 /// The number of steps in which a thread is waited for.
 pub(crate) const PATIENCE_STEPS: u32 = 5;
 
@@ -25,7 +27,7 @@ pub async fn wait_until_hung(runtime: &Handle, patience: Duration) {
 pub(crate) async fn ends_within(task: &mut JoinHandle<()>, patience: Duration) -> bool {
     // If the whole process was paused, one step is over at once. The other steps give the thread its time.
     for _ in 0..PATIENCE_STEPS {
-        if timeout(crate::patient(patience) / PATIENCE_STEPS, &mut *task).await.is_ok() {
+        if timeout(BootClock.patient(patience) / PATIENCE_STEPS, &mut *task).await.is_ok() {
             return true;
         }
     }

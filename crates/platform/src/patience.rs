@@ -1,5 +1,6 @@
-//! Stretches the time limits of this process while a machine of the cluster is overloaded.
+//! The patience of this process, which all its real clocks share.
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -7,13 +8,21 @@ use trine_protocol::Patience;
 
 static FACTOR: AtomicU32 = AtomicU32::new(1);
 
-/// Sets the patience of the whole process. Simulated nodes share a process, and do not call this.
+/// The strain that a test has pinned, so that the load of its neighbours changes no time limit.
+pub(crate) static PINNED_STRAIN: LazyLock<Option<u32>> = LazyLock::new(|| {
+    let text = std::env::var("TRINE_TEST_STRAIN").ok().filter(|text| !text.is_empty())?;
+    text.parse()
+        .inspect(|strain| tracing::info!(strain, "TRINE_TEST_STRAIN takes the place of the measured load"))
+        .inspect_err(|_| tracing::warn!(text, "TRINE_TEST_STRAIN is ignored: it must be a whole number"))
+        .ok()
+});
+
+/// [`Clock::set_patience`](crate::Clock::set_patience) of the [`BootClock`](crate::BootClock).
 pub fn set_patience(patience: Patience) {
     FACTOR.store(patience.factor(), Ordering::Relaxed);
 }
 
-/// Returns the time limit that is `usual` without load. For each limit whose end kills something, or makes it
-/// begin anew.
+/// [`Clock::patient`](crate::Clock::patient) of the [`BootClock`](crate::BootClock).
 #[must_use]
 pub fn patient(usual: Duration) -> Duration {
     usual.saturating_mul(FACTOR.load(Ordering::Relaxed))

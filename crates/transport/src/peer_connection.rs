@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
-use trine_platform::{BoxStream, HostPort, Resolver, patient};
+use trine_platform::{BoxStream, Clock, HostPort, Resolver};
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, issued_ms, peer_name};
@@ -61,6 +61,7 @@ pub(crate) struct PeerConnection {
     /// The first call that timed out since the last bytes arrived: the value of `received` at that time, and
     /// the start of the call.
     first_timeout: Arc<Mutex<Option<(u64, Instant)>>>,
+    clock: Arc<dyn Clock>,
 }
 
 impl PeerConnection {
@@ -69,6 +70,7 @@ impl PeerConnection {
         identity: &Identity,
         node: &NodeName,
         address: &HostPort,
+        clock: Arc<dyn Clock>,
     ) -> Result<Self, ConnectError> {
         let received = Arc::new(Reads::new());
         let stream = CountingStream { inner: resolver.connect(address).await?, received: received.clone() };
@@ -86,7 +88,7 @@ impl PeerConnection {
             .await
             .map_err(ConnectError::Http)?;
         let (pings, asked) = mpsc::channel(1);
-        let (node, ping_pong) = (node.clone(), connection.ping_pong());
+        let (node, lost) = (node.clone(), ping_until_lost(connection.ping_pong(), asked, clock.clone()));
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -95,12 +97,12 @@ impl PeerConnection {
                         debug!(peer = %node, %error, "the connection to a peer ended");
                     }
                 }
-                () = ping_until_lost(ping_pong, asked) => {
+                () = lost => {
                     debug!(peer = %node, "the connection to a peer ends: a ping has no reply");
                 }
             }
         });
-        Ok(Self { sender, pings, received, first_timeout: Arc::default() })
+        Ok(Self { sender, pings, received, first_timeout: Arc::default(), clock })
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -133,11 +135,11 @@ impl PeerConnection {
 
     async fn ping_after_silence(&self) {
         let last = self.received.last();
-        sleep_until(last + patient(PING_INTERVAL)).await;
+        sleep_until(last + self.clock.patient(PING_INTERVAL)).await;
         if self.received.last() == last {
             // If the channel is full, another call has asked already.
             let _ = self.pings.try_send(());
-            sleep(patient(PING_INTERVAL)).await;
+            sleep(self.clock.patient(PING_INTERVAL)).await;
         }
     }
 
@@ -161,7 +163,7 @@ impl PeerConnection {
                 started
             }
         };
-        since.elapsed() >= patient(SILENCE_LIMIT)
+        since.elapsed() >= self.clock.patient(SILENCE_LIMIT)
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
@@ -184,10 +186,10 @@ async fn read_answer(response: ResponseFuture) -> Answer {
 }
 
 /// Sends a ping whenever a call asks for one. Returns when a ping gets no reply in time.
-async fn ping_until_lost(ping_pong: Option<PingPong>, mut asked: mpsc::Receiver<()>) {
+async fn ping_until_lost(ping_pong: Option<PingPong>, mut asked: mpsc::Receiver<()>, clock: Arc<dyn Clock>) {
     if let Some(mut ping_pong) = ping_pong {
         while asked.recv().await.is_some() {
-            if timeout(patient(PING_INTERVAL), ping_pong.ping(Ping::opaque())).await.is_err() {
+            if timeout(clock.patient(PING_INTERVAL), ping_pong.ping(Ping::opaque())).await.is_err() {
                 return;
             }
         }

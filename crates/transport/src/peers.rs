@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
-use trine_platform::{BoxStream, HostPort, Network, Resolver, patient};
+use trine_platform::{BootClock, BoxStream, Clock, HostPort, Network, Resolver};
 use trine_protocol::NodeName;
 
 use crate::errors::{CallError, CallRefused, ConnectError};
@@ -42,6 +42,7 @@ const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Peers {
     identity: Arc<Identity>,
     resolver: Resolver,
+    clock: Arc<dyn Clock>,
     peers: RwLock<BTreeMap<NodeName, Arc<Peer>>>,
     /// The runtime on which the connections run, whichever runtime a call comes from.
     runtime: Option<Handle>,
@@ -76,9 +77,16 @@ impl Peers {
         addresses: BTreeMap<NodeName, impl Into<HostPort>>,
     ) -> Self {
         let (resolver, runtime) = (Resolver::new(network), Handle::try_current().ok());
-        let peers = Self { identity, resolver, peers: RwLock::default(), runtime };
+        let peers =
+            Self { identity, resolver, clock: Arc::new(BootClock), peers: RwLock::default(), runtime };
         peers.set_addresses(addresses.into_iter().map(|(name, at)| (name, at.into())).collect());
         peers
+    }
+
+    /// Takes the patience of the time limits from `clock`, instead of the [`BootClock`].
+    #[must_use]
+    pub fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
+        Self { clock, ..self }
     }
 
     /// Returns a list with only `node`, at another address. This list stays as it is.
@@ -86,7 +94,7 @@ impl Peers {
     pub fn only(&self, node: &NodeName, address: HostPort) -> Self {
         let (identity, resolver, runtime) =
             (self.identity.clone(), self.resolver.clone(), self.runtime.clone());
-        let peers = Self { identity, resolver, peers: RwLock::default(), runtime };
+        let peers = Self { identity, resolver, clock: self.clock.clone(), peers: RwLock::default(), runtime };
         peers.set_addresses(BTreeMap::from([(node.clone(), address)]));
         peers
     }
@@ -130,9 +138,11 @@ impl Peers {
     pub async fn ip_address(&self, node: &NodeName) -> Result<IpAddr, CallError> {
         let peer = self.peer(node)?;
         let found =
-            match timeout(patient(CONNECT_TIMEOUT), self.resolver.ip_address(&peer.address.host)).await {
+            match timeout(self.clock.patient(CONNECT_TIMEOUT), self.resolver.ip_address(&peer.address.host))
+                .await
+            {
                 Ok(found) => found.map_err(ConnectError::Tcp),
-                Err(_) => Err(ConnectError::Deadline(patient(CONNECT_TIMEOUT))),
+                Err(_) => Err(ConnectError::Deadline(self.clock.patient(CONNECT_TIMEOUT))),
             };
         found.map_err(|e| peer.unreachable(Arc::new(e)))
     }
@@ -234,9 +244,9 @@ impl Peers {
             tls.flush().await.map_err(ConnectError::Preface)?;
             Ok(Box::new(tls) as BoxStream)
         };
-        let opened = timeout(patient(OPEN_STREAM_TIMEOUT), open)
+        let opened = timeout(self.clock.patient(OPEN_STREAM_TIMEOUT), open)
             .await
-            .unwrap_or(Err(ConnectError::Deadline(patient(OPEN_STREAM_TIMEOUT))));
+            .unwrap_or(Err(ConnectError::Deadline(self.clock.patient(OPEN_STREAM_TIMEOUT))));
         opened.map_err(|e| peer.unreachable(Arc::new(e)))
     }
 
@@ -253,9 +263,9 @@ impl Peers {
             tls.take(MAX_PREFACE as u64).read_to_end(&mut answer).await?;
             Ok(answer)
         };
-        let answer = timeout(patient(OPEN_STREAM_TIMEOUT), read)
+        let answer = timeout(self.clock.patient(OPEN_STREAM_TIMEOUT), read)
             .await
-            .unwrap_or(Err(ConnectError::Deadline(patient(OPEN_STREAM_TIMEOUT))))
+            .unwrap_or(Err(ConnectError::Deadline(self.clock.patient(OPEN_STREAM_TIMEOUT))))
             .map_err(|e| peer.unreachable(Arc::new(e)))?;
         serde_json::from_slice(&answer).map_err(|e| CallError::BadResponse {
             node: node.clone(),
@@ -282,7 +292,7 @@ impl Peers {
             let outcome = match timeout_at(until, attempt.wait_for(Option::is_some)).await {
                 Ok(Ok(outcome)) => outcome.clone(),
                 Ok(Err(_)) => Some(Err(Arc::new(ConnectError::Stopping))),
-                Err(_) => Some(Err(Arc::new(ConnectError::Deadline(patient(CONNECT_TIMEOUT))))),
+                Err(_) => Some(Err(Arc::new(ConnectError::Deadline(self.clock.patient(CONNECT_TIMEOUT))))),
             };
             match outcome {
                 Some(Ok(connection)) => return Ok(connection),
@@ -322,11 +332,11 @@ impl Peer {
         let (peer, identity, resolver) = (self.clone(), peers.identity.current(), peers.resolver.clone());
         // The attempt has its own task, so it continues for other calls when the call that began it gives up.
         let runtime = peers.runtime.clone().unwrap_or_else(Handle::current);
+        let clock = peers.clock.clone();
         runtime.spawn(async move {
-            let connect = PeerConnection::connect(&resolver, &identity, &peer.name, &peer.address);
-            let outcome = timeout(patient(CONNECT_TIMEOUT), connect)
-                .await
-                .unwrap_or(Err(ConnectError::Deadline(patient(CONNECT_TIMEOUT))));
+            let limit = clock.patient(CONNECT_TIMEOUT);
+            let connect = PeerConnection::connect(&resolver, &identity, &peer.name, &peer.address, clock);
+            let outcome = timeout(limit, connect).await.unwrap_or(Err(ConnectError::Deadline(limit)));
             let outcome = outcome.map_err(Arc::new);
             *peer.state() = match &outcome {
                 Ok(connection) => State::Up(connection.clone()),

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use trine_platform::{
-    BoxFuture, BoxStream, Listener, MoveToRuntime, PendingConnection, PendingConnections, RateLimitedLog,
-    RelaySlot, RelayThreads, patient,
+    BootClock, BoxFuture, BoxStream, Clock, Listener, MoveToRuntime, PendingConnection, PendingConnections,
+    RateLimitedLog, RelaySlot, RelayThreads,
 };
 use trine_protocol::NodeName;
 
@@ -64,7 +64,20 @@ impl PeerServer {
         calls: Handle,
         shutdown: CancellationToken,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(Self::accept_connections(listener, identity, service, relays, calls, shutdown))
+        Self::run_with_clock(listener, identity, service, relays, calls, Arc::new(BootClock), shutdown)
+    }
+
+    /// Like [`Self::run`], with the patience of `clock`.
+    pub fn run_with_clock(
+        listener: Box<dyn Listener>,
+        identity: Arc<Identity>,
+        service: Arc<dyn Service>,
+        relays: RelayThreads,
+        calls: Handle,
+        clock: Arc<dyn Clock>,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(Self::accept_connections(listener, identity, service, relays, calls, clock, shutdown))
     }
 
     async fn accept_connections(
@@ -73,6 +86,7 @@ impl PeerServer {
         service: Arc<dyn Service>,
         relays: RelayThreads,
         calls: Handle,
+        clock: Arc<dyn Clock>,
         shutdown: CancellationToken,
     ) {
         let tasks = Tasks { tracker: TaskTracker::new(), stop: shutdown.clone() };
@@ -80,6 +94,7 @@ impl PeerServer {
             identity,
             service,
             runtime: calls,
+            clock,
             refusal_log: RateLimitedLog::new(Duration::from_secs(10)),
             tasks: tasks.clone(),
         });
@@ -139,6 +154,7 @@ struct Shared {
     service: Arc<dyn Service>,
     /// The runtime on which calls are answered.
     runtime: Handle,
+    clock: Arc<dyn Clock>,
     refusal_log: RateLimitedLog,
     tasks: Tasks,
 }
@@ -193,7 +209,7 @@ impl Shared {
             // lost its place costs no handshake, and the other nodes do not wait for it.
             biased;
             () = pending.evicted() => Err(HandshakeError::Evicted),
-            result = timeout(patient(HANDSHAKE_TIMEOUT), self.handshake(stream)) => {
+            result = timeout(self.clock.patient(HANDSHAKE_TIMEOUT), self.handshake(stream)) => {
                 result.unwrap_or(Err(HandshakeError::TooSlow))
             }
         };
@@ -223,7 +239,7 @@ impl Shared {
                     tls.shutdown().await
                 };
                 // The peer asks again.
-                let _ = timeout(patient(HANDSHAKE_TIMEOUT), greet).await;
+                let _ = timeout(self.clock.patient(HANDSHAKE_TIMEOUT), greet).await;
             }
             Err(reason) => self.refuse(from, &reason),
         }

@@ -84,7 +84,7 @@ fn run(args: &Args) -> io::Result<bool> {
         let plan = if args.changes { plan.with_changes() } else { plan };
         let (plan, conditions) = match draw_operations(seed, args.database) {
             (plan, chores) if args.operations => (plan, RunConditions::with_chores(chores)),
-            _ => (plan, RunConditions::default()),
+            _ => (plan.clone(), RunConditions::drawn_for(&plan)),
         };
         let outcome = PlanRunner::new(&program, dir.path(), args.verbose)?.run_with(&plan, &conditions)?;
         conditions.chores.iter().flatten().for_each(|(at, chore)| println!("at {at} ms: {chore:?}"));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::firewall::RunConditions;
+use super::conditions::RunConditions;
 use super::operations::draw_operations;
 use super::plan::Plan;
 use super::product::Product;
@@ -72,7 +72,9 @@ impl Campaign {
     pub fn run(self, runners: &[PlanRunner], stop: &AtomicBool) -> io::Result<CampaignTotals> {
         self.run_drawn(runners, stop, |campaign, seed| {
             let plan = Plan::from_seed(seed).with_product(campaign.product);
-            (if campaign.changes { plan.with_changes() } else { plan }, RunConditions::default())
+            let plan = if campaign.changes { plan.with_changes() } else { plan };
+            let conditions = RunConditions::drawn_for(&plan);
+            (plan, conditions)
         })
     }
 

@@ -1,8 +1,6 @@
 //! Links that half work: a rule closes some ports of one node, in one direction and in one manner.
 
 use serde::{Deserialize, Serialize};
-
-use super::plan::Chore;
 use trine_agent::Ports;
 
 /// The ports to which a rule closes connections.
@@ -65,28 +63,5 @@ impl FirewallRule {
         };
         let end = if self.is_incoming { to } else { from };
         (is_closed && end == self.node && from != to).then_some(self.manner)
-    }
-}
-
-/// What holds for a run beside the faults of its plan.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct RunConditions {
-    /// A rule, with its beginning and its end in milliseconds since the cluster first opened.
-    pub firewall: Option<(FirewallRule, u64, u64)>,
-    /// The clients' longest pause while the rule holds, in milliseconds. The run fails if a client waits
-    /// longer, or if the endpoint of another node no longer serves at the end.
-    pub max_pause_ms: Option<u64>,
-    /// Whether the clock of a frozen machine stands still, as on a host that hides its pauses.
-    pub clocks_stop: bool,
-    /// The administrator's chores, each with its time. `Some`: no agent may stop a copy that commits need.
-    pub chores: Option<Vec<(u64, Chore)>>,
-}
-
-impl RunConditions {
-    /// Returns the conditions of a run with planned operations.
-    #[must_use]
-    pub fn with_chores(chores: Vec<(u64, Chore)>) -> Self {
-        Self { chores: Some(chores), ..Self::default() }
     }
 }

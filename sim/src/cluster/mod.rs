@@ -14,6 +14,7 @@ mod administrator;
 mod campaign;
 mod checks;
 mod client;
+mod conditions;
 mod database;
 mod entry;
 mod faults;
@@ -43,7 +44,8 @@ mod trace;
 mod world;
 
 pub use campaign::{Campaign, CampaignTotals};
-pub use firewall::{ClosedPorts, FirewallManner, FirewallRule, RunConditions};
+pub use conditions::RunConditions;
+pub use firewall::{ClosedPorts, FirewallManner, FirewallRule};
 pub use node::Folders;
 pub use operations::draw_operations;
 pub use plan::{Alteration, Chore, Fault, InjectedBug, Plan, Step, TargetNode};

@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use trine_agent::{Config, Machine, Secrets};
 use trine_config::{SECRETS_FILE, SPECIFICATION_FILE};
 use trine_engine_core::Engine;
-use trine_platform::{Disk as _, RelayThreads};
-use trine_protocol::NodeName;
+use trine_platform::{Clock as _, Disk as _, RelayThreads};
+use trine_protocol::{NodeName, Patience};
 use trine_transport::Authority;
 
 use super::handle::DatabaseHandle;
@@ -141,6 +141,8 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
             tokio::time::sleep(RESTART).await;
             continue;
         }
+        // A new process begins without patience.
+        clock.set_patience(Patience::default());
         let engine: Arc<dyn Engine> = match semisync {
             true => Arc::new(SemiSyncEngine::new(world.clone(), i)),
             false => Arc::new(SimEngine::new(world.clone(), i)),

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use serde::{Deserialize, Serialize};
 use tracing::Level;
 
-use super::firewall::RunConditions;
+use super::conditions::RunConditions;
 use super::node::Folders;
 use super::plan::Plan;
 use super::simulation::{RunOutcome, run};

@@ -19,8 +19,8 @@ use turmoil::Sim;
 
 use super::administrator::Administrator;
 use super::client::{Client, ClientHistory, SharedHistory, lock_history};
+use super::conditions::RunConditions;
 use super::database::Database;
-use super::firewall::RunConditions;
 use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
 use super::machine::links::Links;
@@ -268,6 +268,7 @@ impl<'a> Simulation<'a> {
         self.opened_ms = opened / MS;
         let mut steps: VecDeque<Step> = self.plan.steps.iter().copied().collect();
         let mut chores: VecDeque<_> = self.conditions.chores.iter().flatten().copied().collect();
+        let mut strains = self.conditions.strains.iter().peekable();
         let mut firewall =
             self.conditions.firewall.map(|(rule, a, b)| (rule, opened + a * MS, opened + b * MS));
         let end =
@@ -281,6 +282,11 @@ impl<'a> Simulation<'a> {
             while let Some((_, chore)) = chores.front().copied().filter(|(at, _)| opened + at * MS <= now) {
                 chores.pop_front();
                 lock(&self.world).alterations.push_back(chore);
+            }
+            while let Some((_, i, factor)) = strains.next_if(|(at, ..)| opened + at * MS <= now) {
+                let mut world = lock(&self.world);
+                world.machine(*i).clock.set_strain(*factor);
+                world.trace(format!("load slows n{} by the factor {factor}", i + 1));
             }
             self.end_expired_faults(now);
             lock(&self.world).firewall = firewall.filter(|(_, from, _)| *from <= now).map(|(rule, ..)| rule);
@@ -300,6 +306,7 @@ impl<'a> Simulation<'a> {
         }
         lock(&self.world).trace("everything is mended");
         self.end_expired_faults(u64::MAX);
+        lock(&self.world).machines.iter().for_each(|machine| machine.clock.set_strain(1));
         self.sim.set_fail_rate(0.0);
         self.links.repair(&self.sim);
         let mended = lock(&self.world).now;

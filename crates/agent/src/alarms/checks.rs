@@ -98,7 +98,7 @@ async fn check_database(node: &Node, whose: Option<NodeName>) -> Option<TroubleC
 /// The result of the writes that the agent makes anyway. A write for this check could hang, and leave a
 /// thread behind.
 fn check_disk(node: &Node) -> Option<TroubleCheck> {
-    let checked = node.investigation.check_disk(node.clock.now())?;
+    let checked = node.investigation.check_disk(&*node.clock)?;
     let text = checked.as_ref().err().map_or("takes small writes", String::as_str);
     Some(result(node.me(), "disk", checked.is_ok(), text))
 }

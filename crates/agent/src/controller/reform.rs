@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_platform::{Disk, error_chain, patient};
+use trine_platform::{Disk, error_chain};
 use trine_protocol::{Actor, Change, ClusterState, EventKind, Evidence, FeatureLevel};
 
 use super::incarnations::IncarnationCheck;
@@ -108,8 +108,10 @@ pub(crate) async fn run_peer_checks(node: Arc<Node>) {
     loop {
         for member in node.config().other_members() {
             let began = node.clock.now();
-            let answer: Result<u64, _> =
-                node.peers.call(&member.name, "cluster/generation", &(), patient(POLL_INTERVAL)).await;
+            let answer: Result<u64, _> = node
+                .peers
+                .call(&member.name, "cluster/generation", &(), node.clock.patient(POLL_INTERVAL))
+                .await;
             if answer.is_ok() {
                 let duration = node.clock.now().since(began);
                 node.metrics.probe_peer_seconds.with([member.name.as_str()]).observe(duration);

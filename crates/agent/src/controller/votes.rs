@@ -57,7 +57,7 @@ pub(super) async fn remove_stranger(node: &Node) {
     }
     let (state, consensus) = (node.state(), node.consensus.status());
     let strangers = consensus.voters.union(&consensus.learners).filter(|n| !state.members.contains_key(*n));
-    let runs = |name: &&NodeName| node.cluster_view.borrow().recent_report(node.clock.now(), name).is_some();
+    let runs = |name: &&NodeName| node.cluster_view.borrow().recent_report(&*node.clock, name).is_some();
     let Some(name) = strangers.min_by_key(runs) else { return };
     if let Err(error) = node.consensus.remove_voter(name, REMOVE_TIMEOUT).await {
         tracing::warn!(node = %name, %error, "can't remove a node that is not a member from consensus");

@@ -55,7 +55,7 @@ pub(super) fn view(node: &Node, resolver: &Resolver) -> DnsView {
     };
     let nodes: Vec<DnsNode> = node.config().members.iter().filter_map(describe).collect();
     DnsView {
-        is_current: cluster_view.is_current(node.clock.now()) && !nodes.is_empty(),
+        is_current: cluster_view.is_current(&*node.clock) && !nodes.is_empty(),
         epoch: state.epoch,
         last_event: state.last_event,
         nodes,

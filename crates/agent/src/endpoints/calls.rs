@@ -160,7 +160,9 @@ pub(crate) async fn answer_session_call(
                 _ = notices.wait_for(|notices| !notices.stopping.contains_key(from)) => {}
             }
         }
-        SessionCall::ConfirmListener(epoch) => return response_body(&confirm_listener(routes, epoch).await),
+        SessionCall::ConfirmListener(epoch) => {
+            return response_body(&confirm_listener(routes, epoch, &*node.clock).await);
+        }
         SessionCall::PasswordHashes(user) => {
             let stored = node.connections.password_hashes(&user).await.map_err(failed)?;
             return response_body(&[stored, trine_endpoint::heard_passwords(&user)].concat());

@@ -280,7 +280,7 @@ async fn admit(node: &Node, preface: &SessionPreface) -> io::Result<Option<Arc<d
     let SessionPreface { endpoint: source, epoch, listens, .. } = *preface;
     if primary_permit(node, epoch).is_some() {
         if !listens {
-            wait_for_listeners(&node.routes, epoch).await;
+            wait_for_listeners(&node.routes, epoch, &*node.clock).await;
         }
         if let Some(permit) = primary_permit(node, epoch) {
             return Ok(Some(permit));

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_platform::patient;
-
 use crate::node::Node;
 
 /// The pause between two beats.
@@ -24,5 +22,5 @@ pub(crate) async fn run_pulse(node: Arc<Node>) {
 
 /// Whether the threads for heartbeats run.
 pub(crate) fn has_pulse(node: &Node) -> bool {
-    node.clock.now().since(*node.pulse.borrow()) < patient(MAX_PULSE_AGE)
+    node.clock.now().since(*node.pulse.borrow()) < node.clock.patient(MAX_PULSE_AGE)
 }

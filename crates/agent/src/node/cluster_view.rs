@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
-use trine_platform::patient;
+use trine_platform::Clock;
 use trine_protocol::{
     ClusterState, Moment, NextStep, NodeName, NodeProblem, NodeReport, ProbedDisks, Readiness,
     ReplacementReports, RolloutReport, ServiceReport, next_step,
@@ -69,13 +69,13 @@ impl ClusterView {
     pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(5);
 
     /// Whether this node has heard from the controller a short time ago.
-    pub(crate) fn is_current(&self, now: Moment) -> bool {
-        self.at.is_some_and(|at| now.since(at) < patient(Self::MAX_SILENCE))
+    pub(crate) fn is_current(&self, clock: &dyn Clock) -> bool {
+        self.at.is_some_and(|at| clock.now().since(at) < clock.patient(Self::MAX_SILENCE))
     }
 
     /// Whether the reports of this view still count.
-    pub(crate) fn is_recent(&self, now: Moment) -> bool {
-        self.at.is_some_and(|at| now.since(at) < patient(MAX_REPORT_AGE))
+    pub(crate) fn is_recent(&self, clock: &dyn Clock) -> bool {
+        self.at.is_some_and(|at| clock.now().since(at) < clock.patient(MAX_REPORT_AGE))
     }
 
     /// The next step of the rollout, according to these reports.
@@ -102,7 +102,7 @@ impl ClusterView {
     }
 
     /// The latest report of a node, if it still counts.
-    pub(crate) fn recent_report(&self, now: Moment, node: &NodeName) -> Option<&FullReport> {
-        self.reports.get(node).filter(|_| self.is_recent(now))
+    pub(crate) fn recent_report(&self, clock: &dyn Clock, node: &NodeName) -> Option<&FullReport> {
+        self.reports.get(node).filter(|_| self.is_recent(clock))
     }
 }

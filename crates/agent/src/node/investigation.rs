@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_platform::patient;
+use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName, ProbedDisk, ReplacedPart};
 
 /// After this time without the end of a small write, the disk counts as hung. The agent begins such a write
@@ -46,14 +46,14 @@ struct DiskWrite {
 
 impl Investigation {
     /// Whether the disk takes small writes, or why not. `None`: none has ended since the agent's start.
-    pub(crate) fn check_disk(&self, now: Moment) -> Option<Result<(), String>> {
+    pub(crate) fn check_disk(&self, clock: &dyn Clock) -> Option<Result<(), String>> {
         if let Some(failure) = self.disk_failure() {
             return Some(Err(failure));
         }
         let last = self.last_write.lock().unwrap_or_else(PoisonError::into_inner);
         let DiskWrite { ended, result } = last.as_ref()?;
-        if now.since(*ended) > patient(MAX_WRITE_AGE) {
-            let seconds = patient(MAX_WRITE_AGE).as_secs();
+        if clock.now().since(*ended) > clock.patient(MAX_WRITE_AGE) {
+            let seconds = clock.patient(MAX_WRITE_AGE).as_secs();
             return Some(Err(format!("no small write has ended for more than {seconds} s")));
         }
         Some(result.clone().map_err(|why| format!("a small write has failed: {why}")))

@@ -317,7 +317,7 @@ impl Node {
     /// What the gate needs of the reports, as far as they still count.
     pub(crate) fn readiness(&self, state: &ClusterState) -> Readiness {
         let view = self.cluster_view.borrow();
-        if view.is_recent(self.clock.now()) { view.readiness(state) } else { Readiness::default() }
+        if view.is_recent(&*self.clock) { view.readiness(state) } else { Readiness::default() }
     }
 
     /// The disks that this process uses, and what is wrong with them.

@@ -1,11 +1,11 @@
 //! Which of the other nodes this node can reach, and on which paths.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_platform::patient;
+use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName};
 
 /// The time from the first to the latest failure in a row after which a path counts as closed.
@@ -77,8 +77,9 @@ pub(crate) struct PathVerdicts {
 }
 
 /// The results of this node's attempts to reach the others.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PathTable {
+    clock: Arc<dyn Clock>,
     peers: Mutex<BTreeMap<NodeName, Peer>>,
     announced: Mutex<BTreeMap<NodeName, String>>,
     verdicts: watch::Sender<PathVerdicts>,
@@ -87,6 +88,11 @@ pub(crate) struct PathTable {
 }
 
 impl PathTable {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let (peers, announced, verdicts, silent) = Default::default();
+        Self { clock, peers, announced, verdicts, silent }
+    }
+
     /// Records an attempt. `suspect_ms` is the cluster's patience with a silent primary.
     pub(crate) fn record(
         &self,
@@ -99,8 +105,8 @@ impl PathTable {
         let mut peers = self.peers();
         let result = peers.entry(to.clone()).or_default().results.entry(kind).or_default();
         let limit = match kind {
-            PathKind::Calls => patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)),
-            PathKind::Sessions | PathKind::Log => patient(CLOSED_AFTER),
+            PathKind::Calls => self.clock.patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)),
+            PathKind::Sessions | PathKind::Log => self.clock.patient(CLOSED_AFTER),
         };
         *result = error.map(|error| Failures::after(result.take(), now, error, limit));
         self.judge(&peers);
@@ -202,9 +208,14 @@ impl PathTable {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use trine_protocol::Patience;
 
     use super::*;
-    use crate::testing::name;
+    use crate::testing::{TestClock, name};
+
+    fn table() -> PathTable {
+        PathTable::new(Arc::new(TestClock::start()))
+    }
 
     fn at(ms: u64) -> Moment {
         Moment::from_nanos(ms * 1_000_000)
@@ -216,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_node_that_answers_calls_gets_more_time_and_is_never_lost() {
-        let (table, n2) = (PathTable::default(), name("n2"));
+        let (table, n2) = (table(), name("n2"));
         fail(&table, PathKind::Sessions, 60_000);
         fail(&table, PathKind::Sessions, 61_900);
         assert!(table.takes_sessions(&n2));
@@ -233,20 +244,24 @@ mod tests {
 
     #[test]
     fn only_an_answer_brings_a_lost_node_back() {
-        let (table, n2) = (PathTable::default(), name("n2"));
+        let (table, n2) = (table(), name("n2"));
         fail(&table, PathKind::Sessions, 1000);
         fail(&table, PathKind::Calls, 1000);
         fail(&table, PathKind::Calls, 2500);
         assert!(table.has_lost(&n2));
-        table.record(&n2, PathKind::Calls, at(3000), Some("no answer".to_owned()), 60_000);
+        table.clock.set_patience(Patience::default().after_retries(4));
+        fail(&table, PathKind::Calls, 3000);
         assert!(table.has_lost(&n2), "a longer limit is no news of the node");
-        table.record(&n2, PathKind::Calls, at(3500), None, 60_000);
+        table.record(&n2, PathKind::Calls, at(3500), None, 1000);
         assert!(!table.has_lost(&n2));
+        fail(&table, PathKind::Calls, 4000);
+        fail(&table, PathKind::Calls, 20_000);
+        assert!(!table.has_lost(&n2), "new failures get the longer limit");
     }
 
     #[test]
     fn the_sessions_of_a_node_stay_while_it_calls() {
-        let (table, n2) = (PathTable::default(), name("n2"));
+        let (table, n2) = (table(), name("n2"));
         let mut ends = Box::pin(table.falls_silent(&n2));
         assert!((&mut ends).now_or_never().is_none());
         fail(&table, PathKind::Sessions, 1000);

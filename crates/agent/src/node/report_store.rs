@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use trine_platform::{Clock, patient};
+use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName, NodeReport, ObservedCluster, ReceivedReport, ServiceReport};
 
 use super::cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
@@ -39,7 +39,8 @@ impl ReportStore {
                 now.since(*at) < MAX_REPORT_GAP && says_the_same(&last.report, &full_report.report, suspect)
             });
         reports.insert(from, (full_report, now));
-        let recent = reports.iter().filter(|(_, (_, at))| now.since(*at) < patient(MAX_REPORT_AGE));
+        let recent =
+            reports.iter().filter(|(_, (_, at))| now.since(*at) < self.clock.patient(MAX_REPORT_AGE));
         let cluster_view = ClusterView {
             from: Some(self.me.clone()),
             reports: recent.map(|(n, (a, _))| (n.clone(), a.clone())).collect(),

@@ -1,9 +1,10 @@
 //! How hard this node has to work, and how patient it therefore is. The rules are those of [`Patience`].
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName, NodeWork, Patience, ServiceReport};
 
 use super::Node;
@@ -28,8 +29,11 @@ const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 const FAILOVER_MEMORY: Duration = Duration::from_secs(300);
 
 /// What this node has measured of its own load.
-#[derive(Debug, Default)]
-pub(crate) struct Strain(Mutex<Measured>);
+#[derive(Debug)]
+pub(crate) struct Strain {
+    clock: Arc<dyn Clock>,
+    measured: Mutex<Measured>,
+}
 
 #[derive(Debug, Default)]
 struct Measured {
@@ -45,8 +49,12 @@ struct Measured {
 }
 
 impl Strain {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, measured: Mutex::default() }
+    }
+
     fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records by which factor waits for a processor have stretched the node's work.
@@ -78,8 +86,9 @@ impl Strain {
         }
     }
 
-    fn record(&self, now: Moment, factor: u32) {
-        let mut measured = self.measured();
+    /// Records a measured factor, or the one that the clock puts in its place.
+    pub(crate) fn record(&self, now: Moment, factor: u32) {
+        let (factor, mut measured) = (self.clock.strain(factor), self.measured());
         measured.factors.retain(|(at, _)| now.since(*at) < MEMORY);
         if factor > 1 {
             measured.factors.push_back((now, factor));
@@ -131,7 +140,7 @@ impl Node {
     pub(crate) fn gives_up(&self, waited: Duration, usual: Duration) -> bool {
         let (patience, state, view) = (self.patience(), self.state(), self.cluster_view.borrow());
         let reports = view.reports.iter().map(|(name, r)| (name, &r.report, r.service.as_ref()));
-        let others = view.is_recent(self.clock.now()).then_some(reports);
+        let others = view.is_recent(&*self.clock).then_some(reports);
         patience.gives_up(&state, self.me(), (waited, usual), others)
     }
 }
@@ -139,6 +148,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TestClock;
 
     fn at(second: u64) -> Moment {
         Moment::ZERO + Duration::from_secs(second)
@@ -146,7 +156,7 @@ mod tests {
 
     #[test]
     fn only_a_disk_that_is_slow_again_and_again_earns_patience() {
-        let (strain, three) = (Strain::default(), Duration::from_secs(3));
+        let (strain, three) = (Strain::new(Arc::new(TestClock::start())), Duration::from_secs(3));
         strain.record_write(at(10), three, false);
         assert!(strain.report(at(10)).has_slow_disk);
         strain.record_write(at(11), three, true);
@@ -156,8 +166,20 @@ mod tests {
     }
 
     #[test]
+    fn load_does_not_move_a_strain_that_the_clock_pins() {
+        let strain = Strain::new(Arc::new(TestClock::with_strain(1)));
+        strain.record_work(at(10), NodeWork::default(), 100.0);
+        for second in [11, 15] {
+            strain.record_write(at(second), Duration::from_secs(3), true);
+        }
+        strain.record_fence(at(15));
+        let report = strain.report(at(15));
+        assert_eq!((report.strain, report.strained_failovers), (1, 0));
+    }
+
+    #[test]
     fn only_a_failover_under_strain_is_remembered() {
-        let strain = Strain::default();
+        let strain = Strain::new(Arc::new(TestClock::start()));
         strain.record_fence(at(10));
         strain.record_fence(at(20));
         strain.record_work(at(22), NodeWork::default(), 100.0);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
-use trine_platform::{patient, shorten, strip_os_error_codes};
+use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{CopyState, NodeName, NodeProblem, ProblemKind, SlowPart};
 
 use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
@@ -75,7 +75,7 @@ fn waits_for_replay(node: &Node, seen: &Inspection, reconciler: &ReconcilerState
     let is_sealing = reconciler.sealed == Some((state.epoch, None))
         && state.leadership().is_none()
         && reconciler.seal_began.is_some_and(|began| node.clock.now().since(began) >= SLOW_SEAL);
-    let works = seen.process != ProcessState::Stopped && seen.silent < patient(MAX_SILENCE);
+    let works = seen.process != ProcessState::Stopped && seen.silent < node.clock.patient(MAX_SILENCE);
     seen.copy == CopyState::Complete
         && (seen.applying.is_some() || (is_sealing && works && reconciler.problem.is_none()))
 }
@@ -110,7 +110,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
             }
             false => apply_progress(node.engine.offset_unit(), seen),
         });
-    let disk = node.investigation.check_disk(node.clock.now()).and_then(Result::err);
+    let disk = node.investigation.check_disk(&*node.clock).and_then(Result::err);
     let disk = disk.map(|why| format!("its disk fails: {why}")).or_else(|| damage(node));
     // The only alarms of a standby are about its replay.
     let alarm =
@@ -288,8 +288,9 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         all.extend(compared.problems.iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
     }
     all.extend(node.comparisons.differing.borrow().iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
-    let is_long =
-        |failures: &&ProbeFailures| node.clock.now().since(failures.since) > patient(MAX_PROBE_FAILURES);
+    let is_long = |failures: &&ProbeFailures| {
+        node.clock.now().since(failures.since) > node.clock.patient(MAX_PROBE_FAILURES)
+    };
     if let Some(ProbeFailures { error, .. }) = node.availability.failures.borrow().as_ref().filter(is_long) {
         let text = format!(
             "the writer endpoint has served none of {}'s probes for more than {} s: {}",

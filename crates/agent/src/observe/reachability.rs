@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use trine_platform::{BoxStream, error_chain, patient};
+use trine_platform::{BoxStream, error_chain};
 use trine_protocol::{ClusterState, DatabaseState, Moment, NodeName};
 
 use super::reporter::database_state;
@@ -51,7 +51,7 @@ pub(crate) struct Outlook {
 }
 
 pub(crate) fn own_outlook(node: &Node) -> Outlook {
-    let is_controlled = node.cluster_view.borrow().is_recent(node.clock.now());
+    let is_controlled = node.cluster_view.borrow().is_recent(&*node.clock);
     Outlook { doubted: node.paths.verdicts().doubted, is_controlled }
 }
 
@@ -83,22 +83,25 @@ async fn check_paths(node: &Node) {
         let due: Vec<&NodeName> = others.filter(|name| are_all_due || is_due(name)).collect();
         checked.extend(due.iter().map(|name| ((*name).clone(), now)));
         let sessions = join_all(due.iter().map(|to| check_sessions(node, to)));
-        let (_, logs) = tokio::join!(sessions, join_all(due.iter().map(|to| in_time(reach_log(node, to)))));
+        let (_, logs) =
+            tokio::join!(sessions, join_all(due.iter().map(|to| in_time(node, reach_log(node, to)))));
         due.iter().zip(logs).for_each(|(to, result)| record(node, to, PathKind::Log, result));
         node.ticks.wait(DOUBT_INTERVAL).await;
     }
 }
 
 async fn check_sessions(node: &Node, to: &NodeName) {
-    record(node, to, PathKind::Sessions, in_time(probe(node, to)).await);
+    record(node, to, PathKind::Sessions, in_time(node, probe(node, to)).await);
 }
 
 async fn reach_log(node: &Node, to: &NodeName) -> io::Result<()> {
     node.engine.check_reachable(&node.upstream(to).await.map_err(io::Error::other)?).await
 }
 
-async fn in_time(attempt: impl Future<Output = io::Result<()>>) -> io::Result<()> {
-    timeout(patient(CHECK_TIMEOUT), attempt).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+async fn in_time(node: &Node, attempt: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+    timeout(node.clock.patient(CHECK_TIMEOUT), attempt)
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 fn record(node: &Node, to: &NodeName, kind: PathKind, result: io::Result<()>) {
@@ -129,7 +132,7 @@ pub(crate) async fn check_paths_now(node: &Node, to: &NodeName, limit: Duration)
             PathKind::Log => reach_log(node, to).await,
             _ => probe(node, to).await,
         };
-        let twice = async { if in_time(attempt()).await.is_ok() { Ok(()) } else { attempt().await } };
+        let twice = async { if in_time(node, attempt()).await.is_ok() { Ok(()) } else { attempt().await } };
         let result = timeout(limit, twice).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         result
             .map_err(|error| format!("{} can't reach {to}: {}", node.me(), describe(node, to, kind, &error)))
@@ -153,14 +156,14 @@ async fn probe(node: &Node, to: &NodeName) -> io::Result<()> {
 }
 
 /// Sends the bytes of another node's probe back.
-pub(crate) async fn answer_probe(mut stream: BoxStream) {
+pub(crate) async fn answer_probe(node: &Node, mut stream: BoxStream) {
     let echo = async {
         let mut bytes = vec![0; PROBE_BYTES];
         stream.read_exact(&mut bytes).await?;
         stream.write_all(&bytes).await?;
         stream.shutdown().await
     };
-    let _ = timeout(patient(CHECK_TIMEOUT), echo).await;
+    let _ = timeout(node.clock.patient(CHECK_TIMEOUT), echo).await;
 }
 
 /// While something is wrong, asks the other voters what they see.
@@ -204,7 +207,7 @@ async fn compare_outlooks(node: &Node) {
         // After an election, another node may be the first to hear from the new controller.
         left_out = count(left_out, is_blind && outlooks.values().any(|outlook| outlook.is_controlled));
         let is_alone = !state.members.is_empty() && outlooks.len() < state.majority();
-        let is_isolated = silence() >= patient(MAX_SILENCE) && (is_alone || left_out > SURE_AFTER);
+        let is_isolated = silence() >= node.clock.patient(MAX_SILENCE) && (is_alone || left_out > SURE_AFTER);
         let lacks_primary = primary.is_some_and(|primary| {
             let now = node.clock.now();
             let (_, since) = primary_closed.get_or_insert_with(|| (primary.clone(), now));
@@ -235,11 +238,12 @@ async fn ask_voters(node: &Node, state: &ClusterState) -> BTreeMap<NodeName, Out
         if voter == node.me() {
             return Some((voter.clone(), own_outlook(node)));
         }
-        let outlook = match node.peers.call(voter, "node/outlook", &(), patient(DOUBT_INTERVAL)).await {
-            Ok(outlook) => outlook,
-            // An older version refuses the call.
-            Err(error) => error.refusal().map(|_| Outlook::default())?,
-        };
+        let outlook =
+            match node.peers.call(voter, "node/outlook", &(), node.clock.patient(DOUBT_INTERVAL)).await {
+                Ok(outlook) => outlook,
+                // An older version refuses the call.
+                Err(error) => error.refusal().map(|_| Outlook::default())?,
+            };
         Some((voter.clone(), outlook))
     };
     join_all(state.voters().map(ask)).await.into_iter().flatten().collect()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
-use trine_platform::{patient, shorten, strip_os_error_codes};
+use trine_platform::{shorten, strip_os_error_codes};
 use trine_protocol::{
     CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
     ServiceReport, SiteStage,
@@ -111,8 +111,12 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
                 store_cluster_view(&node, &mut views, cluster_view);
             }
             Some(leader) => {
-                let call =
-                    node.peers.call(&leader, "controller/report", &full_report, patient(RESPONSE_TIMEOUT));
+                let call = node.peers.call(
+                    &leader,
+                    "controller/report",
+                    &full_report,
+                    node.clock.patient(RESPONSE_TIMEOUT),
+                );
                 let response: Result<ClusterView, _> = tokio::select! {
                     response = call => response,
                     // A lost leader never answers, and a failover waits for the report to the next one.
@@ -171,7 +175,7 @@ fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: Cl
     // While the store is down, the nodes keep the knowledge alive for those that restart.
     let confirmed = cluster_view.site_reports().iter().filter_map(|report| report.confirmed).max();
     node.update_site_report(|own| own.confirmed = own.confirmed.max(confirmed));
-    node.cluster_view.send_replace(views.complete(cluster_view, now));
+    node.cluster_view.send_replace(views.complete(cluster_view, &*node.clock));
 }
 
 /// This node's report on itself.
@@ -315,14 +319,14 @@ fn may_serve_reads(
         // sent away each time, all of their sessions would end.
         ProcessState::Hung => {
             matches!(database, DatabaseState::Following { .. })
-                && seen.silent < patient(READABLE_WITHOUT_STREAM)
+                && seen.silent < node.clock.patient(READABLE_WITHOUT_STREAM)
         }
         ProcessState::Starting | ProcessState::Stopped => false,
     };
     let fit = match (database, streamed) {
         (DatabaseState::Following { streaming: true, .. }, _) => true,
         (DatabaseState::Following { streaming: false, .. }, Some(ago)) => {
-            ago < patient(READABLE_WITHOUT_STREAM)
+            ago < node.clock.patient(READABLE_WITHOUT_STREAM)
         }
         (DatabaseState::Sealed, streamed) => streamed.is_some(),
         _ => false,

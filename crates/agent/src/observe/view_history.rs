@@ -1,6 +1,6 @@
 //! Bridges a change of the controller.
 
-use trine_protocol::Moment;
+use trine_platform::Clock;
 
 use crate::node::ClusterView;
 
@@ -18,13 +18,13 @@ pub(super) struct ViewHistory {
 impl ViewHistory {
     /// Adds the reports that `view` lacks and that the former controller had. They are added only while
     /// the former view is recent.
-    pub(super) fn complete(&mut self, mut view: ClusterView, now: Moment) -> ClusterView {
+    pub(super) fn complete(&mut self, mut view: ClusterView, clock: &dyn Clock) -> ClusterView {
         let replaced = std::mem::replace(&mut self.latest, view.clone());
         // A controller that has led only for a moment may have fewer reports than the one before.
-        if replaced.from != view.from && !self.former.is_recent(now) {
+        if replaced.from != view.from && !self.former.is_recent(clock) {
             self.former = replaced;
         }
-        if self.former.is_recent(now) {
+        if self.former.is_recent(clock) {
             for (name, report) in &self.former.reports {
                 view.reports.entry(name.clone()).or_insert_with(|| report.clone());
             }
@@ -51,7 +51,7 @@ mod tests {
             let reports = heard.iter().map(|node| (name(node), own_report(&t.node))).collect();
             let now = t.node.clock.now();
             let view = ClusterView { from: Some(name(controller)), reports, at: Some(now) };
-            views.complete(view, now).reports.len()
+            views.complete(view, &*t.node.clock).reports.len()
         };
         assert_eq!(count("n3", &["n1", "n2", "n3"]), 3);
         assert_eq!(count("n1", &["n1"]), 3);

@@ -72,12 +72,11 @@ pub(crate) async fn accept(
         };
         return Err(ApiError::failed([vec![what], reasons].concat().join("; ")));
     };
-    let is_stuck =
-        node.cluster_view.borrow().recent_report(node.clock.now(), &winner).is_some_and(|report| {
-            // A replay that only waits goes on in the election.
-            !report.is_replay_stuck
-                && report.problems.iter().any(|problem| problem.kind == ProblemKind::ReplayStuck)
-        });
+    let is_stuck = node.cluster_view.borrow().recent_report(&*node.clock, &winner).is_some_and(|report| {
+        // A replay that only waits goes on in the election.
+        !report.is_replay_stuck
+            && report.problems.iter().any(|problem| problem.kind == ProblemKind::ReplayStuck)
+    });
     if is_stuck {
         return Err(ApiError::failed(format!(
             "{winner} can't apply its log, so it can't lead: see \"A statement stops every copy\" in \

@@ -56,7 +56,7 @@ fn standby_health(node: &Node, seen: &Inspection) -> StandbyHealth {
     let state = node.state();
     let end = state.primary().and_then(|primary| {
         let cluster_view = node.cluster_view.borrow();
-        cluster_view.recent_report(node.clock.now(), primary)?.report.position
+        cluster_view.recent_report(&*node.clock, primary)?.report.position
     });
     let lag = |offset: Option<u64>| {
         node.engine.offset_unit().distance(Position { epoch: state.epoch, offset: offset? }, end?)
@@ -87,7 +87,7 @@ fn leads(node: &Node, route: &Route, serves: impl Fn() -> bool) -> bool {
 /// Whether the controller heard from `name` a short time ago, and this node from the controller.
 fn is_heard(node: &Node, name: &NodeName) -> bool {
     let cluster_view = node.cluster_view.borrow();
-    cluster_view.is_current(node.clock.now()) && cluster_view.reports.contains_key(name)
+    cluster_view.is_current(&*node.clock) && cluster_view.reports.contains_key(name)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trine_api::{Accepted, ApiError, ErrorCode};
-use trine_platform::patient;
 use trine_protocol::{
     Actor, ApplyOutcome, Change, ClusterState, Command, Disruption, DisruptionPermit, EventKind, Evidence,
     FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Readiness, RestraintChange,
@@ -146,11 +145,12 @@ async fn ask_readiness(node: &Node, state: &ClusterState) -> Readiness {
         if name == *node.me() {
             return Some((name, own_report(node)));
         }
-        let report = match node.peers.call(&name, "node/report", &(), patient(REPORT_DELAY)).await {
+        let report = match node.peers.call(&name, "node/report", &(), node.clock.patient(REPORT_DELAY)).await
+        {
             Ok(report) => report,
             // An older agent shows at least that it runs.
             Err(error) if matches!(error.refusal(), Some(CallRefused::UnknownMethod(_))) => {
-                node.cluster_view.borrow().recent_report(node.clock.now(), &name)?.clone()
+                node.cluster_view.borrow().recent_report(&*node.clock, &name)?.clone()
             }
             Err(_) => return None,
         };
@@ -319,7 +319,7 @@ pub(crate) fn check_replaceable(node: &Node, state: &ClusterState, whose: &NodeN
     if state.primary() == Some(whose) {
         return Err(ApiError::not_safe(format!("{whose} is the primary: run `trine switchover` first")));
     }
-    if node.cluster_view.borrow().recent_report(node.clock.now(), whose).is_some() {
+    if node.cluster_view.borrow().recent_report(&*node.clock, whose).is_some() {
         return Err(ApiError::not_safe(format!("{whose} is running: stop its agent first")));
     }
     Ok(())

@@ -27,8 +27,8 @@ pub(crate) async fn progress(node: &Node, revision: u64) -> Result<RolloutStatus
 }
 
 pub(super) fn status(node: &Node, state: &ClusterState) -> RolloutStatus {
-    let (view, now) = (node.cluster_view.borrow(), node.clock.now());
-    let away = state.members.keys().filter(|name| view.recent_report(now, name).is_none());
+    let view = node.cluster_view.borrow();
+    let away = state.members.keys().filter(|name| view.recent_report(&*node.clock, name).is_none());
     let describe = |next: NextStep| match state.holds(trine_protocol::NO_PRIMARY) {
         true => "no primary can be elected".to_owned(),
         false => next.to_string(),

@@ -19,11 +19,9 @@ use crate::node::{ClusterView, FullReport, Node};
 pub(crate) fn status(node: &Node) -> Status {
     let state = node.state();
     let mut cluster_view = node.cluster_view.borrow().clone();
-    let now = node.clock.now();
-    if !cluster_view.is_recent(now) {
+    if !cluster_view.is_recent(&*node.clock) {
         cluster_view.reports.clear();
     }
-    cluster_view.at = Some(now);
     cluster_view.reports.insert(node.me().clone(), crate::observe::own_report(node));
     let rule = state.leadership().map(|h| h.target().clone());
     let is_read_only = node.reconciler.borrow().read_only == Some(state.epoch);
@@ -33,7 +31,7 @@ pub(crate) fn status(node: &Node) -> Status {
     let votes = vote_problems(node);
     let mut nodes = Vec::new();
     for member in &node.config().members {
-        let mut shown = match cluster_view.recent_report(now, &member.name) {
+        let mut shown = match cluster_view.reports.get(&member.name) {
             Some(full_report) => full_report.status.clone(),
             None => unreachable_node(node, member),
         };
@@ -129,7 +127,7 @@ pub(crate) fn status(node: &Node) -> Status {
         leader: node.consensus.leader().borrow().clone(),
         answered_by: Some(node.me().clone()),
         alarms: super::troubles::alarms(&state),
-        troubles: super::troubles::troubles(&state, &cluster_view, now),
+        troubles: super::troubles::troubles(&state, &cluster_view),
         availability: super::availability::summary(node),
         settings: (!state.members.is_empty()).then(|| settings(&state, config)),
         requests: state.request_log.iter().map(request_status).collect(),

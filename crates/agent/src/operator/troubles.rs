@@ -4,17 +4,15 @@ use std::cmp::Reverse;
 
 use trine_api::{Accepted, ApiError, TroubleView};
 use trine_protocol::{
-    Actor, CONTROLLER_ALARMS, Change, ClusterState, FeatureLevel, Moment, Trouble, TroubleSeverity,
-    ending_troubles,
+    Actor, CONTROLLER_ALARMS, Change, ClusterState, FeatureLevel, Trouble, TroubleSeverity, ending_troubles,
 };
 
 use super::request::{accepted, propose, read_state};
 use crate::node::{ClusterView, Node};
 
 /// Returns the troubles: alarms first, then the worst, then the oldest.
-pub(super) fn troubles(state: &ClusterState, cluster_view: &ClusterView, now: Moment) -> Vec<TroubleView> {
-    let recent =
-        || state.members.keys().filter_map(|n| Some((n.clone(), cluster_view.recent_report(now, n)?)));
+pub(super) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<TroubleView> {
+    let recent = || state.members.keys().filter_map(|n| Some((n.clone(), cluster_view.reports.get(n)?)));
     let fresh = recent().map(|(name, full)| (name, &full.report)).collect();
     let problems = recent().map(|(name, full)| (name, full.problems.clone())).collect();
     let ending = ending_troubles(state, &fresh, problems);

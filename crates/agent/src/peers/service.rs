@@ -114,7 +114,7 @@ impl Service for NodeService {
             return;
         }
         if preface.get(crate::observe::PROBE_KEY).is_some() {
-            return crate::observe::answer_probe(stream).await;
+            return crate::observe::answer_probe(&self.node, stream).await;
         }
         if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
             return self.node.connections.serve(&from, ask, stream).await;

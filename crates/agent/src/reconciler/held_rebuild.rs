@@ -42,10 +42,10 @@ async fn writes_go_on(node: &Node) -> bool {
         if state.holds(TOO_FEW_STANDBYS) || state.holds(NOT_OPEN) {
             return false;
         }
-        let primary = state.primary().and_then(|name| view.recent_report(node.clock.now(), name));
+        let primary = state.primary().and_then(|name| view.recent_report(&*node.clock, name));
         let others = state
             .next_voters()
-            .filter(|name| *name != node.me() && view.recent_report(node.clock.now(), name).is_some())
+            .filter(|name| *name != node.me() && view.recent_report(&*node.clock, name).is_some())
             .filter(|name| primary.is_some_and(|full| full.report.standbys.contains_key(*name)))
             .count();
         if state.is_open() && others >= state.settings.acks {

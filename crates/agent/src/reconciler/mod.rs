@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use trine_engine_core::{EngineError, ProcessState};
-use trine_platform::{error_chain, patient};
+use trine_platform::error_chain;
 use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, leader_step, longest_lease};
 use trine_transport::CallError;
 
@@ -228,7 +228,7 @@ async fn stop_for_new_volume(node: &Node) {
 async fn restore_promise(node: &Node) {
     while !node.voter.knows_promise() {
         node.update_reconciler(|r| r.work = Some("asking consensus which epoch this node may have promised"));
-        let found = node.consensus.read(patient(READ_TIMEOUT)).await;
+        let found = node.consensus.read(node.clock.patient(READ_TIMEOUT)).await;
         if let Some(state) = found.as_ref().ok().filter(|state| !state.members.is_empty()) {
             // A lease grows only under a primary.
             let grown = state.begun.then(|| longest_lease(&state.settings).as_millis().try_into().ok());
@@ -261,7 +261,7 @@ async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Resul
         Goal::Bootstrap => {
             // A node that has lost its data may have an old state. Only a linearizable read shows whether the
             // cluster still needs its first copy.
-            let state = match node.consensus.read(patient(READ_TIMEOUT)).await {
+            let state = match node.consensus.read(node.clock.patient(READ_TIMEOUT)).await {
                 Ok(state) => state,
                 Err(error) => {
                     tracing::info!(%error, "the creation of the first copy waits for consensus");

@@ -35,7 +35,7 @@ pub(crate) fn replace_damaged_copy(node: &Arc<Node>) {
     let Some(damage) = node.engine.damage() else { return };
     let (state, view) = (node.state(), node.cluster_view.borrow().clone());
     let is_good = |name: &NodeName| {
-        view.recent_report(node.clock.now(), name).is_some_and(|other| {
+        view.recent_report(&*node.clock, name).is_some_and(|other| {
             other.status.state == NodeState::Running
                 && other.service.as_ref().is_none_or(|s| s.fault.is_none())
         })

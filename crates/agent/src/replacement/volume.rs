@@ -39,7 +39,7 @@ fn permitted(node: &Node) -> Option<(Replacement, ProbedDisk)> {
     state.check_give_up(&of).ok()?;
     let view = node.cluster_view.borrow();
     admit(&state, &view.readiness(&state), Disruption::Replace(&of)).ok()?;
-    (view.is_recent(node.clock.now()) && of.new.as_ref() != Some(&old.path)).then_some((of, old))
+    (view.is_recent(&*node.clock) && of.new.as_ref() != Some(&old.path)).then_some((of, old))
 }
 
 /// Returns only if the node stays on the old volume for now.

@@ -54,7 +54,7 @@ fn reader_load(
     direct: f64,
 ) -> Option<ReaderLoad> {
     let (state, view) = (node.state(), node.cluster_view.borrow().clone());
-    if !view.is_recent(node.clock.now()) {
+    if !view.is_recent(&*node.clock) {
         return None;
     }
     let standbys =

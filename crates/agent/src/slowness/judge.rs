@@ -38,7 +38,7 @@ pub(super) async fn run_judge(node: &Arc<Node>) {
 fn judge(node: &Node, state: &ClusterState, monitor: &mut SlownessMonitor) -> SlowVerdicts {
     let own = node.latencies.sum_up();
     let view = node.cluster_view.borrow();
-    let is_current = view.is_current(node.clock.now());
+    let is_current = view.is_current(&*node.clock);
     let reports = view.reports.iter().filter(|(name, _)| is_current && state.members.contains_key(*name));
     let mut speeds: Speeds<'_> =
         reports.filter_map(|(name, r)| Some((name, r.status.speed.as_ref()?))).collect();

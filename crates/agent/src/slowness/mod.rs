@@ -8,6 +8,8 @@ mod work_meter;
 use std::sync::Arc;
 use std::time::Duration;
 
+use trine_protocol::Patience;
+
 use crate::node::Node;
 
 const PATIENCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,15 +21,20 @@ pub(crate) async fn run_slowness(node: Arc<Node>, is_real: bool) {
             probes::measure_work(&node).await;
         }
     };
-    tokio::join!(probes::measure_links(&node), work, judge::run_judge(&node), keep_patience(&node, is_real));
+    tokio::join!(probes::measure_links(&node), work, judge::run_judge(&node), keep_patience(&node));
 }
 
-/// Gives the node's patience to the code that does not know the node.
-async fn keep_patience(node: &Node, is_real: bool) {
+/// Gives the node's patience to its clock, from which all time limits take it.
+async fn keep_patience(node: &Node) {
+    let mut last = Patience::default();
     loop {
         node.ticks.wait(PATIENCE_INTERVAL).await;
-        if is_real {
-            trine_platform::set_patience(node.patience());
+        // The clock may know of strain where nothing is measured.
+        node.strain.record(node.clock.now(), 1);
+        let patience = node.patience();
+        node.clock.set_patience(patience);
+        if std::mem::replace(&mut last, patience) != patience {
+            tracing::info!(factor = patience.factor(), "the time limits change");
         }
         if let Err(error) = node.voter.forget_long_leases(node.state().settings.lease_ms).await {
             tracing::debug!(%error, "after a restart, this voter will wait for a long lease");

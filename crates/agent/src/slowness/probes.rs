@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, sleep_until};
-use trine_platform::{Blocking, patient};
+use trine_platform::Blocking;
 use trine_protocol::NodeName;
 
 use super::work_meter::Usage;
@@ -34,7 +34,8 @@ async fn measure_link(node: &Node, to: &NodeName) {
     let first = node.clock.now();
     for _ in 0..=EXTRA_CALLS {
         let began = node.clock.now();
-        let answer: Result<(), _> = node.peers.call(to, "node/ping", &(), patient(CALL_INTERVAL)).await;
+        let answer: Result<(), _> =
+            node.peers.call(to, "node/ping", &(), node.clock.patient(CALL_INTERVAL)).await;
         // An older version refuses the call, which takes as long.
         let is_answered = answer.err().is_none_or(|error| error.refusal().is_some());
         let now = node.clock.now();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use trine_platform::{error_chain, patient};
+use trine_platform::error_chain;
 use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
 use trine_store::{LogHistory, LogTail, Mark, Marks, Store};
 
@@ -78,7 +78,9 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     let mark = Mark { time_ms: node.clock.wall_ms(), offset: history.end };
     if order.marks == Marks::default() {
         // This agent has started since the old primary's last order. Another one may have watched its end.
-        let ask = |to| node.peers.call::<_, Marks>(to, "store/marks", &order.history, patient(CALL_TIMEOUT));
+        let ask = |to| {
+            node.peers.call::<_, Marks>(to, "store/marks", &order.history, node.clock.patient(CALL_TIMEOUT))
+        };
         let config = node.config();
         let calls: Vec<_> = config.other_members().map(|member| ask(&member.name)).collect();
         join_all(calls).await.iter().flatten().for_each(|marks| order.marks.extend(marks));
@@ -286,7 +288,8 @@ async fn send_to_all(node: &Node, order: &ShipOrder) -> Answers {
         if to == node.me() {
             return (to.clone(), accept_order(node, to, order.clone()).await);
         }
-        let limit = patient(CALL_TIMEOUT) + if *to == order.shipper { ANSWER_WITHIN } else { Duration::ZERO };
+        let limit = node.clock.patient(CALL_TIMEOUT)
+            + if *to == order.shipper { ANSWER_WITHIN } else { Duration::ZERO };
         let answer = node.peers.call(to, "store/ship", order, limit).await;
         (to.clone(), answer.unwrap_or_else(|error| Err(error.to_string())))
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use trine_api::BackupRequest;
-use trine_platform::{error_chain, patient};
+use trine_platform::error_chain;
 use trine_protocol::Epoch;
 
 use super::audit::raise_alarm;
@@ -51,7 +51,7 @@ pub(crate) async fn report_replay_gap(node: &Arc<Node>, epoch: Epoch, log: Range
             None => {}
         }
     });
-    let _ = timeout(patient(STEP_TIMEOUT), report).await;
+    let _ = timeout(node.clock.patient(STEP_TIMEOUT), report).await;
 }
 
 /// On the primary, whose copy is the only one that is sure to be right.

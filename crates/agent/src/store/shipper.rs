@@ -114,7 +114,7 @@ fn silent_primary(node: &Node) -> Option<String> {
     let state = node.state();
     let primary = state.primary().filter(|primary| state.is_open() && *primary != node.me())?;
     // Across a broken link no order arrives either, and the link has its own trouble.
-    node.cluster_view.borrow().recent_report(node.clock.now(), primary)?;
+    node.cluster_view.borrow().recent_report(&*node.clock, primary)?;
     Some(format!(
         "the primary {primary} ships no log to the store: add [store] to its trine.toml, if it is missing"
     ))

@@ -136,7 +136,11 @@ async fn silence(node: &Node, order: &UpgradeOrder) -> String {
     let mut heard = node.clock.now();
     loop {
         let now = node.clock.now();
-        match order.nodes.iter().find(|name| node.cluster_view.borrow().recent_report(now, name).is_none()) {
+        match order
+            .nodes
+            .iter()
+            .find(|name| node.cluster_view.borrow().recent_report(&*node.clock, name).is_none())
+        {
             Some(name) if now.since(heard) > MAX_SILENCE => return format!("{name} was lost"),
             Some(_) => {}
             None => heard = now,

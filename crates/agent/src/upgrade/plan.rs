@@ -121,7 +121,7 @@ pub(super) async fn survey(
     let answers: Vec<Result<Result<NodeVersions, String>, _>> = join_all(calls).await;
     let (mut plan, kind) = (UpgradePlan::default(), node.config().engine.kind);
     for (name, answer) in state.members.keys().zip(answers) {
-        let reports = node.cluster_view.borrow().recent_report(node.clock.now(), name).is_some();
+        let reports = node.cluster_view.borrow().recent_report(&*node.clock, name).is_some();
         if reports && matches!(answer, Err(CallError::TimedOut { .. })) {
             return Err(ApiError::not_yet(format!("{name} is too busy to look at its programs: try again")));
         }

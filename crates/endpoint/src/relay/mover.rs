@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{sleep, timeout};
-use trine_platform::patient;
 
 use super::move_plan::{Captured, MovePlan, MoveStep};
 use super::{Event, Relay};
@@ -371,7 +370,12 @@ impl<'a, 'r> Mover<'a, 'r> {
             let (mut backend, context, mut for_client) =
                 (to.backend.conn, shared.move_context(&to.target), Vec::new());
             let restore = tracker.restore(&mut backend, &context, &mut for_client);
-            match unless_ended(&mut monitor, timeout(patient(shared.limits().login_timeout), restore)).await {
+            match unless_ended(
+                &mut monitor,
+                timeout(shared.clock.patient(shared.limits().login_timeout), restore),
+            )
+            .await
+            {
                 Ok(Ok(Ok(()))) => {
                     (relay.backend, relay.busy, self.load) = (backend, to.busy, Some(to.load));
                     relay.pass_on(&for_client);

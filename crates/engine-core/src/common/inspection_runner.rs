@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::timeout;
-use trine_platform::{Clock, patient};
+use trine_platform::{BootClock, Clock};
 use trine_protocol::Moment;
 
 use super::threads::Threads;
@@ -44,7 +44,7 @@ impl<S> InspectionRunner<S> {
     /// Waits for the result of an inspection, up to the time limit. `None`: the inspection takes longer. See
     /// [`last`](Self::last).
     pub async fn wait(mut receiver: watch::Receiver<Option<Inspection>>) -> Option<Inspection> {
-        match timeout(patient(TIMEOUT), receiver.wait_for(Option::is_some)).await {
+        match timeout(BootClock.patient(TIMEOUT), receiver.wait_for(Option::is_some)).await {
             Ok(Ok(found)) => found.clone(),
             _ => None,
         }
@@ -66,7 +66,7 @@ impl<S> InspectionRunner<S> {
         if let Some((since, running)) = &state.running
             && running.borrow().is_none()
             && running.has_changed().is_ok()
-            && now.since(*since) < patient(ABANDON_AFTER)
+            && now.since(*since) < clock.patient(ABANDON_AFTER)
         {
             return running.clone();
         }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 
 use crate::guard::GuardClient;
 use crate::{EngineError, Inspection, ProcessState, Role};
@@ -108,7 +108,7 @@ impl LoginCheck {
             let this = self.clone();
             tokio::spawn(async move {
                 let late = Err(EngineError::Timeout("accept the agent's connection"));
-                let outcome = timeout(patient(LOGIN_TIMEOUT), login).await.unwrap_or(late);
+                let outcome = timeout(BootClock.patient(LOGIN_TIMEOUT), login).await.unwrap_or(late);
                 this.record(database, now, outcome.err());
             });
         }

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 
 use crate::guard::{blocking, process_tree};
 
@@ -53,7 +53,7 @@ impl Work {
 /// Returns when the `process` and its descendants have not worked on files for `limit`, or there is none.
 pub async fn stalled(process: impl Fn() -> Option<u32>, limit: Duration) {
     let (mut before, mut idle) = (None, Duration::ZERO);
-    while idle < patient(limit) {
+    while idle < BootClock.patient(limit) {
         sleep(INTERVAL).await;
         let process = process();
         let now = blocking(move || process.into_iter().fold(Work::default(), Work::add)).await;

@@ -21,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use trine_platform::patient;
+use trine_platform::{BootClock, Clock as _};
 use trine_protocol::Moment;
 
 use crate::{EngineError, ProcessState};
@@ -269,7 +269,7 @@ impl GuardClient {
                 let said = tail(&self.shared.log, 2000).await;
                 Err(failed(io::Error::other(said.lines().last().unwrap_or("it ended at once").to_owned())))
             }
-            () = sleep(patient(SPAWN_TIMEOUT)) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
+            () = sleep(BootClock.patient(SPAWN_TIMEOUT)) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
         }
     }
 
@@ -284,7 +284,7 @@ impl GuardClient {
         // otherwise wake up each time the guard has read a deadline, because there is room to write again.
         let read = stream.into_std().and_then(|s| pipe::Receiver::from_owned_fd_unchecked(s.into()));
         let mut lines = BufReader::new(read.map_err(|_| ConnectFailure::NotRunning)?).lines();
-        let Ok(first) = timeout(patient(HELLO_TIMEOUT), lines.next_line()).await else {
+        let Ok(first) = timeout(BootClock.patient(HELLO_TIMEOUT), lines.next_line()).await else {
             return Err(ConnectFailure::Unresponsive(other));
         };
         let Ok(Some(first)) = first else { return Err(ConnectFailure::NotRunning) };

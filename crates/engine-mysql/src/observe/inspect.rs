@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use trine_engine_core::common::replay_monitor::{ReplayProblem, ReplayProgress};
 use trine_engine_core::guard::{blocking, tail};
 use trine_engine_core::{EngineError, Inspection, ReplayFault, Role};
-use trine_platform::{FreeSpace, patient};
+use trine_platform::FreeSpace;
 use trine_protocol::Moment;
 
 use crate::dialect::Dialect;
@@ -133,7 +133,7 @@ impl Mysql {
             self.unacknowledged_since.lock().unwrap_or_else(PoisonError::into_inner);
         match *unacknowledged_since {
             Some((number, since)) if waits && number == last => {
-                if now.since(since) >= patient(ACK_TIMEOUT) {
+                if now.since(since) >= self.clock.patient(ACK_TIMEOUT) {
                     tracing::warn!(
                         last,
                         "commits wait although a standby has them: the database is ended, so that another \

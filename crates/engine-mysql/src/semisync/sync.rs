@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_engine_core::{EngineError, SyncSetting};
-use trine_platform::patient;
 use trine_protocol::Epoch;
 
 use crate::dialect::{Dialect, mariadb, mysql};
@@ -83,7 +82,7 @@ impl Mysql {
             Ok(())
         };
         let unconfirmed = || EngineError::NotConfirmed(format!("{} = {on}", self.info().wait_status));
-        timeout(patient(CONFIRM_TIMEOUT), shown).await.unwrap_or_else(|_| Err(unconfirmed()))?;
+        timeout(self.clock.patient(CONFIRM_TIMEOUT), shown).await.unwrap_or_else(|_| Err(unconfirmed()))?;
         self.running().settled = true;
         Ok(())
     }
@@ -118,7 +117,7 @@ impl Mysql {
             Ok(())
         };
         let left = || EngineError::NotConfirmed("a former standby's acknowledgements do not count".into());
-        timeout(patient(CONFIRM_TIMEOUT), gone).await.unwrap_or_else(|_| Err(left()))
+        timeout(self.clock.patient(CONFIRM_TIMEOUT), gone).await.unwrap_or_else(|_| Err(left()))
     }
 
     pub(crate) async fn barrier(this: &Arc<Self>, epoch: Epoch) -> Result<(), EngineError> {
@@ -247,7 +246,7 @@ impl Mysql {
             }
             Ok::<(), EngineError>(())
         };
-        timeout(patient(STANDBY_RETURN_TIMEOUT), waits).await.is_err()
+        timeout(self.clock.patient(STANDBY_RETURN_TIMEOUT), waits).await.is_err()
     }
 
     /// Makes a commit for a standby that has just connected and acknowledges.

@@ -9,7 +9,6 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use trine_engine_core::guard::{blocking, process_tree};
 use trine_engine_core::{CopyId, EngineError, EpochHistory, Role};
-use trine_platform::patient;
 use trine_protocol::{Epoch, Moment, Position};
 
 use super::early_receiver::MIN_BACKLOG;
@@ -153,7 +152,7 @@ impl Postgres {
         if now.since(hold.terminated.unwrap_or(hold.since)) < READER_GRACE_TIME {
             return Ok(hold);
         }
-        if waits > patient(TERMINATE_TIMEOUT) {
+        if waits > self.clock.patient(TERMINATE_TIMEOUT) {
             tracing::error!("readers that block the replay do not end: the database is killed");
             self.guard.kill();
             return Err(EngineError::Timeout("end the readers that block its replay"));

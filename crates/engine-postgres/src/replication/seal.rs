@@ -7,7 +7,6 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use trine_engine_core::EngineError;
 use trine_engine_core::guard::process_tree;
-use trine_platform::patient;
 use trine_protocol::Position;
 
 use super::position::wal_receivers;
@@ -63,7 +62,7 @@ impl Postgres {
             if found.is_empty() {
                 return Ok(());
             }
-            if self.clock.now().since(began) > patient(TERMINATE_TIMEOUT) {
+            if self.clock.now().since(began) > self.clock.patient(TERMINATE_TIMEOUT) {
                 tracing::error!(receivers = ?found, "can't end the WAL receiver: the database is killed");
                 self.guard.kill();
                 return Err(EngineError::Timeout("end its WAL receiver"));

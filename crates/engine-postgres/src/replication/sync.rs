@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_engine_core::{EngineError, SyncSetting};
-use trine_platform::patient;
 use trine_protocol::Epoch;
 
 use super::cancelled_waits::WARNING;
@@ -102,7 +101,7 @@ impl Postgres {
             }
             Ok(())
         };
-        timeout(patient(RELOAD_TIMEOUT), taken_over).await.unwrap_or_else(|_| {
+        timeout(self.clock.patient(RELOAD_TIMEOUT), taken_over).await.unwrap_or_else(|_| {
             Err(EngineError::NotConfirmed(format!("synchronous_standby_names = {names}")))
         })?;
         self.write_live(&LiveSettings { settled: true, ..live })
@@ -162,7 +161,7 @@ impl Postgres {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(patient(RELOAD_TIMEOUT), proof)
+        timeout(self.clock.patient(RELOAD_TIMEOUT), proof)
             .await
             .unwrap_or_else(|_| Err(EngineError::NotConfirmed("commits wait for standbys".into())))
     }

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use trine_engine_core::common::json_message::receive;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::{CopyId, EngineError, PeerRequest, Upstream};
-use trine_platform::{BoxStream, patient};
+use trine_platform::{BootClock, BoxStream, Clock as _};
 
 use crate::Postgres;
 use crate::control_data::ControlData;
@@ -86,7 +86,8 @@ impl Postgres {
             let mut stream = peers.open(&upstream.node, PeerRequest::Copy).await?;
             receive::<Contents>(&mut stream).await.map(|contents| (contents, stream))
         };
-        let offer = timeout(patient(ANSWER_TIMEOUT), offer).await.unwrap_or_else(|late| Err(late.into()));
+        let offer =
+            timeout(BootClock.patient(ANSWER_TIMEOUT), offer).await.unwrap_or_else(|late| Err(late.into()));
         let (contents, mut stream) = offer.map_err(broke)?;
         if contents.identities != [old.0, new.0] {
             return Ok(false);

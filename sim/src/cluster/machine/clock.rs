@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use trine_platform::Clock;
-use trine_protocol::Moment;
+use trine_protocol::{Moment, Patience};
 
 /// The value of `frozen` while the clock runs.
 const NOT_FROZEN: u64 = u64::MAX;
@@ -30,6 +30,10 @@ struct ClockState {
     missed: AtomicU64,
     /// The error of the wall clock, in milliseconds.
     wall: AtomicI64,
+    /// The factor by which the machine counts as slowed by its load.
+    strain: AtomicU32,
+    /// The factor of the agent's time limits.
+    patience: AtomicU32,
 }
 
 impl SimClock {
@@ -42,6 +46,8 @@ impl SimClock {
             frozen: AtomicU64::new(NOT_FROZEN),
             missed: AtomicU64::new(0),
             wall: AtomicI64::new(0),
+            strain: AtomicU32::new(1),
+            patience: AtomicU32::new(1),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -66,6 +72,10 @@ impl SimClock {
         self.inner.missed.fetch_add(self.read().saturating_sub(self.inner.frozen.load(Relaxed)), Relaxed);
     }
 
+    pub(in crate::cluster) fn set_strain(&self, factor: u32) {
+        self.inner.strain.store(factor, Relaxed);
+    }
+
     /// Changes the wall clock by this many milliseconds.
     pub(in crate::cluster) fn set_wall(&self, by_ms: i64) {
         self.inner.wall.fetch_add(by_ms, Relaxed);
@@ -84,6 +94,18 @@ impl Clock for SimClock {
             NOT_FROZEN => Moment::from_nanos(self.read()),
             at => Moment::from_nanos(at),
         }
+    }
+
+    fn patient(&self, usual: Duration) -> Duration {
+        usual.saturating_mul(self.inner.patience.load(Relaxed))
+    }
+
+    fn set_patience(&self, patience: Patience) {
+        self.inner.patience.store(patience.factor(), Relaxed);
+    }
+
+    fn strain(&self, measured: u32) -> u32 {
+        measured.max(self.inner.strain.load(Relaxed))
     }
 
     fn wall(&self) -> Duration {

@@ -15,7 +15,7 @@ use trine_availability::{ProbeOutcome, ProbeRecord};
 use trine_config::{ClientTls, MemberConfig};
 use trine_endpoint::{Destination, Permit};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
-use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain, patient};
+use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
 use trine_protocol::{ClusterState, NodeName};
 
 use crate::node::{Node, ProbeFailures};
@@ -89,7 +89,7 @@ impl Prober {
         let mut writes_of_others = Vec::new();
         let answer = tokio::select! {
             biased;
-            answer = timeout(patient(PROBE_TIMEOUT), asked) => answer.ok().flatten(),
+            answer = timeout(self.node.clock.patient(PROBE_TIMEOUT), asked) => answer.ok().flatten(),
             () = note_new_log(&self.node, &connected, &mut writes_of_others) => None,
         };
         let lasted = self.node.clock.now().since(began);
@@ -274,7 +274,7 @@ fn time_to_probe(wall: Duration) -> Duration {
 fn can_leave_to_standbys(node: &Node) -> bool {
     let cluster_view = node.cluster_view.borrow();
     node.serving.valid()
-        && cluster_view.is_recent(node.clock.now())
+        && cluster_view.is_recent(&*node.clock)
         && cluster_view.reports.keys().any(|name| name != node.me())
 }
 

@@ -1,0 +1,35 @@
+//! Simulated clusters whose nodes count as overloaded.
+
+mod common;
+
+use common::{plan, runner, step};
+use trine_sim::cluster::{Fault, Product, RunConditions, RunOutcome, TargetNode};
+
+/// The first node leads. The fault begins when all nodes know of the strain.
+#[allow(clippy::unwrap_used, reason = "a test")]
+fn run(strained: Option<usize>, fault: Fault, lasts: u64) -> RunOutcome {
+    let (dir, mut conditions) = (tempfile::tempdir().unwrap(), RunConditions::default());
+    conditions.strains.extend(strained.map(|node| (0, node, 8)));
+    let plan = plan(1, Product::Postgres, &[step(3000, lasts, fault)]);
+    let run = runner(dir.path(), false).run_with(&plan, &conditions).unwrap();
+    assert_eq!(run.failures, Vec::<String>::new());
+    run
+}
+
+#[test]
+fn the_strain_of_a_standby_stays_there_and_that_of_the_primary_spreads() {
+    let patient_nodes = [None, Some(1), Some(0)].map(|strained| {
+        let story = run(strained, Fault::WallClock(TargetNode::Node(2), 5), 1).story;
+        story.matches("the time limits change factor=8").count()
+    });
+    assert_eq!(patient_nodes, [0, 1, 3]);
+}
+
+/// This limit comes from the node's clock, so the clocks of the simulated nodes are separate.
+#[test]
+fn only_a_node_s_own_patience_delays_its_verdict_that_it_is_cut_off() {
+    let gives_up = [1, 2].map(|strained| {
+        run(Some(strained), Fault::AgentsCut(TargetNode::Node(2)), 8000).story.contains("is_cut_off=true")
+    });
+    assert_eq!(gives_up, [true, false]);
+}
