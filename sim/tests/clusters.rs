@@ -238,7 +238,7 @@ fn a_foreign_receiver_is_ended_soon() {
     }
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[test]

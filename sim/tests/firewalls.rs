@@ -100,7 +100,7 @@ fn a_machine_whose_clock_stops_with_it_loses_nothing() {
     assert!(is_told, "its own clock has told it: {fenced}");
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     /// The first node leads consensus, and is cut from the second, which is the primary.

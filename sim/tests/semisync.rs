@@ -99,7 +99,7 @@ mod soak {
     }
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[test]

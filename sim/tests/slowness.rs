@@ -21,7 +21,7 @@ fn slow_disks(nodes: usize, lasts: u64) -> Vec<Step> {
     (0..nodes).map(|i| step(FROM, lasts, DiskSlow(Node(i), 60))).collect()
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[test]

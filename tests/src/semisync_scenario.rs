@@ -7,7 +7,7 @@ use crate::scenario::{Scenario, scenario};
 
 /// Creates two tests of each function, one on MariaDB and one on MySQL. Each function takes the database as
 /// its argument. The label before the functions is the tier of their tests on MySQL:
-/// `on_both!(ci: a, b; soak: c)`.
+/// `on_both!(slow: a, b; soak: c)`.
 #[macro_export]
 macro_rules! on_both {
     ($($tier:ident: $($name:ident),+ $(,)?);+) => {

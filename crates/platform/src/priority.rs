@@ -126,7 +126,7 @@ mod tests {
         (stat(38), stat(16))
     }
 
-    mod ci {
+    mod slow {
         use super::*;
 
         #[test]

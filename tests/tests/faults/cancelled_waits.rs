@@ -92,7 +92,7 @@ fn mariadb_holds_the_answers_after_a_kill() {
     });
 }
 
-mod ci {
+mod slow {
     use trine_tests::cluster::DATABASE_PORT;
     use trine_tests::scenario::wait_event;
     use trine_tests::sql::SecretsFile;

@@ -8,7 +8,6 @@
 )]
 
 mod cancelled_waits;
-mod ci;
 mod harness;
 mod local_up;
 mod network_faults;
@@ -16,6 +15,7 @@ mod positions;
 mod power;
 mod process_faults;
 mod semisync;
+mod slow;
 mod soak;
 mod store;
 mod store_input;

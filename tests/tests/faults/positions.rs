@@ -244,7 +244,7 @@ fn primary_and_a_standby_lost_is_refused_until_a_person_accepts_it() {
     });
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     /// Two of three machines are lost, and the majority with them. A person continues with the remaining

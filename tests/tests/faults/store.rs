@@ -78,7 +78,7 @@ fn a_cluster_comes_back_from_the_url_and_the_key_alone() -> Result<()> {
     Ok(())
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[test]

@@ -395,7 +395,7 @@ fn a_session_of_mariadb_moves_unchanged_or_ends() {
     sessions_move(&MariaDb::start(&[]));
 }
 
-mod ci {
+mod slow {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -428,7 +428,7 @@ async fn what_must_not_outlive_a_process_is_removed_before_each_start() {
     wait_stopped(&instance).await;
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

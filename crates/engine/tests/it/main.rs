@@ -7,9 +7,9 @@
 )]
 
 mod any_database;
-mod ci;
 mod logs;
 mod machine;
 mod postgres;
+mod slow;
 mod volume_copies;
 mod wait;

@@ -390,7 +390,7 @@ async fn a_restored_backup_is_not_replaced() {
     n1.rebuild().await.unwrap();
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,6 @@
 
 mod access;
 mod backups;
-mod ci;
 mod copies;
 mod damage;
 mod fixture;
@@ -19,4 +18,5 @@ mod requests;
 mod resuming;
 mod retention;
 mod simulation;
+mod slow;
 mod transactions;

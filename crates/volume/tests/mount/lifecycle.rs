@@ -271,7 +271,7 @@ fn times_at_the_end_of_time() {
     }
 }
 
-mod ci {
+mod slow {
     use super::*;
 
     #[test]
@@ -294,7 +294,7 @@ mod ci {
         } else {
             // Without udev, the device is root's alone.
             let device = "mount -t tmpfs tmpfs /mnt; mknod -m 666 /mnt/f c 10 229; mount -B /mnt/f /dev/fuse";
-            let told = as_nobody("lifecycle::ci::who_is_not_root_mounts_by_fusermount3", device);
+            let told = as_nobody("lifecycle::slow::who_is_not_root_mounts_by_fusermount3", device);
             assert!(told.contains("it works"), "{told}");
         }
     }

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use trine_tests::scenario::wait_event;
 use trine_tests::{Cluster, Options, scenario, wait_until};
 
-use crate::ci::logical_slots::{
+use crate::slow::logical_slots::{
     SOON, await_copies, consumers_get_exactly_the_rows_that_stay, logical, on_primary,
 };
 

@@ -1,4 +1,4 @@
-//! The tests that `make soak` adds to `.ci/run`.
+//! The longest tests. `make test-all` runs them last, on a real disk.
 
 mod logical_slots;
 mod presets;

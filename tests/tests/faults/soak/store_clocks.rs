@@ -13,7 +13,7 @@ use trine_tests::machine_lock::lock_machine;
 use trine_tests::store::{S3_CREDENTIALS, S3Server, TestStore, store_status, wait_restorable};
 use trine_tests::{Cluster, Options, namespace, wait_until};
 
-use crate::ci::restore::{commit_step, with_cluster};
+use crate::slow::restore::{commit_step, with_cluster};
 
 const SOON: Duration = Duration::from_secs(90);
 const STEPS: &str = "select string_agg(step, '' order by step) from steps";

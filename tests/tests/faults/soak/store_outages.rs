@@ -5,7 +5,7 @@ use trine_platform::{BootClock, Clock};
 use trine_tests::Options;
 use trine_tests::store::{StoreOutage, wait_restorable};
 
-use crate::ci::restore::{commit_step, with_cluster};
+use crate::slow::restore::{commit_step, with_cluster};
 
 const STEPS: &str = "select string_agg(step, '' order by step) from steps";
 

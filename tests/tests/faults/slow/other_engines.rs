@@ -1,0 +1,44 @@
+//! New copies of tables of other engines than InnoDB.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::{Options, checks, on_both, scenario_on, wait_until};
+
+on_both!(slow: a_new_copy_has_the_rows_of_every_engine);
+
+fn a_new_copy_has_the_rows_of_every_engine(database: TestDatabase) {
+    let options = Options::local().set("engine.parameters.innodb_page_size=8k");
+    scenario_on(database, "engines", options, |s| {
+        let cluster = &s.cluster;
+        let primary = NodeSession::of(cluster, &cluster.primary()?)?;
+        let engines = ["MyISAM", "CSV", if database == TestDatabase::Mysql { "ARCHIVE" } else { "Aria" }];
+        // Without a key, a row that comes both in the copy and in the log is there twice.
+        for engine in engines {
+            primary.rows(&format!("create table app.`ä {engine}` (i int not null) engine = {engine}"))?;
+            primary.rows(&format!("insert into app.`ä {engine}` values (0)"))?;
+        }
+        primary.rows("create table app.merged (i int not null) engine = MERGE union = (app.`ä MyISAM`)")?;
+        let standby = cluster.status()?.standbys().remove(0);
+        let rebuilt = std::thread::scope(|scope| {
+            let rebuild = scope.spawn(|| cluster.trine(&["node", "rebuild", &standby]));
+            while !rebuild.is_finished() {
+                primary.rows("insert into app.`ä MyISAM` values (1)")?;
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            rebuild.join().unwrap()
+        })?;
+        let said = String::from_utf8_lossy(&rebuilt.stderr);
+        ensure!(rebuilt.status.success() && !said.contains("agent's connection"), "{said}");
+        let copy = NodeSession::of(cluster, &standby)?;
+        for table in engines.map(|engine| format!("`ä {engine}`")).into_iter().chain(["merged".into()]) {
+            let count = format!("select count(*) from app.{table}");
+            wait_until(&format!("all rows of {table}"), Duration::from_secs(30), || {
+                Ok(copy.value(&count)? == primary.value(&count)?)
+            })?;
+        }
+        checks::not_rebuilt(cluster)
+    });
+}

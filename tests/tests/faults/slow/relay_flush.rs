@@ -1,0 +1,146 @@
+//! What a standby of MariaDB or MySQL has acknowledged is on its disk. A kill can't show this, because the
+//! kernel keeps what was written.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use trine_tests::cluster::{TestDatabase, trine_binary};
+use trine_tests::disks::DiskKind;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::namespace::run;
+use trine_tests::process::Process;
+use trine_tests::{Cluster, Options, Writer, WriterOptions, checks, on_both, scenario_on, wait_until};
+
+use super::versions::{SECOND, created_by};
+
+const SOON: Duration = Duration::from_secs(60);
+const STANDBYS: [&str; 2] = ["n2", "n3"];
+
+on_both!(
+    slow: a_power_cut_loses_nothing;
+    soak: a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows
+);
+
+fn with_disks() -> Options {
+    Options { disks: STANDBYS.map(|node| (node, DiskKind::Freezable)).into(), ..Options::network() }
+        .with_unequal_disks()
+}
+
+fn restart_with(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
+    cluster.kill_node(node)?;
+    cluster.install(node, Some(program));
+    cluster.start_node(node)?;
+    wait_until("its database", SOON, || NodeSession::of(cluster, node).map(|_| true))?;
+    cluster.wait_healthy().map(drop)
+}
+
+fn relay_files(cluster: &Cluster, node: &str) -> Result<BTreeSet<PathBuf>> {
+    let files = fs::read_dir(cluster.node(node).data())?.flatten().map(|entry| entry.path());
+    Ok(files.filter(|path| path.to_string_lossy().contains("/received.0")).collect())
+}
+
+/// Loses the primary, and the power of standbys that have applied nothing. Counts the lost rows.
+fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
+    if cluster.wait_healthy()?.primary.as_deref() != Some("n1") {
+        cluster.trine_ok(&["switchover", "--to", "n1"])?;
+    }
+    let epoch = cluster.wait_healthy()?.epoch;
+    let options = WriterOptions { dsn: cluster.writer_at(&["n1"])?, clients: 8, ..Default::default() };
+    let writer = Writer::start(cluster.client_namespace(), options)?;
+    writer.wait_acked(20)?;
+    let readers = [NodeSession::of(cluster, "n2")?, NodeSession::of(cluster, "n3")?];
+    for reader in &readers {
+        wait_until("the table", SOON, || reader.rows("lock tables app.ledger read").map(|_| true))?;
+    }
+    for node in STANDBYS {
+        writer.wait_acked(50)?;
+        let last = relay_files(cluster, node)?.pop_last();
+        NodeSession::of(cluster, node)?.rows("flush local relay logs")?;
+        ensure!(relay_files(cluster, node)?.pop_last() > last, "the relay log was not rotated");
+    }
+    writer.wait_acked(100)?;
+    // A seal would apply the relay log, and so make it durable.
+    STANDBYS.iter().try_for_each(|node| cluster.signal_node(node, Signal::STOP))?;
+    cluster.kill_nodes(&["n1"])?;
+    for node in STANDBYS {
+        cluster.disk_of(node).context("no disk")?.cut_power(|| cluster.kill_nodes(&[node]))?;
+    }
+    let acked = writer.stop()?;
+    // Now and then, a file ends within an event, with zeros, or with a hole and a block that was written.
+    let torn = [1, 0, 0, 0, 30, 1, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7];
+    let holed = [&[0; 4096][..], &torn].concat();
+    // In a mixed cluster, n3 runs a release that can't read a file with a hole.
+    for (node, tail) in [("n2", &holed[..]), ("n3", &torn[..])] {
+        let last = relay_files(cluster, node)?.pop_last().context("no relay log")?;
+        let bytes = fs::read(&last)?;
+        if bytes.len() % 4096 != 0 && !bytes.ends_with(&[0]) {
+            fs::write(last, [&bytes, tail].concat())?;
+        }
+    }
+    STANDBYS.iter().try_for_each(|node| cluster.start_node(node))?;
+    let primary = cluster.wait_new_primary(epoch)?.primary.context("no primary")?;
+    let rows = NodeSession::of(cluster, &primary)?.rows("select number from app.ledger")?.concat();
+    cluster.start_node("n1")?;
+    Ok(acked.acks.iter().filter(|ack| !rows.contains(&ack.id.to_string())).count())
+}
+
+fn a_power_cut_loses_nothing(database: TestDatabase) {
+    scenario_on(database, "flush", with_disks(), |s| {
+        ensure!(NodeSession::of(&s.cluster, "n2")?.value("select @@sync_relay_log")? == "0");
+        ensure!(rows_lost_in_a_power_cut(&s.cluster)? == 0);
+        Ok(())
+    });
+}
+
+fn a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows(database: TestDatabase) {
+    scenario_on(database, "no-flush", with_disks(), |s| {
+        let cluster = &s.cluster;
+        let (fault, library) = (cluster.dir().join("fault"), cluster.dir().join("fault.so"));
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/slow/relay_flush.c");
+        let define = format!("-DFAULT=\"{}\"", fault.display());
+        run(Command::new("cc").args(["-shared", "-fPIC", &define, source, "-o"]).arg(&library))?;
+        let (mutant, trine) = (cluster.dir().join("mutant"), trine_binary()?);
+        fs::write(&mutant, format!("#!/bin/sh\nLD_PRELOAD={library:?} exec {trine:?} \"$@\"\n"))?;
+        fs::set_permissions(&mutant, fs::Permissions::from_mode(0o755))?;
+        STANDBYS.iter().try_for_each(|node| restart_with(cluster, node, &mutant))?;
+        let databases = [cluster.database("n2")?, cluster.database("n3")?];
+        fs::write(&fault, "5")?;
+        let written = checks::select(cluster, &cluster.writers()?, "create table t (i int)", SOON / 20);
+        // A restarted standby has applied the commit, and may acknowledge it.
+        ensure!(written.is_err() || !databases.into_iter().all(Process::alive), "it was acknowledged");
+        wait_until("the failure", SOON, || {
+            Ok(cluster.node("n2").agent_log().contains("flush the relay log"))
+        })?;
+        wait_until("the restarts", SOON, || Ok(!databases.into_iter().any(Process::alive)))?;
+        fs::write(&fault, "0")?;
+        ensure!(rows_lost_in_a_power_cut(cluster)? > 0, "the power cut proves nothing");
+        Ok(())
+    });
+}
+
+/// The primary and one standby are the release's, and the other standby is new.
+#[test]
+fn a_mixed_cluster_loses_nothing() -> Result<()> {
+    let options =
+        Options { version: created_by(SECOND)?.version, disks: with_disks().disks, ..Options::network() };
+    scenario_on(TestDatabase::Mariadb, "flush-mixed", options, |s| {
+        let cluster = &s.cluster;
+        restart_with(cluster, "n2", &trine_binary()?)?;
+        // Only the release's standbys can pass the barrier of this epoch.
+        cluster.trine_ok(&["switchover", "--to", "n2"])?;
+        cluster.wait_healthy()?;
+        for (node, setting) in [("n2", "0"), ("n3", "1")] {
+            let read = || NodeSession::of(cluster, node)?.value("select @@sync_relay_log");
+            wait_until("the node's own way to flush", SOON, || Ok(read()? == setting))?;
+        }
+        ensure!(rows_lost_in_a_power_cut(cluster)? == 0);
+        Ok(())
+    });
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! Clients of PostgreSQL, MariaDB and MySQL that have one connection to an endpoint, and never reconnect.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
+use tokio_postgres::{AsyncMessage, CancelToken, NoTls, SimpleQueryMessage};
+use trine_tests::mariadb::{self, NodeSession};
+use trine_tests::sql::SecretsFile;
+use trine_tests::{Cluster, wait_for, wait_until};
+
+use crate::slow::drivers::is_postgres;
+
+pub(super) const LONG: Duration = Duration::from_secs(90);
+pub(super) const WRITER: u16 = 6432;
+pub(super) const READER: u16 = 6433;
+
+/// An expression that has another value on each node.
+pub(super) fn server_sql(cluster: &Cluster) -> &'static str {
+    if is_postgres(cluster) { "current_setting('cluster_name')" } else { "@@global.server_id" }
+}
+
+/// The value of [`server_sql`] on a node.
+pub(super) fn server_of(cluster: &Cluster, node: &str) -> Result<String> {
+    cluster.parameter(node, if is_postgres(cluster) { "cluster_name" } else { "server_id" })
+}
+
+/// The values that a client has got, and the error that has ended it.
+#[derive(Default)]
+pub(super) struct Received {
+    values: Mutex<Vec<String>>,
+    error: Mutex<Option<String>>,
+}
+
+impl Received {
+    pub(super) fn error(&self) -> Option<String> {
+        self.error.lock().unwrap().clone()
+    }
+
+    /// Waits until the values meet a condition, and returns them. Fails as soon as the client has an error.
+    pub(super) fn wait(&self, what: &str, is_it: impl Fn(&[String]) -> bool) -> Result<Vec<String>> {
+        wait_until(what, LONG, || Ok(self.error().is_some() || is_it(&self.values.lock().unwrap())))?;
+        match self.error() {
+            Some(error) => bail!("while waiting for {what}: {error}"),
+            None => Ok(self.values.lock().unwrap().clone()),
+        }
+    }
+
+    /// Waits for the answer to a request that is sent after this call.
+    pub(super) fn wait_more(&self, what: &str) -> Result<Vec<String>> {
+        let before = self.values.lock().unwrap().len();
+        self.wait(what, |values| values.len() > before + 1)
+    }
+}
+
+enum Connection {
+    Postgres(Box<tokio_postgres::Client>),
+    Mysql(mysql_async::Conn),
+}
+
+/// What the login has given to a client for cancelling its statements.
+enum CancelKey {
+    Postgres(Box<CancelToken>),
+    Mysql(u32),
+}
+
+pub(super) struct Session {
+    connection: Connection,
+    runtime: Runtime,
+    port: u16,
+    /// What PostgreSQL sends without a request: notifications, and a fatal error.
+    pub(super) unasked: Arc<Received>,
+}
+
+impl Session {
+    pub(super) fn open(cluster: &Cluster, node: &str, port: u16) -> Result<Self> {
+        let (node, is_postgres) = (cluster.node(node), is_postgres(cluster));
+        let login = format!("app:{}@{}:{port}/app", SecretsFile::read(&node.dir)?.app_password, node.address);
+        cluster.client_namespace().enter(move || {
+            let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+            let unasked = Arc::new(Received::default());
+            let connection = if is_postgres {
+                let uri = format!("postgresql://{login}");
+                Connection::Postgres(runtime.block_on(connect_postgres(&uri, Arc::clone(&unasked)))?.into())
+            } else {
+                Connection::Mysql(runtime.block_on(mariadb::connect(&format!("mysql://{login}"), LONG))?)
+            };
+            Ok(Self { connection, runtime, port, unasked })
+        })
+    }
+
+    /// Opens a session that the reader endpoint of `node` has led to `standby`.
+    pub(super) fn open_reader(cluster: &Cluster, node: &str, standby: &str) -> Result<Self> {
+        let server = server_of(cluster, standby)?;
+        // The table may not have reached the standby yet.
+        let ask = format!("select {} from counter", server_sql(cluster));
+        // They stay open, because the endpoint chooses the standby with the fewest sessions.
+        let mut elsewhere = Vec::new();
+        wait_for(&format!("a reader on {standby} through {node}"), LONG, || {
+            let mut session = Self::open(cluster, node, READER)?;
+            if session.run(&ask)? == server {
+                return Ok(Some(session));
+            }
+            elsewhere.push(session);
+            Ok(None)
+        })
+    }
+
+    /// Returns the first column of the result, with a line for each row.
+    pub(super) fn run(&mut self, sql: &str) -> Result<String> {
+        let connection = &mut self.connection;
+        let column = async move {
+            let column: Vec<String> = match connection {
+                Connection::Postgres(client) => {
+                    let first = |message: SimpleQueryMessage| match message {
+                        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+                        _ => None,
+                    };
+                    client.simple_query(sql).await?.into_iter().filter_map(first).collect()
+                }
+                Connection::Mysql(conn) => {
+                    mariadb::text_rows(conn, sql).await?.iter().filter_map(|row| row[0].clone()).collect()
+                }
+            };
+            anyhow::Ok(column.join("\n"))
+        };
+        let answer = self.runtime.block_on(async { timeout(LONG, column).await });
+        answer.map_err(anyhow::Error::from).and_then(|column| column).with_context(|| {
+            format!("{sql}{}", self.unasked.error().map(|error| format!(" ({error})")).unwrap_or_default())
+        })
+    }
+
+    /// Repeats a statement until it fails, or until the result is dropped.
+    pub(super) fn repeat(mut self, sql: String) -> Arc<Received> {
+        let received = Arc::new(Received::default());
+        let wanted = Arc::downgrade(&received);
+        thread::spawn(move || {
+            while let Some(received) = wanted.upgrade().filter(|received| received.error().is_none()) {
+                match self.run(&sql) {
+                    Ok(value) => received.values.lock().unwrap().push(value),
+                    Err(error) => *received.error.lock().unwrap() = Some(format!("{error:#}")),
+                }
+                thread::sleep(Duration::from_millis(20));
+            }
+        });
+        received
+    }
+
+    /// Waits until an idle session of PostgreSQL is ended with these words.
+    pub(super) fn expect_end(&self, words: &str) -> Result<()> {
+        let error = wait_for("the end of a session", LONG, || Ok(self.unasked.error()))?;
+        ensure!(error.contains(words), "the session has not ended with {words:?}, but with {error}");
+        Ok(())
+    }
+
+    /// Checks that a single cancel through `node` ends a statement of this session, but not the session.
+    pub(super) fn expect_cancel(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
+        let (key, sleep, words) = match &self.connection {
+            Connection::Postgres(client) => {
+                (CancelKey::Postgres(Box::new(client.cancel_token())), "select pg_sleep(600)", "user request")
+            }
+            Connection::Mysql(conn) => {
+                (CancelKey::Mysql(conn.id()), "select 1 from counter where sleep(600)", "interrupted")
+            }
+        };
+        let port = self.port;
+        let answer = thread::scope(|scope| {
+            let sleeper = scope.spawn(|| self.run(sleep));
+            wait_until("the statement to run", LONG, || Ok(sleeper.is_finished() || has_sleeper(cluster)?))?;
+            cancel(cluster, node, port, key)?;
+            anyhow::Ok(sleeper.join().expect("the client"))
+        })?;
+        ensure!(format!("{answer:?}").contains(words), "after a cancel through {node}:{port}: {answer:?}");
+        self.run("select 1").map(drop)
+    }
+}
+
+async fn connect_postgres(uri: &str, unasked: Arc<Received>) -> Result<tokio_postgres::Client> {
+    let (client, mut connection) = timeout(LONG, tokio_postgres::connect(uri, NoTls)).await??;
+    tokio::spawn(async move {
+        let end = loop {
+            match poll_fn(|cx| connection.poll_message(cx)).await {
+                Some(Ok(AsyncMessage::Notification(notification))) => {
+                    unasked.values.lock().unwrap().push(notification.payload().to_owned());
+                }
+                Some(Ok(_)) => {}
+                end => break end,
+            }
+        };
+        *unasked.error.lock().unwrap() = Some(format!("{end:?}"));
+    });
+    Ok(client)
+}
+
+fn has_sleeper(cluster: &Cluster) -> Result<bool> {
+    for node in cluster.nodes() {
+        let sleepers = if is_postgres(cluster) {
+            cluster
+                .sql(&node.name, "app")?
+                .rows("select 1 from pg_stat_activity where wait_event = 'PgSleep'")?
+        } else {
+            let ask =
+                "select 1 from information_schema.processlist where user = 'app' and state = 'User sleep'";
+            NodeSession::of(cluster, &node.name)?.rows(ask)?
+        };
+        if !sleepers.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn cancel(cluster: &Cluster, node: &str, port: u16, key: CancelKey) -> Result<()> {
+    match key {
+        CancelKey::Postgres(token) => {
+            let address = format!("{}:{port}", cluster.node(node).address);
+            cluster.client_namespace().block_on(async move || {
+                Ok(token.cancel_query_raw(TcpStream::connect(address).await?, NoTls).await?)
+            })
+        }
+        CancelKey::Mysql(id) => {
+            Session::open(cluster, node, port)?.run(&format!("kill query {id}")).map(drop)
+        }
+    }
+}
