@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
-use trine_platform::{shorten, strip_os_error_codes};
+use trine_platform::{Clock, shorten, strip_os_error_codes};
 use trine_protocol::{
     CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
     ServiceReport, SiteStage,
@@ -187,7 +187,8 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     node.voter.observe_epoch(led);
     let database = database_state_from(node, &seen, &reconciler);
     let since = time_since_streaming(node);
-    let readable = has_readable_copy(node) && may_serve_reads(&seen, &reconciler, &database, since);
+    let readable =
+        has_readable_copy(node) && may_serve_reads(&*node.clock, &seen, &reconciler, &database, since);
     let used_elsewhere = node.claim.as_ref().map(|claim| claim.first_epoch().0.saturating_sub(1));
     let report = NodeReport {
         promised: node.voter.promised(),
@@ -289,7 +290,8 @@ fn database_state_from(node: &Node, seen: &Inspection, reconciler: &ReconcilerSt
 pub(crate) fn is_readable(node: &Node) -> bool {
     let (seen, reconciler) = (node.inspection.borrow().clone(), node.reconciler.borrow().clone());
     let database = database_state_from(node, &seen, &reconciler);
-    has_readable_copy(node) && may_serve_reads(&seen, &reconciler, &database, time_since_streaming(node))
+    has_readable_copy(node)
+        && may_serve_reads(&*node.clock, &seen, &reconciler, &database, time_since_streaming(node))
 }
 
 /// The standbys of a volume run no database, so readers are led to the primary. They get no damaged copy.
@@ -308,6 +310,7 @@ fn time_since_streaming(node: &Node) -> Option<Duration> {
 /// standby that has not streamed yet may have been a primary: its log may end with commits that no other node
 /// has, and a rewind may soon undo them.
 fn may_serve_reads(
+    clock: &dyn Clock,
     seen: &Inspection,
     reconciler: &ReconcilerState,
     database: &DatabaseState,
@@ -319,14 +322,14 @@ fn may_serve_reads(
         // sent away each time, all of their sessions would end.
         ProcessState::Hung => {
             matches!(database, DatabaseState::Following { .. })
-                && seen.silent < node.clock.patient(READABLE_WITHOUT_STREAM)
+                && seen.silent < clock.patient(READABLE_WITHOUT_STREAM)
         }
         ProcessState::Starting | ProcessState::Stopped => false,
     };
     let fit = match (database, streamed) {
         (DatabaseState::Following { streaming: true, .. }, _) => true,
         (DatabaseState::Following { streaming: false, .. }, Some(ago)) => {
-            ago < node.clock.patient(READABLE_WITHOUT_STREAM)
+            ago < clock.patient(READABLE_WITHOUT_STREAM)
         }
         (DatabaseState::Sealed, streamed) => streamed.is_some(),
         _ => false,
@@ -441,6 +444,7 @@ fn node_state(
 
 #[cfg(test)]
 mod tests {
+    use trine_platform::BootClock;
 
     use super::*;
     use crate::testing::TestNode;
@@ -453,8 +457,9 @@ mod tests {
             role: Some(Role::Standby),
             ..Inspection::of(CopyState::Complete, ProcessState::Running)
         };
-        let readable =
-            |database, streamed| may_serve_reads(&seen, &ReconcilerState::default(), &database, streamed);
+        let readable = |database, streamed| {
+            may_serve_reads(&BootClock, &seen, &ReconcilerState::default(), &database, streamed)
+        };
         let follows = |streaming| DatabaseState::Following { epoch: Epoch(3), streaming };
         assert!(!readable(DatabaseState::Sealed, None));
         assert!(!readable(follows(false), None));
@@ -481,7 +486,7 @@ mod tests {
         let late = |silent| Inspection { silent, ..Inspection::of(CopyState::Complete, ProcessState::Hung) };
         let second = Duration::from_secs(1);
         let readable = |silent, database: &DatabaseState| {
-            may_serve_reads(&late(silent), &ReconcilerState::default(), database, Some(second))
+            may_serve_reads(&BootClock, &late(silent), &ReconcilerState::default(), database, Some(second))
         };
         let follows = DatabaseState::Following { epoch: Epoch(3), streaming: false };
         assert!(readable(second, &follows));
