@@ -3,19 +3,20 @@
 #
 #   previous-version.sh RELEASE   prints the path of the release's program. Exit code 3: it is not built.
 #   previous-version.sh --build   builds the missing programs into /var/cache/trine-previous (TRINE_PREVIOUS).
+#                                 --build-latest builds only that of the latest release.
 #
 # Build the tests first: the releases then reuse their compiled dependencies.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-releases=(7c52d83 33c4ff34 27dc21af)
+releases=(7c52d83 33c4ff34 27dc21af 761889ee)
 cache=${TRINE_PREVIOUS:-/var/cache/trine-previous}
 
 # Cargo reuses a dependency only with the same version, profile and features. Gives the workspace in $1 ours.
 align_dependencies() {
     cp Cargo.lock "$1"
     sed -i '/^\[profile\./,$d' "$1/Cargo.toml"
-    awk '/^\[/ { keep = /^\[profile\.dev/ && !/trine/ } keep' Cargo.toml >>"$1/Cargo.toml"
+    awk '/^\[/ { keep = /^\[profile\.dev/ } keep && !/^trine/' Cargo.toml >>"$1/Cargo.toml"
     # An empty program that is built with the release, and depends on all that our tests depend on.
     mkdir -p "$1/crates/features/src"
     echo 'fn main() {}' >"$1/crates/features/src/main.rs"
@@ -58,7 +59,8 @@ build() (
     mv "$cache/$1/trine.new" "$cache/$1/trine"
 )
 
-if [ "${1:?usage: previous-version.sh RELEASE | --build}" = --build ]; then
+if [[ ${1:?usage: previous-version.sh RELEASE | --build | --build-latest} = --build* ]]; then
+    [ "$1" = --build ] || releases=("${releases[-1]}")
     for release in "${releases[@]}"; do
         if [ ! -x "$cache/$release/trine" ]; then build "$release"; fi
     done

@@ -25,7 +25,9 @@ const FIRST: &str = "7c52d83";
 /// The first release from which a cluster is upgraded node by node.
 pub(super) const SECOND: &str = "33c4ff34";
 
-const LATEST: &str = "27dc21af";
+const THIRD: &str = "27dc21af";
+
+const LATEST: &str = "761889ee";
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -286,7 +288,7 @@ fn roll_volume(from: &str) -> Result<()> {
 /// `tests/compat/README.md` says where the files come from.
 #[test]
 fn the_volume_of_a_killed_primary_of_each_release_is_read() -> Result<()> {
-    for name in [FIRST, SECOND, LATEST] {
+    for name in [FIRST, SECOND, THIRD, LATEST] {
         let (kept, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat"), tempfile::tempdir()?);
         run(Command::new("tar").arg("-xf").arg(kept.join(name).join("node.tar.gz")).current_dir(&dir))?;
         let storage = DirectoryStorage::open(dir.path().join("volume"))?;
@@ -321,7 +323,7 @@ fn the_commands_and_options_of_the_releases_remain() -> Result<()> {
     let new = trine_binary()?;
     // The help does not list `trine volume`.
     let known = [options_of(&new, "")?, options_of(&new, " volume")?].concat();
-    for name in [FIRST, SECOND, LATEST] {
+    for name in [FIRST, SECOND, THIRD, LATEST] {
         let mut options = options_of(&release(name)?, "")?;
         ensure!(options.contains(&(" local up".to_owned(), "--dir".to_owned())), "{options:?}");
         options.retain(|option| !known.contains(option));
@@ -341,6 +343,16 @@ mod soak {
     #[test]
     fn a_volume_of_the_second_release_is_upgraded_node_by_node() -> Result<()> {
         roll_volume(SECOND)
+    }
+
+    #[test]
+    fn postgres_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
+        roll_postgres(THIRD)
+    }
+
+    #[test]
+    fn a_volume_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
+        roll_volume(THIRD)
     }
 
     #[test]
