@@ -2,37 +2,37 @@
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
 # The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, `patroni` runs only
 # bench/patroni.sh, and `scenarios` only bench/scenarios.sh. `day GIB` and `crowd ENGINE N…` run these
-# scripts in bench/.
+# scripts in bench/. PROFILE=release measures the program that compiles sooner.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
 export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
-cargo build --release -p trine -p trine-bench -p trine-tests
+cargo build --profile "${PROFILE:=dist}" -p trine -p trine-bench -p trine-tests
 if [[ ${1:-} =~ ^(day|crowd)$ ]]; then
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
     bash scripts/drivers-for-tests.sh
     exec bash scripts/as-root.sh unshare -n /var/cache/trine-drivers/bin/python "bench/$1.py" \
-        "$CARGO_TARGET_DIR/release/trine" "${@:2}"
+        "$CARGO_TARGET_DIR/$PROFILE/trine" "${@:2}"
 fi
 if [ "${1:-patroni}" = patroni ]; then
-    bash scripts/as-root.sh bash bench/patroni.sh "$CARGO_TARGET_DIR/release/trine"
+    bash scripts/as-root.sh bash bench/patroni.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-store}" = store ]; then
-    bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/release/trine"
-    bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/release/trine"
-    bash scripts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/release/trine"
+    bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-scenarios}" = scenarios ]; then
-    bash bench/scenarios.sh "$CARGO_TARGET_DIR/release/trine"
+    bash bench/scenarios.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ $# -eq 0 ]; then
-    TRINE_BIN=$CARGO_TARGET_DIR/release/trine bash scripts/console.sh --first-paint ||
+    TRINE_BIN=$CARGO_TARGET_DIR/$PROFILE/trine bash scripts/console.sh --first-paint ||
         echo "NOT MEASURED: the first paint of the web console"
     set -- all
 fi
-exec bash scripts/as-root.sh "$CARGO_TARGET_DIR/release/trine-bench" "$@"
+exec bash scripts/as-root.sh "$CARGO_TARGET_DIR/$PROFILE/trine-bench" "$@"

@@ -10,11 +10,11 @@ field() { sed -n 's/.*"'"$1"'" *: *"\{0,1\}\([^",]*\).*/\1/p' | head -n 1; }
 uri() { "$trine" endpoints --dir "$1" --json | sed -n 's/.*"writer" *: *"\([^"]*\)".*/\1/p' | head -n 1; }
 
 bash scripts/install.sh postgres
-trine=${TRINE_BIN:-$CARGO_TARGET_DIR/demo/trine}
+trine=${TRINE_BIN:-$CARGO_TARGET_DIR/debug/trine}
 if [ -z "${TRINE_BIN:-}" ]; then
     say "Building"
     # The same build as that of `make demo`.
-    cargo build --profile demo --config .config/demo.toml -p trine
+    cargo build --workspace --bin trine
 fi
 work=$(mktemp -d /var/tmp/trine-restore.XXXXXX)
 chmod 755 "$work"

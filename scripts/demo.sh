@@ -21,12 +21,13 @@ esac
 export CARGO_TARGET_DIR
 say() { printf '\n==> %s\n' "$*"; }
 
-trine=${TRINE_BIN:-$CARGO_TARGET_DIR/demo/trine}
+trine=${TRINE_BIN:-$CARGO_TARGET_DIR/debug/trine}
 if [ -z "${TRINE_BIN:-}" ]; then
     bash scripts/install.sh "$ENGINE"
     if [ "$ENGINE" = mysql ]; then bash scripts/mysql-for-tests.sh; fi
     say "Building"
-    cargo build --profile demo --config .config/demo.toml -p trine
+    # With the features of the whole workspace, `make test` goes on with this build.
+    cargo build --workspace --bin trine
 fi
 # A drill's report shows its command, which then needs no long path.
 PATH=$(dirname "$trine"):$PATH

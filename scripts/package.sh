@@ -3,6 +3,7 @@
 # Usage: package.sh [deb] [rpm] [tar] [oci]     (default: all)
 #
 #   TRINE_BIN  the program to pack (default: a new release build)
+#   PROFILE    cargo's profile for that build: release (default) or dist
 #   DIST       the folder for the packages (default: dist)
 #   ENGINE     the image's database: postgres (default) or mariadb
 #   SUITE      the image's release of Debian, which decides the database's version (default: trixie)
@@ -20,8 +21,8 @@ for format in "$@"; do
     esac
 done
 if [ -z "$program" ]; then
-    cargo build --locked --release -p trine
-    program=$(realpath "${CARGO_TARGET_DIR:-target}/release/trine")
+    cargo build --locked --profile "${PROFILE:-release}" -p trine
+    program=$(realpath "${CARGO_TARGET_DIR:-target}/${PROFILE:-release}/trine")
 fi
 version=$("$program" version | cut -d ' ' -f 2)
 arch=$(dpkg --print-architecture)

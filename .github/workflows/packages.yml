@@ -26,7 +26,7 @@ jobs:
       - name: Build
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          make package
+          make package PROFILE=dist
       - uses: actions/upload-artifact@v4
         with:
           name: packages

@@ -210,7 +210,18 @@ pub async fn start_with_host(
     host: Arc<dyn Host>,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
-    start_on(config, secrets, machine, host, (None, None), shutdown).await
+    start_boxed(config, secrets, machine, host, shutdown).await
+}
+
+/// Without the box, an optimized simulation would compile the whole agent again.
+fn start_boxed(
+    config: Config,
+    secrets: Secrets,
+    machine: Machine,
+    host: Arc<dyn Host>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<(), AgentError>> {
+    Box::pin(start_on(config, secrets, machine, host, (None, None), shutdown))
 }
 
 /// With a `missing` disk, the agent votes and reports, but leaves the database's files alone.

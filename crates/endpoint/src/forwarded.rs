@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use trine_platform::BoxFuture;
 
 use crate::counters::{BusySessions, Counters};
 use crate::relay::Relay;
@@ -55,15 +56,21 @@ impl ForwardedSession {
     /// Forwards bytes between the forwarding node and the database. Returns when one of them closes the
     /// connection, the permit is no longer valid or `cancel` is cancelled.
     pub async fn relay(self, stream: impl Into<Conn>, backend: impl Into<Conn>) {
-        let mut stream = stream.into();
-        let tracker = Tracker::new(self.wire);
-        let (busy, counters) = (self.busy.increment(), self.counters.clone());
-        let half_closed = self.half_closed_timeout;
-        let mut relay =
-            Relay::new(&mut stream, backend.into(), Vec::new(), tracker, half_closed, busy, &counters);
-        let ended = relay.run(&mut ForwardedMonitor(self)).await;
-        drop(relay);
-        tracing::debug!(?ended, "a forwarded session has ended");
+        self.relay_boxed(stream.into(), backend.into()).await;
+    }
+
+    /// The box keeps the code in this crate, which is optimized for speed.
+    fn relay_boxed(self, mut stream: Conn, backend: Conn) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let tracker = Tracker::new(self.wire);
+            let (busy, counters) = (self.busy.increment(), self.counters.clone());
+            let half_closed = self.half_closed_timeout;
+            let mut relay =
+                Relay::new(&mut stream, backend, Vec::new(), tracker, half_closed, busy, &counters);
+            let ended = relay.run(&mut ForwardedMonitor(self)).await;
+            drop(relay);
+            tracing::debug!(?ended, "a forwarded session has ended");
+        })
     }
 }
 

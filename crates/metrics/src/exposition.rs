@@ -52,12 +52,11 @@ impl Metrics {
     #[must_use]
     pub fn encode(&self, format: ExpositionFormat) -> String {
         let mut text = String::with_capacity(64 << 10);
-        let written = match format {
+        // Writing to a string never fails.
+        let _ = match format {
             ExpositionFormat::Prometheus => prometheus_text::encode(&mut text, self.registry()),
             ExpositionFormat::OpenMetrics => open_metrics_text::encode(&mut text, self.registry()),
         };
-        // Writing to a string never fails.
-        debug_assert!(written.is_ok());
         text
     }
 }

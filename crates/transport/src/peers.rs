@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -183,36 +184,50 @@ impl Peers {
         body: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let until = Instant::now() + deadline;
-        let peer = self.peer(node)?;
-        let uri = Uri::try_from(format!("https://{node}/{method}")).map_err(|e| bad_call(method, &e))?;
-        // There are two attempts, because a connection that has just closed does not send the request.
-        for last in [false, true] {
-            let connection = self.connection(&peer, until).await?;
-            let (received_before, started) = (connection.received(), Instant::now());
-            let broken = |source| CallError::Broken { node: node.clone(), method: method.to_owned(), source };
-            let response = match connection.send(uri.clone(), body.clone()) {
-                Ok(response) => response,
-                Err(e) if last => return Err(broken(e.into())),
-                Err(_) => {
-                    peer.retire(&connection);
-                    continue;
-                }
-            };
-            match timeout_at(until, connection.answer(response)).await {
-                Ok(Ok((StatusCode::OK, body))) => return Ok(body),
-                Ok(Ok((_, body))) => return Err(refused(node, method, &body)),
-                Ok(Err(e)) => return Err(broken(e)),
-                Err(_) => {
-                    if connection.is_unresponsive(received_before, started) {
+        self.call_boxed(node, method, body, deadline).await
+    }
+
+    /// On the heap, for the reason that [`trine_platform::BoxFuture`] gives. Callers may rely on `Sync`.
+    fn call_boxed<'a>(
+        &'a self,
+        node: &'a NodeName,
+        method: &'a str,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send + Sync + 'a>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            let peer = self.peer(node)?;
+            let uri = Uri::try_from(format!("https://{node}/{method}")).map_err(|e| bad_call(method, &e))?;
+            // There are two attempts, because a connection that has just closed does not send the request.
+            for last in [false, true] {
+                let connection = self.connection(&peer, until).await?;
+                let (received_before, started) = (connection.received(), Instant::now());
+                let broken =
+                    |source| CallError::Broken { node: node.clone(), method: method.to_owned(), source };
+                let response = match connection.send(uri.clone(), body.clone()) {
+                    Ok(response) => response,
+                    Err(e) if last => return Err(broken(e.into())),
+                    Err(_) => {
                         peer.retire(&connection);
+                        continue;
                     }
-                    let (node, method) = (node.clone(), method.to_owned());
-                    return Err(CallError::TimedOut { node, method, after: deadline });
+                };
+                match timeout_at(until, connection.answer(response)).await {
+                    Ok(Ok((StatusCode::OK, body))) => return Ok(body),
+                    Ok(Ok((_, body))) => return Err(refused(node, method, &body)),
+                    Ok(Err(e)) => return Err(broken(e)),
+                    Err(_) => {
+                        if connection.is_unresponsive(received_before, started) {
+                            peer.retire(&connection);
+                        }
+                        let (node, method) = (node.clone(), method.to_owned());
+                        return Err(CallError::TimedOut { node, method, after: deadline });
+                    }
                 }
             }
-        }
-        Err(bad_call(method, &"no connection stayed open long enough to send it"))
+            Err(bad_call(method, &"no connection stayed open long enough to send it"))
+        })
     }
 
     /// Opens a stream of bytes to `node`, which reads `preface` first. Each stream has its own connection.
