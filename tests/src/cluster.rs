@@ -3,6 +3,7 @@
 
 mod commands;
 mod disks;
+mod loopback;
 mod members;
 mod nodes;
 mod options;
@@ -30,6 +31,7 @@ use crate::haproxy::Haproxy;
 use crate::namespace::{self, Namespace, Switch};
 use crate::process;
 use crate::sql::Sql;
+use loopback::Loopback;
 
 /// The time limit for a new cluster to become healthy, and for a cluster to become healthy again after a
 /// fault.
@@ -54,6 +56,8 @@ pub struct Cluster {
     nodes: Vec<Node>,
     haproxy: OnceLock<Haproxy>,
     network: Network,
+    loopback: Option<Loopback>,
+    strain: Option<&'static str>,
     disks: BTreeMap<String, MountedDisk>,
     docker: Option<Docker>,
     keep: bool,
@@ -74,6 +78,8 @@ pub const S3_CREDENTIALS: [(&str, &str); 2] =
 pub const DATABASE_PORT: u16 = 6500;
 /// The port on which the nodes call each other.
 pub const PEER_PORT: u16 = 6401;
+const API_PORT: u16 = 6400;
+const WRITER_PORT: u16 = 6432;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// The machine that clients run on, in [`Topology::Network`].
@@ -130,7 +136,7 @@ impl Cluster {
     /// Something is missing on this machine.
     pub fn create(name: &str, options: &Options) -> Result<Self> {
         let missing = namespace::missing();
-        if !missing.is_empty() {
+        if !missing.is_empty() && !options.is_on_loopback {
             bail!("these tests make network namespaces; this machine lacks: {}", missing.join("; "));
         }
         let trine = match &options.version {
@@ -160,6 +166,7 @@ impl Cluster {
             .map(|(n, number)| Node { name: (*n).to_owned(), address: address(n, number), dir: dir.join(n) })
             .collect();
         let network = match options.topology {
+            Topology::Local if options.is_on_loopback => Network::One(Namespace::HOST),
             Topology::Local => Network::One(Namespace::new("local")?),
             Topology::Network => {
                 let mut machines: Vec<_> =
@@ -179,6 +186,8 @@ impl Cluster {
         let mut cluster = Self {
             topology: options.topology,
             test_database: options.database,
+            loopback: options.is_on_loopback.then(|| Loopback::claim(&trine, &dir)).transpose()?,
+            strain: options.strain,
             dir,
             trine,
             nodes,
@@ -215,13 +224,27 @@ impl Cluster {
     /// # Errors
     /// The command fails. The error contains its output.
     pub fn local_up(&self, options: &Options) -> Result<()> {
-        let engine = options.engine();
+        let (engine, ports) = (options.engine(), self.port_arguments());
         let mut arguments = vec!["local", "up"];
-        arguments.extend(engine.iter().map(String::as_str));
+        arguments.extend(engine.iter().chain(&ports).map(String::as_str));
         for s in &options.set {
             arguments.extend(["--set", s]);
         }
         self.local(&arguments).map(drop)
+    }
+
+    /// The arguments that give a new local cluster its ports.
+    #[must_use]
+    pub fn port_arguments(&self) -> Vec<String> {
+        self.loopback.as_ref().map(Loopback::arguments).unwrap_or_default()
+    }
+
+    fn port(&self, usual: u16) -> u16 {
+        usual + self.loopback.as_ref().map_or(0, |loopback| loopback.offset)
+    }
+
+    fn strain_variable(&self) -> Option<(&str, &str)> {
+        self.strain.map(|strain| ("TRINE_TEST_STRAIN", strain))
     }
 
     /// Creates the nodes' files with `trine init`. Starts no process.
@@ -364,7 +387,9 @@ impl Cluster {
     /// A command that runs `trine` in the clients' network.
     #[must_use]
     pub fn command(&self) -> Command {
-        self.client_namespace().command(self.trine.as_os_str())
+        let mut command = self.client_namespace().command(self.trine.as_os_str());
+        command.envs(self.strain_variable());
+        command
     }
 
     /// Gives a node another version of trine. The node's agent runs that version from its next start on.
@@ -397,7 +422,7 @@ impl Cluster {
     /// # Errors
     /// The database accepts no session.
     pub fn sql(&self, node: &str, database: &str) -> Result<Sql> {
-        Sql::open(&self.node(node).dir, DATABASE_PORT, database)
+        Sql::open(&self.node(node).dir, self.port(DATABASE_PORT), database)
     }
 
     /// Copies the logs of each node that has its own file system. The originals are lost when that file
@@ -433,6 +458,8 @@ impl Drop for Cluster {
         for n in &self.nodes {
             let _ = self.signal_node(&n.name, Signal::CONT);
         }
+        // A killed PostgreSQL would leave a System V segment on the machine.
+        drop(self.loopback.take());
         let names: Vec<&str> = self.nodes.iter().map(|n| n.name.as_str()).collect();
         let _ = self.kill_nodes(&names);
         match &self.network {

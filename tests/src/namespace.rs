@@ -42,7 +42,9 @@ pub(crate) fn ip(line: &str) -> Result<()> {
 pub fn missing() -> Vec<String> {
     let mut missing = Vec::new();
     if !rustix::process::geteuid().is_root() {
-        missing.push("root (or a user namespace: `make test` makes one where the system allows it)".into());
+        missing.push(
+            "root (or a user namespace: scripts/as-root.sh makes one where the system allows it)".into(),
+        );
     }
     for (tool, package) in
         [("ip", "iproute2"), ("iptables", "iptables"), ("nsenter", "util-linux"), ("mount", "mount")]
@@ -64,7 +66,8 @@ pub fn on_path(tool: &str) -> bool {
 /// A network namespace. Dropping the value kills all processes in the namespace, and deletes the namespace.
 #[derive(Debug)]
 pub struct Namespace {
-    name: String,
+    /// `None`: the machine's own network, which outlives the value.
+    name: Option<String>,
     /// The file that the commands see as `/etc/hosts`. `None`: the machine's own.
     hosts: Option<PathBuf>,
 }
@@ -79,27 +82,31 @@ impl Namespace {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("{PREFIX}-{}-{number}-{purpose}", process::own_id());
         ip(&format!("netns add {name}"))?;
-        let made = Self { name, hosts: None };
-        ip(&format!("-n {} link set lo up", made.name))?;
+        let made = Self { name: Some(name), hosts: None };
+        ip(&format!("-n {} link set lo up", made.name()))?;
         Ok(made)
     }
+
+    /// The machine's own network. It needs no privileges, and takes no faults.
+    pub(crate) const HOST: Self = Self { name: None, hosts: None };
 
     /// The namespace's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.name
+        self.name.as_deref().expect("a test leaves the machine's own network alone")
     }
 
-    fn path(&self) -> PathBuf {
-        PathBuf::from(format!("/run/netns/{}", self.name))
+    fn path(&self) -> Option<PathBuf> {
+        Some(PathBuf::from("/run/netns").join(self.name.as_ref()?))
     }
 
     /// A command that runs in this namespace. Only the network and the host names are separate: files are
     /// shared.
     #[must_use]
     pub fn command(&self, program: &std::ffi::OsStr) -> Command {
+        let Some(path) = self.path() else { return Command::new(program) };
         let mut c = Command::new("nsenter");
-        c.arg(format!("--net={}", self.path().display())).arg("--");
+        c.arg(format!("--net={}", path.display())).arg("--");
         if let Some(hosts) = &self.hosts {
             let run = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
             c.args(["unshare", "--mount", "sh", "-c", run]).arg(hosts);
@@ -126,7 +133,7 @@ impl Namespace {
     /// # Errors
     /// The thread can't enter the namespace, or the function fails.
     pub fn enter<T: Send + 'static>(&self, what: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-        self.spawn(what).join().map_err(|_| anyhow::anyhow!("a thread in {} panicked", self.name))?
+        self.spawn(what).join().map_err(|_| anyhow::anyhow!("a thread in {:?} panicked", self.name))?
     }
 
     /// Like [`Self::enter`], but does not wait for the end of the function.
@@ -136,6 +143,7 @@ impl Namespace {
     ) -> JoinHandle<Result<T>> {
         let path = self.path();
         std::thread::spawn(move || {
+            let Some(path) = path else { return what() };
             let file = fs::File::open(&path).with_context(|| format!("opening {}", path.display()))?;
             let network = rustix::thread::LinkNameSpaceType::Network;
             rustix::thread::move_into_link_name_space(file.as_fd(), Some(network))
@@ -147,12 +155,14 @@ impl Namespace {
     /// The processes in this namespace.
     #[must_use]
     pub fn processes(&self) -> Vec<Process> {
-        processes_of(&self.path())
+        self.path().map(|path| processes_of(&path)).unwrap_or_default()
     }
 
     /// Kills all processes in this namespace, and waits until they are gone.
     pub fn kill_all(&self) {
-        kill_in(&self.path());
+        if let Some(path) = self.path() {
+            kill_in(&path);
+        }
     }
 
     fn iptables(&self, rule: &str) -> Result<()> {
@@ -166,7 +176,9 @@ impl Namespace {
 impl Drop for Namespace {
     fn drop(&mut self) {
         self.kill_all();
-        let _ = ip(&format!("netns del {}", self.name));
+        if let Some(name) = &self.name {
+            let _ = ip(&format!("netns del {name}"));
+        }
     }
 }
 

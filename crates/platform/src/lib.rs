@@ -6,6 +6,9 @@ mod blocking;
 mod box_future;
 mod clock;
 mod cpu_meter;
+#[cfg(test)]
+#[path = "../../../tests/support/deaf_socket.rs"]
+mod deaf_socket;
 mod disk;
 mod disk_layout;
 mod error_text;

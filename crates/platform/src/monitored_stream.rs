@@ -199,7 +199,7 @@ fn limit_probe_interval(socket: &TcpStream, interval: Duration) {
 mod tests {
     use std::pin::pin;
 
-    use socket2::{SockFilter, TcpKeepalive};
+    use socket2::TcpKeepalive;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
     use tokio::time::timeout;
@@ -223,10 +223,9 @@ mod tests {
         let bytes = vec![0; 32 << 20];
         let mut sending = pin!(stream.write_all(&bytes));
         assert!(timeout(2 * second, &mut sending).await.is_err(), "the peer reads nothing");
-        // From now on, the peer's kernel sends nothing by itself, and drops all packets that arrive. (The
-        // filter has one instruction: return 0.)
+        // From now on, the peer's kernel sends nothing by itself, and drops all packets that arrive.
         SockRef::from(&peer).set_keepalive(false).unwrap();
-        SockRef::from(&peer).attach_filter(&[SockFilter::new(6, 0, 0, 0)]).unwrap();
+        crate::deaf_socket::drop_all_packets(&peer);
         // The third probe without a response would be due only after 10 s.
         let lost = timeout(8 * second, sending).await.expect("in time").unwrap_err();
         assert_eq!(lost.kind(), io::ErrorKind::TimedOut);

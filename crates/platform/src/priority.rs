@@ -130,6 +130,7 @@ mod tests {
         use super::*;
 
         #[test]
+        #[ignore = "make test-all runs it"]
         fn a_heartbeat_comes_before_decisions() {
             let [heartbeat, control] = [ThreadPriority::Heartbeat, ThreadPriority::Control].map(|priority| {
                 let rank = move || (set_thread_priority(priority), stat(37).parse::<i32>().unwrap());

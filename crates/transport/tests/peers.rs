@@ -580,40 +580,39 @@ async fn a_stream_carries_bytes_after_its_preface() {
 /// the runtime that uses the stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_belongs_to_the_runtime_that_uses_it() {
-    let relays = || {
-        let tasks = std::fs::read_dir("/proc/self/task").unwrap().flatten();
-        tasks
-            .filter(|t| std::fs::read_to_string(t.path().join("comm")).is_ok_and(|name| name == "relay\n"))
-            .count()
-    };
     let ca = Authority::create("c1").unwrap();
     let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
     let peers = peers(identity(&ca, "n2"), &[("n1", server.address)]);
     let mut stream = peers.open_stream(&name("n1"), &json!({"to": "elsewhere"})).await.unwrap();
     stream.read_exact(&mut [0; 13]).await.unwrap();
-    assert_eq!(relays(), 1);
+    let relay =
+        server.relay.spawn(async { std::fs::canonicalize("/proc/thread-self") }).await.unwrap().unwrap();
     server.stop().await;
-    while relays() > 0 {
+    while relay.exists() {
         tokio::task::yield_now().await;
     }
     stream.write_all(b"still there").await.unwrap();
     stream.read_exact(&mut [0; 11]).await.unwrap();
 }
 
-/// Prints the time that a call takes. The test does not check the time.
-#[tokio::test]
-#[ignore = "a measurement"]
-async fn cost_of_a_call() {
-    let ca = Authority::create("c1").unwrap();
-    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
-    let peers = peers(identity(&ca, "n2"), &[("n1", server.address)]);
-    let _: i64 = peers.call(&name("n1"), "add", &[1], LONG).await.unwrap();
-    let begun = tokio::time::Instant::now();
-    for _ in 0..1000 {
+mod by_hand {
+    use super::*;
+
+    /// Prints the time that a call takes. The test does not check the time.
+    #[tokio::test]
+    #[ignore = "a measurement"]
+    async fn cost_of_a_call() {
+        let ca = Authority::create("c1").unwrap();
+        let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+        let peers = peers(identity(&ca, "n2"), &[("n1", server.address)]);
         let _: i64 = peers.call(&name("n1"), "add", &[1], LONG).await.unwrap();
+        let begun = tokio::time::Instant::now();
+        for _ in 0..1000 {
+            let _: i64 = peers.call(&name("n1"), "add", &[1], LONG).await.unwrap();
+        }
+        println!("one call: {:?}", begun.elapsed() / 1000);
+        server.stop().await;
     }
-    println!("one call: {:?}", begun.elapsed() / 1000);
-    server.stop().await;
 }
 
 #[tokio::test]

@@ -20,7 +20,8 @@ pub struct RunConditions {
     pub clocks_stop: bool,
     /// The administrator's chores, each with its time. `Some`: no agent may stop a copy that commits need.
     pub chores: Option<Vec<(u64, Chore)>>,
-    /// From when on which node counts as slowed by which factor, in the order of time. It ends with the faults.
+    /// From when on which node counts as slowed by which factor, in the order of time. It ends with the
+    /// faults.
     pub strains: Vec<(u64, usize, u32)>,
 }
 

@@ -1,4 +1,4 @@
-//! Runs one test for nextest, and appends its wall time, processor time and set-up time to a table.
+//! Runs one test for nextest, and appends its wall time, processor time, set-up time and result to a table.
 //!
 //! Usage: `trine-timed PROGRAM --exact TEST …`, with the table's path in `TRINE_TEST_TIMES`.
 
@@ -42,9 +42,14 @@ fn main() -> Result<ExitCode> {
     let set_up = steps.lines().flat_map(str::parse::<f64>).fold(0.0, |sum, step| sum + step);
     let _ = fs::remove_file(set_up_file);
     let package = env::var("CARGO_PKG_NAME")?;
-    append_line(&table, &format!("{wall:.2}\t{processor:.2}\t{set_up:.2}\t{package}\t{test}"))?;
+    let (result, code) = if status.exit_status() == Some(0) {
+        ("passed", ExitCode::SUCCESS)
+    } else {
+        ("failed", ExitCode::FAILURE)
+    };
+    append_line(&table, &format!("{wall:.2}\t{processor:.2}\t{set_up:.2}\t{package}\t{test}\t{result}"))?;
     if let Some(signal) = status.terminating_signal() {
         eprintln!("signal {signal} has ended the test");
     }
-    Ok(if status.exit_status() == Some(0) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(code)
 }

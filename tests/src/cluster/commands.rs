@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use trine_api::Client;
 
-use super::{Cluster, HEALTHY_WITHIN, TestDatabase, Topology, hosts_file};
+use super::{API_PORT, Cluster, HEALTHY_WITHIN, TestDatabase, Topology, WRITER_PORT, hosts_file};
 use crate::haproxy::Haproxy;
 use crate::process::Process;
 use crate::sql::SecretsFile;
@@ -51,7 +51,7 @@ impl Cluster {
         let scheme = if self.topology == Topology::Local { "http" } else { "https" };
         let chosen = self.api_nodes.lock().unwrap();
         let nodes = self.nodes.iter().filter(|n| chosen.is_empty() || chosen.contains(&n.name));
-        nodes.map(|n| format!("{scheme}://{}:6400", n.address)).collect()
+        nodes.map(|n| format!("{scheme}://{}:{}", n.address, self.port(API_PORT))).collect()
     }
 
     fn api_token(&self) -> Result<String> {
@@ -119,7 +119,8 @@ impl Cluster {
     /// No node knows the endpoints.
     pub fn writer_at(&self, nodes: &[&str]) -> Result<String> {
         let uri = self.endpoints()?.printed().writer;
-        let hosts: Vec<String> = nodes.iter().map(|n| format!("{}:6432", self.node(n).address)).collect();
+        let hosts: Vec<String> =
+            nodes.iter().map(|n| format!("{}:{}", self.node(n).address, self.port(WRITER_PORT))).collect();
         let (before, rest) = uri.rsplit_once('@').with_context(|| format!("no user in {uri}"))?;
         let path = rest.find('/').map_or("", |at| &rest[at..]);
         if before.starts_with("postgres") {

@@ -247,6 +247,7 @@ impl Cluster {
                 // part of what each single backend of PostgreSQL gets.
                 c.args(["agent", "--session", "--config"])
                     .arg(self.config(node))
+                    .envs(self.strain_variable())
                     .envs(self.log.map(|log| ("TRINE_LOG", log)));
                 c.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
                 let mut child = c.spawn().with_context(|| format!("starting {node}"))?;

@@ -70,6 +70,11 @@ pub struct Options {
     pub keep: bool,
     /// The log filter of the agents: the value of `TRINE_LOG` (only in [`Topology::Network`]).
     pub log: Option<&'static str>,
+    /// Whether the cluster uses the machine's own network (only in [`Topology::Local`]).
+    pub is_on_loopback: bool,
+    /// The agents' `TRINE_TEST_STRAIN`. `None`: that of this process, which the test scripts pin to 1, and
+    /// the measurements do not set.
+    pub strain: Option<&'static str>,
 }
 
 impl Options {
@@ -88,7 +93,21 @@ impl Options {
             starts_healthy: true,
             keep: false,
             log: None,
+            is_on_loopback: false,
+            strain: None,
         }
+    }
+
+    /// Three nodes of `trine local up` on free ports of this machine. This needs no privileges.
+    #[must_use]
+    pub fn loopback() -> Self {
+        Self { is_on_loopback: true, strain: Some("1"), ..Self::local() }
+    }
+
+    /// Lets the agents' patience follow their load, for a test that overloads them.
+    #[must_use]
+    pub fn with_measured_strain(self) -> Self {
+        Self { strain: Some(""), ..self }
     }
 
     /// Three nodes, each in its own network namespace.
@@ -213,7 +232,9 @@ fn built(name: &str, variable: &str) -> Result<PathBuf> {
 /// The directory in which test clusters create their directories. The user that runs PostgreSQL can reach it.
 #[must_use]
 pub fn test_root() -> PathBuf {
-    std::env::var_os("TRINE_TEST_DIR").map_or_else(|| "/var/tmp/trine-tests".into(), PathBuf::from)
+    let user = rustix::process::geteuid().as_raw();
+    std::env::var_os("TRINE_TEST_DIR")
+        .map_or_else(|| format!("/var/tmp/trine-tests-{user}").into(), PathBuf::from)
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ impl TestedEngine {
     /// Docker can't run on this machine.
     pub fn options(self) -> Result<Options> {
         let disks = ["n1", "n2", "n3"].map(|n| (n, DiskKind::Freezable));
-        let options = Options { disks: disks.to_vec(), ..Options::network() };
+        let options = Options { disks: disks.to_vec(), ..Options::network().with_measured_strain() };
         match self {
             // Allows a backup tool to read the log.
             Self::Postgres => Ok(options.set(super::applications::PREPARED_TRANSACTIONS).set(&format!(

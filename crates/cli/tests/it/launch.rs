@@ -3,6 +3,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "needs Python and jq: make test runs it"]
 fn the_user_data_and_its_scripts_pass_their_tests() {
     let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../../contrib/launch/tests/test_launch.py");
     let mut python = Command::new("python3");

@@ -135,7 +135,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let helper = |text: &str| {
             let path = dir.path().join("helper");
-            std::fs::write(&path, format!("#!/bin/sh\nread server\n{text}\n")).unwrap();
+            // If this process wrote the file, a child of another test could keep it open, and so from
+            // running.
+            let mut write = std::process::Command::new("sh");
+            write.args(["-c", r#"printf '#!/bin/sh\nread server\n%s\n' "$0" >"$1""#, text]).arg(&path);
+            assert!(write.status().unwrap().success());
             std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
             path.display().to_string()
         };

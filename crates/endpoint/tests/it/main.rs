@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod common;
+#[path = "../../../../tests/support/deaf_socket.rs"]
+mod deaf_socket;
 mod drain;
 mod hold;
 mod instance;

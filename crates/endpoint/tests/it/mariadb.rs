@@ -174,6 +174,7 @@ impl MariaDbEnv {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
     let env = MariaDbEnv::start(None).await;
     // The connection waits until the database is up.
@@ -255,6 +256,7 @@ async fn mariadbs_own_client_does_not_see_the_endpoint_but_for_its_end() {
 /// The endpoint provides TLS with its certificate, although the database has none. The authentication takes
 /// several round trips.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
     let (tls, _) = certificate();
     let env = MariaDbEnv::start(Some(tls)).await;
@@ -290,6 +292,7 @@ async fn mariadbs_own_client_gets_tls_from_the_endpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn the_endpoint_compresses_for_a_client_that_asks() {
     for (tls, option) in [(None, "--skip-ssl"), (Some(certificate().0), "--ssl")] {
         let env = MariaDbEnv::start(tls).await;
@@ -317,6 +320,7 @@ async fn the_endpoint_compresses_for_a_client_that_asks() {
 /// with and without MariaDB's omission of column definitions. The last request gets an error message only
 /// if the endpoint could follow the session to the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn statements_are_followed_with_all_that_can_be_agreed_on() {
     let env = MariaDbEnv::start(None).await;
     for (round, (deprecate_eof, extended)) in

@@ -391,6 +391,7 @@ fn sessions_move(server: &MariaDb) {
 }
 
 #[test]
+#[ignore = "needs MariaDB: make test runs it"]
 fn a_session_of_mariadb_moves_unchanged_or_ends() {
     sessions_move(&MariaDb::start(&[]));
 }
@@ -402,6 +403,7 @@ mod slow {
     use crate::mariadb::command;
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_session_of_mysql_moves_unchanged_or_ends() {
         let folder = std::env::var("TRINE_TEST_MYSQL").unwrap_or_else(|_| "/var/cache/trine-mysql".into());
         let dir = tempfile::tempdir().unwrap();

@@ -170,6 +170,7 @@ async fn start() -> (Postgres, watch::Sender<Route>, SocketAddr, Arc<Counters>) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL: make test runs it"]
 async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
     let (_pg, _routes, on, counters) = start().await;
 
@@ -224,6 +225,7 @@ async fn a_cancelled_wait_for_the_standbys_is_never_an_acknowledged_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL: make test runs it"]
 async fn no_client_acknowledges_under_the_name_of_a_standby() {
     let (_pg, _routes, on, _) = start().await;
     let mut watcher = Client::connect(on).await;

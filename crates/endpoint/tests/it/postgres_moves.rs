@@ -326,6 +326,7 @@ async fn compare(site: &Site, user: &str, steps: &[Step]) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: make test runs it"]
 fn a_moved_session_equals_an_unmoved_one() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let site = runtime.block_on(Site::start());
@@ -347,6 +348,7 @@ fn a_moved_session_equals_an_unmoved_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL: make test runs it"]
 async fn a_session_that_can_not_move_is_told_why() {
     let site = Site::start().await;
     let mut admin = site.fixed.client("app").await;
@@ -400,6 +402,7 @@ async fn a_session_that_can_not_move_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL: make test runs it"]
 async fn a_moved_session_goes_on() {
     let site = Site::start().await;
     let admin = &mut site.fixed.client("app").await;
@@ -414,6 +417,7 @@ async fn a_moved_session_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL: make test runs it"]
 async fn a_lock_gets_its_time_before_the_pause_while_others_go_on() {
     let site = Site::start().await;
     let port = &site.moving;

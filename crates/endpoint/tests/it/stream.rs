@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
-use socket2::{SockFilter, SockRef};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -146,8 +146,7 @@ async fn a_client_may_pause_for_longer_than_the_response_timeout() {
 async fn the_session_of_a_client_whose_machine_is_lost_ends() {
     let lose = async |target| {
         let (_env, client, mut server) = monitored_session(target).await;
-        // From now on, the client's kernel drops all packets. (The filter has one instruction: return 0.)
-        SockRef::from(&client.0).attach_filter(&[SockFilter::new(6, 0, 0, 0)]).unwrap();
+        crate::deaf_socket::drop_all_packets(&client.0);
         server.send(&ready(b'I')).await;
         timeout(8 * RESPONSE_TIMEOUT, server.expect_gone()).await.expect("in time");
     };

@@ -385,102 +385,109 @@ mod tests {
         assert_eq!(std::fs::metadata(&to).unwrap().mode() & 0o777, 0o600);
     }
 
-    /// The database waits for each name, as a standby waits for the history file of the next timeline.
-    #[test]
-    fn a_missing_file_appears_with_its_owner() {
-        const FILES: usize = 2000;
-        let site = Fixture::new();
-        let at = |number: usize| site.theirs.join(number.to_string());
-        let (next, waiting) = std::sync::mpsc::sync_channel(0);
-        let owners: Vec<u32> = std::thread::scope(|scope| {
-            scope.spawn(|| {
-                for number in waiting {
-                    create_missing(&at(number), 0o600, Some((OTHER, OTHER))).unwrap();
-                }
-            });
-            let first_owner = move |number| {
-                next.send(number).unwrap();
-                loop {
-                    match std::fs::metadata(at(number)) {
-                        Ok(file) => return file.uid(),
-                        Err(_) => std::thread::yield_now(),
+    mod as_root {
+        use super::*;
+
+        /// The database waits for each name, as a standby waits for the history file of the next timeline.
+        #[test]
+        #[ignore = "needs root"]
+        fn a_missing_file_appears_with_its_owner() {
+            const FILES: usize = 2000;
+            let site = Fixture::new();
+            let at = |number: usize| site.theirs.join(number.to_string());
+            let (next, waiting) = std::sync::mpsc::sync_channel(0);
+            let owners: Vec<u32> = std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    for number in waiting {
+                        create_missing(&at(number), 0o600, Some((OTHER, OTHER))).unwrap();
                     }
-                }
-            };
-            (0..FILES).map(first_owner).collect()
-        });
-        assert_eq!(owners.iter().filter(|owner| **owner != OTHER).count(), 0, "files of another owner");
-        std::fs::write(at(0), "written").unwrap();
-        create_missing(&at(0), 0o600, Some((OTHER, OTHER))).unwrap();
-        assert_eq!(read(&at(0)).unwrap(), b"written");
-        let count = || std::fs::read_dir(&site.theirs).unwrap().count();
-        assert_eq!(count(), FILES, "a temporary file is left");
-        std::fs::write(site.theirs.join(temporary_name("of-a-crash".as_ref())), "").unwrap();
-        remove_temporary_files(&site.theirs).unwrap();
-        assert_eq!(count(), FILES);
-    }
-
-    #[test]
-    fn links_of_another_user_lead_nowhere() {
-        let site = Fixture::new();
-        site.link(&site.secret, "folder");
-        assert_eq!(try_all(&site.theirs.join("folder/f")), [false; 6]);
-        assert!(open_folder(&site.theirs.join("folder")).is_err());
-        assert!(make_folder(&site.theirs.join("folder"), 0o777, Some((OTHER, OTHER))).is_err());
-        // A link in the place of a file is replaced, and the target of the link stays unchanged.
-        let link = site.link(&site.secret.join("f"), "file");
-        assert!(read_to_string(&link).is_err() && change_owner(&link, Some((OTHER, OTHER))).is_err());
-        assert!(copy_prefix(&link, &site.dir.path().join("kept/f"), 9).is_err());
-        assert!(copy(&link, &site.theirs.join("copy"), 0o600, Some((OTHER, OTHER))).is_err());
-        assert!(read(&link).is_err() && read(&site.theirs.join("folder/f")).is_err());
-        std::fs::write(site.theirs.join("own"), "own").unwrap();
-        assert!(rename(&site.theirs.join("own"), &site.theirs.join("folder/own")).is_err());
-        assert!(rename(&site.theirs.join("folder/f"), &site.theirs.join("own")).is_err());
-        rename(&site.theirs.join("own"), &site.theirs.join("renamed")).unwrap();
-        assert_eq!(read(&site.theirs.join("renamed")).unwrap(), b"own");
-        write(&link, b"new", 0o600, None, true).unwrap();
-        assert!(!link.is_symlink() && site.is_untouched());
-        // A second hard link to a file of root.
-        std::fs::hard_link(site.secret.join("f"), site.theirs.join("hard")).unwrap();
-        assert!(change_owner(&site.theirs.join("hard"), Some((OTHER, OTHER))).is_err());
-        write(&site.theirs.join("hard"), b"new", 0o600, Some((OTHER, OTHER)), true).unwrap();
-        assert!(site.is_untouched());
-        // Nobody ever writes to this pipe: a reader would wait forever.
-        fs::mknodat(CWD, site.theirs.join("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
-        assert!(open(&site.theirs.join("pipe")).is_err());
-        // Links that root has created are followed.
-        symlink(&site.theirs, site.dir.path().join("data")).unwrap();
-        assert_eq!(try_all(&site.dir.path().join("data/x")), [false, true, true, true, true, true]);
-        make_folder(&site.dir.path().join("data"), 0o700, Some((OTHER, OTHER))).unwrap();
-        symlink("loop", site.dir.path().join("loop")).unwrap();
-        assert!(open_folder(&site.dir.path().join("loop")).is_err());
-    }
-
-    /// The other user exchanges its own folder with a link and back, as fast as possible.
-    #[test]
-    fn links_that_come_and_go_lead_nowhere() {
-        let site = Fixture::new();
-        let at = |name: &str| site.theirs.join(name);
-        make_folder(&at("sub"), 0o700, Some((OTHER, OTHER))).unwrap();
-        site.link(&site.secret, "link");
-        let over = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) {
-                    fs::renameat_with(CWD, at("sub"), CWD, at("link"), RenameFlags::EXCHANGE).unwrap();
-                }
+                });
+                let first_owner = move |number| {
+                    next.send(number).unwrap();
+                    loop {
+                        match std::fs::metadata(at(number)) {
+                            Ok(file) => return file.uid(),
+                            Err(_) => std::thread::yield_now(),
+                        }
+                    }
+                };
+                (0..FILES).map(first_owner).collect()
             });
-            // Repeat until both results have occurred often enough.
-            let (mut done, mut refused) = (0, 0);
-            while done < 1000 || refused < 1000 {
-                for was_done in try_all(&at("sub/f")) {
-                    *(if was_done { &mut done } else { &mut refused }) += 1;
+            assert_eq!(owners.iter().filter(|owner| **owner != OTHER).count(), 0, "files of another owner");
+            std::fs::write(at(0), "written").unwrap();
+            create_missing(&at(0), 0o600, Some((OTHER, OTHER))).unwrap();
+            assert_eq!(read(&at(0)).unwrap(), b"written");
+            let count = || std::fs::read_dir(&site.theirs).unwrap().count();
+            assert_eq!(count(), FILES, "a temporary file is left");
+            std::fs::write(site.theirs.join(temporary_name("of-a-crash".as_ref())), "").unwrap();
+            remove_temporary_files(&site.theirs).unwrap();
+            assert_eq!(count(), FILES);
+        }
+
+        #[test]
+        #[ignore = "needs root"]
+        fn links_of_another_user_lead_nowhere() {
+            let site = Fixture::new();
+            site.link(&site.secret, "folder");
+            assert_eq!(try_all(&site.theirs.join("folder/f")), [false; 6]);
+            assert!(open_folder(&site.theirs.join("folder")).is_err());
+            assert!(make_folder(&site.theirs.join("folder"), 0o777, Some((OTHER, OTHER))).is_err());
+            // A link in the place of a file is replaced, and the target of the link stays unchanged.
+            let link = site.link(&site.secret.join("f"), "file");
+            assert!(read_to_string(&link).is_err() && change_owner(&link, Some((OTHER, OTHER))).is_err());
+            assert!(copy_prefix(&link, &site.dir.path().join("kept/f"), 9).is_err());
+            assert!(copy(&link, &site.theirs.join("copy"), 0o600, Some((OTHER, OTHER))).is_err());
+            assert!(read(&link).is_err() && read(&site.theirs.join("folder/f")).is_err());
+            std::fs::write(site.theirs.join("own"), "own").unwrap();
+            assert!(rename(&site.theirs.join("own"), &site.theirs.join("folder/own")).is_err());
+            assert!(rename(&site.theirs.join("folder/f"), &site.theirs.join("own")).is_err());
+            rename(&site.theirs.join("own"), &site.theirs.join("renamed")).unwrap();
+            assert_eq!(read(&site.theirs.join("renamed")).unwrap(), b"own");
+            write(&link, b"new", 0o600, None, true).unwrap();
+            assert!(!link.is_symlink() && site.is_untouched());
+            // A second hard link to a file of root.
+            std::fs::hard_link(site.secret.join("f"), site.theirs.join("hard")).unwrap();
+            assert!(change_owner(&site.theirs.join("hard"), Some((OTHER, OTHER))).is_err());
+            write(&site.theirs.join("hard"), b"new", 0o600, Some((OTHER, OTHER)), true).unwrap();
+            assert!(site.is_untouched());
+            // Nobody ever writes to this pipe: a reader would wait forever.
+            fs::mknodat(CWD, site.theirs.join("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
+            assert!(open(&site.theirs.join("pipe")).is_err());
+            // Links that root has created are followed.
+            symlink(&site.theirs, site.dir.path().join("data")).unwrap();
+            assert_eq!(try_all(&site.dir.path().join("data/x")), [false, true, true, true, true, true]);
+            make_folder(&site.dir.path().join("data"), 0o700, Some((OTHER, OTHER))).unwrap();
+            symlink("loop", site.dir.path().join("loop")).unwrap();
+            assert!(open_folder(&site.dir.path().join("loop")).is_err());
+        }
+
+        /// The other user exchanges its own folder with a link and back, as fast as possible.
+        #[test]
+        #[ignore = "needs root"]
+        fn links_that_come_and_go_lead_nowhere() {
+            let site = Fixture::new();
+            let at = |name: &str| site.theirs.join(name);
+            make_folder(&at("sub"), 0o700, Some((OTHER, OTHER))).unwrap();
+            site.link(&site.secret, "link");
+            let over = AtomicBool::new(false);
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    while !over.load(Ordering::Relaxed) {
+                        fs::renameat_with(CWD, at("sub"), CWD, at("link"), RenameFlags::EXCHANGE).unwrap();
+                    }
+                });
+                // Repeat until both results have occurred often enough.
+                let (mut done, mut refused) = (0, 0);
+                while done < 1000 || refused < 1000 {
+                    for was_done in try_all(&at("sub/f")) {
+                        *(if was_done { &mut done } else { &mut refused }) += 1;
+                    }
+                    let _ = make_folder(&at("sub"), 0o777, Some((OTHER, OTHER)));
+                    let _ = make_folder(&at("sub/more"), 0o777, Some((OTHER, OTHER)));
                 }
-                let _ = make_folder(&at("sub"), 0o777, Some((OTHER, OTHER)));
-                let _ = make_folder(&at("sub/more"), 0o777, Some((OTHER, OTHER)));
-            }
-            over.store(true, Ordering::Relaxed);
-        });
-        assert!(site.is_untouched());
+                over.store(true, Ordering::Relaxed);
+            });
+            assert!(site.is_untouched());
+        }
     }
 }

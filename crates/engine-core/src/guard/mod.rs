@@ -269,7 +269,7 @@ impl GuardClient {
                 let said = tail(&self.shared.log, 2000).await;
                 Err(failed(io::Error::other(said.lines().last().unwrap_or("it ended at once").to_owned())))
             }
-            () = sleep(BootClock.patient(SPAWN_TIMEOUT)) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
+            () = sleep(BootClock.patient(SPAWN_TIMEOUT)) => Err(failed(io::ErrorKind::TimedOut.into())),
         }
     }
 

@@ -79,70 +79,78 @@ impl Mounted {
     }
 }
 
-#[test]
-fn each_accepted_byte_outlasts_a_disk_that_is_full_now_and_then() {
-    let (it, mut random) = (Mounted::new(), ChaCha8Rng::seed_from_u64(1));
-    let files = ["a", "b", "c"].map(|name| File::create(it.path(name)).unwrap());
-    let mut expected: [Vec<u8>; 3] = Default::default();
-    for _ in 0..3 {
-        it.set_free(FULL);
-        thread::scope(|scope| {
-            scope.spawn(|| {
-                wait("a write to wait", || it.volume.waits_for_space());
-                it.set_free(ROOMY);
-            });
-            for step in 0..60 {
-                let (which, length) = (random.random_range(0..3), random.random_range(1..200_000));
-                let (content, data) = (&mut expected[which], vec![random.random_range(1..=255); length]);
-                let at = if step % 3 == 1 { random.random_range(0..=content.len()) } else { content.len() };
-                files[which].write_all_at(&data, at as u64).unwrap();
-                content.splice(at..content.len().min(at + length), data);
-                if step % 7 == 6 {
-                    files[which].sync_data().unwrap();
+mod with_fuse {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs FUSE"]
+    fn each_accepted_byte_outlasts_a_disk_that_is_full_now_and_then() {
+        let (it, mut random) = (Mounted::new(), ChaCha8Rng::seed_from_u64(1));
+        let files = ["a", "b", "c"].map(|name| File::create(it.path(name)).unwrap());
+        let mut expected: [Vec<u8>; 3] = Default::default();
+        for _ in 0..3 {
+            it.set_free(FULL);
+            thread::scope(|scope| {
+                scope.spawn(|| {
+                    wait("a write to wait", || it.volume.waits_for_space());
+                    it.set_free(ROOMY);
+                });
+                for step in 0..60 {
+                    let (which, length) = (random.random_range(0..3), random.random_range(1..200_000));
+                    let (content, data) = (&mut expected[which], vec![random.random_range(1..=255); length]);
+                    let at =
+                        if step % 3 == 1 { random.random_range(0..=content.len()) } else { content.len() };
+                    files[which].write_all_at(&data, at as u64).unwrap();
+                    content.splice(at..content.len().min(at + length), data);
+                    if step % 7 == 6 {
+                        files[which].sync_data().unwrap();
+                    }
                 }
-            }
-        });
+            });
+        }
+        drop(files);
+        let it = it.remount();
+        assert!(["a", "b", "c"].map(|name| fs::read(it.path(name)).unwrap()) == expected);
     }
-    drop(files);
-    let it = it.remount();
-    assert!(["a", "b", "c"].map(|name| fs::read(it.path(name)).unwrap()) == expected);
-}
 
-#[test]
-fn a_disk_that_stays_full_is_reported_and_takes_what_has_its_space() {
-    let it = Mounted::new();
-    let [mut log, table] = ["log", "table"].map(|name| File::create(it.path(name)).unwrap());
-    log.write_all(&[b'A'; 8192]).unwrap();
-    fallocate(&table, FallocateFlags::empty(), 0, 8 << 20).unwrap();
-    log.sync_all().unwrap();
-    let object = CopyFile::Object(Ino(table.metadata().unwrap().ino()));
-    wait("the reservation", || it.disk.is_allocated(object, 0, 8 << 20));
-    it.set_free(FULL);
-    table.write_all_at(&[1; 1 << 20], 4 << 20).and_then(|()| table.sync_data()).unwrap();
-    log.write_all_at(b"a", 0).and_then(|()| log.sync_data()).unwrap();
-    assert_eq!(fallocate(&table, FallocateFlags::empty(), 8 << 20, 64 << 20), Err(Errno::NOSPC));
+    #[test]
+    #[ignore = "needs FUSE"]
+    fn a_disk_that_stays_full_is_reported_and_takes_what_has_its_space() {
+        let it = Mounted::new();
+        let [mut log, table] = ["log", "table"].map(|name| File::create(it.path(name)).unwrap());
+        log.write_all(&[b'A'; 8192]).unwrap();
+        fallocate(&table, FallocateFlags::empty(), 0, 8 << 20).unwrap();
+        log.sync_all().unwrap();
+        let object = CopyFile::Object(Ino(table.metadata().unwrap().ino()));
+        wait("the reservation", || it.disk.is_allocated(object, 0, 8 << 20));
+        it.set_free(FULL);
+        table.write_all_at(&[1; 1 << 20], 4 << 20).and_then(|()| table.sync_data()).unwrap();
+        log.write_all_at(b"a", 0).and_then(|()| log.sync_data()).unwrap();
+        assert_eq!(fallocate(&table, FallocateFlags::empty(), 8 << 20, 64 << 20), Err(Errno::NOSPC));
 
-    log.write_all(&[b'B'; 8192]).unwrap();
-    assert_eq!(Errno::from_io_error(&log.sync_data().unwrap_err()), Some(Errno::NOSPC));
-    it.set_free(ROOMY);
-    log.write_all(&[b'C'; 8192]).and_then(|()| log.sync_data()).unwrap();
-    drop((log, table));
-    let it = it.remount();
-    let expected = [&b"a"[..], &[b'A'; 8191], &[b'B'; 8192], &[b'C'; 8192]].concat();
-    assert!(fs::read(it.path("log")).unwrap() == expected);
-    let space = rustix::fs::statvfs(it.mount.at()).unwrap();
-    assert!(space.f_ffree > 0 && space.f_files - space.f_ffree == 3);
-}
+        log.write_all(&[b'B'; 8192]).unwrap();
+        assert_eq!(Errno::from_io_error(&log.sync_data().unwrap_err()), Some(Errno::NOSPC));
+        it.set_free(ROOMY);
+        log.write_all(&[b'C'; 8192]).and_then(|()| log.sync_data()).unwrap();
+        drop((log, table));
+        let it = it.remount();
+        let expected = [&b"a"[..], &[b'A'; 8191], &[b'B'; 8192], &[b'C'; 8192]].concat();
+        assert!(fs::read(it.path("log")).unwrap() == expected);
+        let space = rustix::fs::statvfs(it.mount.at()).unwrap();
+        assert!(space.f_ffree > 0 && space.f_files - space.f_ffree == 3);
+    }
 
-#[test]
-fn a_file_that_no_copy_could_hold_is_refused_before_the_log() {
-    let it = Mounted::new();
-    let file = File::create(it.path("far")).unwrap();
-    let error = file.write_all_at(b"x", 16 << 40).and_then(|()| file.sync_data()).unwrap_err();
-    assert_eq!(Errno::from_io_error(&error), Some(Errno::FBIG));
-    assert_eq!(rustix::fs::ftruncate(&file, 17 << 40), Err(Errno::FBIG));
-    drop(file);
-    let it = it.remount();
-    assert_eq!(fs::metadata(it.path("far")).unwrap().len(), 0);
-    assert_eq!(it.volume.close_reason(), None);
+    #[test]
+    #[ignore = "needs FUSE"]
+    fn a_file_that_no_copy_could_hold_is_refused_before_the_log() {
+        let it = Mounted::new();
+        let file = File::create(it.path("far")).unwrap();
+        let error = file.write_all_at(b"x", 16 << 40).and_then(|()| file.sync_data()).unwrap_err();
+        assert_eq!(Errno::from_io_error(&error), Some(Errno::FBIG));
+        assert_eq!(rustix::fs::ftruncate(&file, 17 << 40), Err(Errno::FBIG));
+        drop(file);
+        let it = it.remount();
+        assert_eq!(fs::metadata(it.path("far")).unwrap().len(), 0);
+        assert_eq!(it.volume.close_reason(), None);
+    }
 }

@@ -1,5 +1,5 @@
 //! One short life of a cluster on each version of a database that people run, beside the machine's own.
-//! `scripts/test.sh` installs these versions.
+//! `scripts/test-tier.sh` installs these versions.
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ mod soak {
     fn equal_disks() -> Options {
         Options {
             disks: ["n1", "n2", "n3"].map(|node| (node, DiskKind::Freezable)).into(),
-            ..Options::network()
+            ..Options::network().with_measured_strain()
         }
     }
 

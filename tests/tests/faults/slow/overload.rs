@@ -14,7 +14,7 @@ const CLIENTS: usize = 80;
 /// sessions, for `seconds`.
 fn stays_up(name: &str, database: TestDatabase, statement: &str, seconds: u64) {
     remove_capability_from_bounding_set(CapabilitySet::SYS_NICE).unwrap();
-    scenario(name, &Options::local().with(database), |s| {
+    scenario(name, &Options::local().with_measured_strain().with(database), |s| {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         let (epoch, dsn) = (cluster.wait_healthy()?.epoch, cluster.writers()?);
         ensure!(String::from_utf8(cluster.trine(&["doctor"])?.stdout)?.contains("higher priority"));
@@ -72,16 +72,20 @@ mod soak {
     #[test]
     fn disks_that_all_hang_for_a_while_cause_no_failover() {
         let disks = ["n1", "n2", "n3"].map(|node| (node, DiskKind::Freezable));
-        scenario("all-slow", &Options { disks: disks.to_vec(), ..Options::network() }, |s| {
-            let (epoch, writer) = (s.cluster.wait_healthy()?.epoch, s.writer()?);
-            let disks = disks.map(|(node, _)| s.cluster.disk_of(node).unwrap());
-            for _ in 0..3 {
-                disks.iter().try_for_each(|disk| disk.freeze())?;
-                std::thread::sleep(Duration::from_secs(9));
-                disks.iter().try_for_each(|disk| disk.thaw())?;
-                writer.wait_acked(10)?;
-            }
-            has_epoch(s, epoch)
-        });
+        scenario(
+            "all-slow",
+            &Options { disks: disks.to_vec(), ..Options::network().with_measured_strain() },
+            |s| {
+                let (epoch, writer) = (s.cluster.wait_healthy()?.epoch, s.writer()?);
+                let disks = disks.map(|(node, _)| s.cluster.disk_of(node).unwrap());
+                for _ in 0..3 {
+                    disks.iter().try_for_each(|disk| disk.freeze())?;
+                    std::thread::sleep(Duration::from_secs(9));
+                    disks.iter().try_for_each(|disk| disk.thaw())?;
+                    writer.wait_acked(10)?;
+                }
+                has_epoch(s, epoch)
+            },
+        );
     }
 }

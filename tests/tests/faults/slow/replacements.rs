@@ -135,7 +135,7 @@ mod soak {
 
     #[test]
     fn a_slow_volume_is_replaced() {
-        scenario_mut("slow-spare", &with_spare().set("replace.slow_after_s=5"), |s| {
+        scenario_mut("slow-spare", &with_spare().with_measured_strain().set("replace.slow_after_s=5"), |s| {
             configure(&mut s.cluster, "n1", "spares = ['DIR/n1-spare']", &[("n1/data", DiskKind::Ext4)])?;
             let writer = s.writer()?;
             let _slow = s.cluster.slow_disk_at("n1", "n1/data", 10)?;

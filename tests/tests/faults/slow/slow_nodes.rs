@@ -11,7 +11,7 @@ use trine_tests::{Cluster, DiskKind, Options, WriterOptions, now_ns, wait_until}
 const SOON: Duration = Duration::from_secs(120);
 
 fn on_disks() -> Options {
-    Options { disks: vec![("n1", DiskKind::Freezable)], ..Options::network() }
+    Options { disks: vec![("n1", DiskKind::Freezable)], ..Options::network().with_measured_strain() }
 }
 
 fn lead(cluster: &Cluster, node: &str) -> Result<()> {

@@ -17,7 +17,7 @@ fn the_profile_fast_bears_a_saturating_load() {
 }
 
 fn saturate(profile: &str) {
-    let options = Options::network().set(&format!("timing.profile={profile}"));
+    let options = Options::network().with_measured_strain().set(&format!("timing.profile={profile}"));
     scenario(&format!("saturation-{profile}"), &options, |s| {
         let seconds = std::env::var("TRINE_SATURATION_SECONDS").unwrap_or_else(|_| "1200".to_owned());
         let (program, dsn) = (postgres::bin_dir()?.join("pgbench"), s.cluster.writers()?);

@@ -43,40 +43,53 @@ impl Machine {
     }
 }
 
-#[test]
-fn a_node_needs_no_flags_even_while_its_agent_is_down() {
-    let machine = Machine::new();
-    machine.expect("trine resume", 0, "resumed");
-    machine.expect("trine resume --api 127.0.0.1", 0, "resumed");
-    machine.expect("trine status --api https://localhost", 1, "127.0.0.2");
-    for command in ["backup list", "store gc", "restore --dry-run", "restore --in-place --to latest"] {
-        machine.expect(&format!("trine {command}"), 2, "this cluster has no store");
-    }
-    machine.expect("trine adopt --data old", 2, "n2 is not the seed node");
-    machine.expect("chmod 0 trine/secrets.toml; setpriv --bounding-set -all \"$0\" status", 2, "sudo");
-}
+mod with_mounts {
+    use super::*;
 
-#[test]
-fn flags_come_before_variables_and_those_before_the_node() {
-    let (machine, other) = (Machine::new(), Api::of(FakeCluster::default()));
-    let api = format!("TRINE_API={}", other.at);
-    machine.expect(&format!("{api} TRINE_TOKEN='\u{feff}{TOKEN}\r' trine resume"), 0, "resumed");
-    for flag in ["--dir trine", "--config trine/trine.toml"] {
-        machine.expect(&format!("{api} TRINE_TOKEN=wrong trine resume {flag}"), 0, "resumed");
+    #[test]
+    #[ignore = "needs the right to mount"]
+    fn a_node_needs_no_flags_even_while_its_agent_is_down() {
+        let machine = Machine::new();
+        machine.expect("trine resume", 0, "resumed");
+        machine.expect("trine resume --api 127.0.0.1", 0, "resumed");
+        machine.expect("trine status --api https://localhost", 1, "127.0.0.2");
+        for command in ["backup list", "store gc", "restore --dry-run", "restore --in-place --to latest"] {
+            machine.expect(&format!("trine {command}"), 2, "this cluster has no store");
+        }
+        machine.expect("trine adopt --data old", 2, "n2 is not the seed node");
+        machine.expect("chmod 0 trine/secrets.toml; setpriv --bounding-set -all \"$0\" status", 2, "sudo");
     }
-    // The other cluster would accept the node's token, but does not get it.
-    machine.expect(&format!("{api} trine resume"), 1, "TRINE_TOKEN");
-    assert_eq!((machine.api.requests().len(), other.requests().len()), (2, 1));
-    for command in ["backup delete a --yes", "store gc --now", "import -", "restore --in-place --yes demo"] {
-        machine.expect(&format!("{api} trine {command}"), 2, "TRINE_API has other addresses");
-    }
-    machine.expect("cp -a trine copy; trine restore --in-place --dir copy", 2, "is for the folder");
-}
 
-#[test]
-fn files_may_come_from_windows_but_have_a_limit() {
-    let machine = Machine::new();
-    machine.expect(&format!("trine resume --token-file <(echo '\u{feff}{TOKEN}\r')"), 0, "resumed");
-    machine.expect("trine resume --token-file /dev/zero", 1, "1 MiB");
-    machine.expect(&format!("TRINE_CA=/dev/zero trine status --api https://{}", machine.api.at), 1, "1 MiB");
+    #[test]
+    #[ignore = "needs the right to mount"]
+    fn flags_come_before_variables_and_those_before_the_node() {
+        let (machine, other) = (Machine::new(), Api::of(FakeCluster::default()));
+        let api = format!("TRINE_API={}", other.at);
+        machine.expect(&format!("{api} TRINE_TOKEN='\u{feff}{TOKEN}\r' trine resume"), 0, "resumed");
+        for flag in ["--dir trine", "--config trine/trine.toml"] {
+            machine.expect(&format!("{api} TRINE_TOKEN=wrong trine resume {flag}"), 0, "resumed");
+        }
+        // The other cluster would accept the node's token, but does not get it.
+        machine.expect(&format!("{api} trine resume"), 1, "TRINE_TOKEN");
+        assert_eq!((machine.api.requests().len(), other.requests().len()), (2, 1));
+        for command in
+            ["backup delete a --yes", "store gc --now", "import -", "restore --in-place --yes demo"]
+        {
+            machine.expect(&format!("{api} trine {command}"), 2, "TRINE_API has other addresses");
+        }
+        machine.expect("cp -a trine copy; trine restore --in-place --dir copy", 2, "is for the folder");
+    }
+
+    #[test]
+    #[ignore = "needs the right to mount"]
+    fn files_may_come_from_windows_but_have_a_limit() {
+        let machine = Machine::new();
+        machine.expect(&format!("trine resume --token-file <(echo '\u{feff}{TOKEN}\r')"), 0, "resumed");
+        machine.expect("trine resume --token-file /dev/zero", 1, "1 MiB");
+        machine.expect(
+            &format!("TRINE_CA=/dev/zero trine status --api https://{}", machine.api.at),
+            1,
+            "1 MiB",
+        );
+    }
 }

@@ -12,6 +12,7 @@ async fn semi_sync_status(cli: &mut Cli, name: &str) -> String {
 
 /// The database takes the position in the request of a semi-synchronous replica as an acknowledgement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn a_request_for_the_log_acknowledges_no_commit() {
     let options =
         &["--log-bin=log", "--rpl-semi-sync-master-enabled", "--rpl-semi-sync-master-timeout=3600000"];
@@ -42,6 +43,7 @@ async fn a_request_for_the_log_acknowledges_no_commit() {
 
 /// With an expired password, the database prepares some statements, and answers long data with an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn an_error_for_long_data_is_not_the_answer_to_the_next_command() {
     let env = MariaDbEnv::start(None).await;
     let mut root = Client::login(env.port, false, 0).await;
@@ -60,6 +62,7 @@ async fn an_error_for_long_data_is_not_the_answer_to_the_next_command() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MariaDB: make test runs it"]
 async fn no_character_set_hides_an_account_of_the_cluster() {
     const ARMSCII8: u8 = 32;
     let env = MariaDbEnv::start(None).await;

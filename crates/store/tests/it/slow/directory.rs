@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, chown, symlink};
 use trine_store::StoreUrl;
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn what_root_writes_belongs_to_the_owner_of_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     chown(&dir, Some(1234), Some(567)).unwrap();
@@ -18,6 +19,7 @@ async fn what_root_writes_belongs_to_the_owner_of_the_directory() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_file_that_may_not_be_examined_fails_the_listing() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = dir.path().to_str().unwrap().parse::<StoreUrl>().unwrap().bucket().unwrap();

@@ -89,7 +89,9 @@ async fn run(variables: &[(&str, &str)], answer: Answer, client: impl Future<Out
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(serve(listener, Arc::new(tls.unwrap()).into(), answer));
     let mut test = tokio::process::Command::new(std::env::current_exe().unwrap());
-    test.args(["--exact", std::thread::current().name().unwrap()]).current_dir(&home).env_clear();
+    test.args(["--include-ignored", "--exact", std::thread::current().name().unwrap()])
+        .current_dir(&home)
+        .env_clear();
     test.env("TRINE_TEST_CLIENT", "1").env("HOME", home.path()).env(SERVER, format!("http://{address}"));
     test.envs(variables.iter().map(|(name, value)| (name, value.replace("SERVER", &address))));
     let said = String::from_utf8(test.output().await.unwrap().stdout).unwrap();
@@ -118,6 +120,7 @@ async fn expect_from(url: impl Fn() -> StoreUrl) {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_stalled_upload_and_a_stalled_read_are_repeated() {
     let client = async {
         let bucket = bucket();
@@ -127,6 +130,7 @@ async fn a_stalled_upload_and_a_stalled_read_are_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_patient_client_outlasts_more_refusals_than_the_usual_retries() {
     let client = async {
         let bucket = url().patient_bucket().unwrap();
@@ -137,6 +141,7 @@ async fn a_patient_client_outlasts_more_refusals_than_the_usual_retries() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn https_goes_through_a_tunnel_to_a_server_whose_certificate_is_named() {
     for (proxy, file, expected) in [
         ("HTTPS_PROXY", "AWS_CA_BUNDLE", "CONNECT s3.invalid:443 "),
@@ -149,6 +154,7 @@ async fn https_goes_through_a_tunnel_to_a_server_whose_certificate_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn plain_http_is_forwarded_with_the_login_of_the_proxy() {
     for expected in ["GET http://s3.invalid/b/a ", "proxy-authorization: Basic YTpi"] {
         let variables = [("http_proxy", "a:b@SERVER"), ("EXPECTED", expected)];
@@ -157,6 +163,7 @@ async fn plain_http_is_forwarded_with_the_login_of_the_proxy() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn the_url_comes_before_the_variables_and_these_before_the_profile() {
     let work = ("AWS_PROFILE", "work");
     for (mut variables, expected) in [
@@ -175,6 +182,7 @@ async fn the_url_comes_before_the_variables_and_these_before_the_profile() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_server_that_rejects_the_condition_gets_objects_without_it_but_no_claim() {
     let client = async {
         let bucket = bucket();
@@ -187,6 +195,7 @@ async fn a_server_that_rejects_the_condition_gets_objects_without_it_but_no_clai
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_refusal_is_told_in_plain_words() {
     let client = async {
         let bucket = bucket();

@@ -37,6 +37,7 @@ fn files_at(step: u64) -> Files {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn no_fault_of_nfs_loses_an_object_or_restores_a_wrong_state() {
     let (filesystem, folder) = (FaultyFilesystem::default(), tempfile::tempdir().unwrap());
     let _mount = fuser::spawn_mount(filesystem.clone(), folder.path(), &fuser::Config::default()).unwrap();

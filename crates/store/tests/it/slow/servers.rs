@@ -126,7 +126,7 @@ fn with_server(name: &str, url: &str) -> Option<StoreUrl> {
     let _server = start(name, program.trim(), dir.path(), &port);
     let mut test = Command::new(std::env::current_exe().unwrap());
     test.env(PROGRAM, program.trim()).env(ENDPOINT, format!("http://127.0.0.1:{port}"));
-    test.args(["--exact", std::thread::current().name().unwrap()]);
+    test.args(["--include-ignored", "--exact", std::thread::current().name().unwrap()]);
     let output = test.envs(CREDENTIALS).env(URL, url.replace("PORT", &port)).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
@@ -164,6 +164,7 @@ async fn round_trip(url: &StoreUrl, allow_unconditional: bool) -> Result<BucketF
 const CAPABLE: BucketFeatures = BucketFeatures { is_conditional: true, can_delete: true, time_ms: 0 };
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_server_that_knows_only_one_condition_is_enough() {
     let Some(url) = with_server("localbucket", "s3://backups/a/b?endpoint=http://127.0.0.1:PORT") else {
         return;
@@ -172,6 +173,7 @@ async fn a_server_that_knows_only_one_condition_is_enough() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_server_that_overwrites_is_refused_unless_it_is_allowed() {
     let Some(url) = with_server("s3rver", "s3://backups/a?endpoint=http://127.0.0.1:PORT") else { return };
     assert!(matches!(round_trip(&url, false).await, Err(StoreError::Unconditional)));
@@ -180,6 +182,7 @@ async fn a_server_that_overwrites_is_refused_unless_it_is_allowed() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn azure_takes_a_store_and_a_copy() {
     let url = "az://backups/a?account=test&endpoint=http://127.0.0.1:PORT/test";
     let Some(url) = with_server("azurite", url) else { return };
@@ -198,6 +201,7 @@ async fn azure_takes_a_store_and_a_copy() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_bucket_with_an_object_lock_is_restored_after_everything_was_deleted() {
     let Some(url) = with_server("moto", "s3://locked/a?endpoint=http://127.0.0.1:PORT") else { return };
     let run = |step: &str| {
@@ -224,6 +228,7 @@ async fn a_bucket_with_an_object_lock_is_restored_after_everything_was_deleted()
 
 /// Google's XML API is that of S3, apart from the signatures and the conditions. This test covers neither.
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn the_requests_for_google_reach_a_server() {
     let Some(url) = with_server("localbucket", "gs://backups/a?endpoint=http://127.0.0.1:PORT") else {
         return;
@@ -232,6 +237,7 @@ async fn the_requests_for_google_reach_a_server() {
 }
 
 #[tokio::test]
+#[ignore = "make test-all runs it"]
 async fn a_pack_that_is_cut_in_a_directory_is_damage_and_no_outage() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = dir.path().to_str().unwrap().parse::<StoreUrl>().unwrap().bucket().unwrap();

@@ -1,9 +1,5 @@
 //! Simulated clusters on a network that half works. While the fault lasts, each client must write again.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
-use common::{plan, runner, step};
 use trine_sim::cluster::ClosedPorts::{Database, Peer, PeerAndDatabase, Writer};
 use trine_sim::cluster::FirewallManner::{Drop, DropLarge, DropNew, Reject};
 use trine_sim::cluster::Product::{MariaDb, MySql, Postgres};
@@ -11,6 +7,8 @@ use trine_sim::cluster::{
     ClosedPorts, Fault, FirewallManner, FirewallRule, Plan, Product, RunConditions, RunOutcome, Step,
     TargetNode,
 };
+
+use crate::common::{plan, runner, step};
 
 /// The node with the fault. The first node leads consensus, and is the primary unless a switchover says so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +103,7 @@ mod slow {
 
     /// The first node leads consensus, and is cut from the second, which is the primary.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn consensus_gets_a_leader_that_hears_the_primary() {
         let steps = [SWITCHOVER, step(3000, 9000, Fault::Pair(0, 1))];
         let outcome = run(&plan(1, Postgres, &steps), &RunConditions::default());
@@ -115,6 +114,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn each_client_writes_again() {
         check([
             (Postgres, Role::Primary, IN, Peer, Reject),
@@ -143,17 +143,20 @@ mod soak {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn the_whole_table_on_postgres() {
         check_table(Postgres, &[Peer, Database, PeerAndDatabase, Writer]);
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn the_whole_table_on_mariadb_and_mysql() {
         check_table(MariaDb, &[Peer]);
         check_table(MySql, &[Peer]);
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn nothing_is_lost_among_random_faults() {
         for seed in 1..=48_usize {
             let plan = Plan::from_seed(seed as u64).with_product([Postgres, MariaDb, MySql][seed % 3]);

@@ -1,12 +1,11 @@
 //! Tests with simulated clusters: the seeds of every test run, wrong database behaviour that must be noticed,
 //! and regressions.
 
-mod common;
-
-use common::{assert_noticed, assert_reproducible, campaign, outcome, plan, runner, step};
 use trine_sim::cluster::{
     Alteration, Campaign, Chore, Fault, InjectedBug, Plan, Product, RunConditions, TargetNode,
 };
+
+use crate::common::{self, assert_noticed, assert_reproducible, campaign, outcome, plan, runner, step};
 
 const POSTGRES: Product = Product::Postgres;
 
@@ -63,21 +62,6 @@ fn only_a_restart_or_a_new_lease_costs_an_epoch() {
     }
 }
 
-/// A node is cut off while the lease changes between those of `wan` and `fast`, so it keeps the old timing.
-#[test]
-fn nodes_may_disagree_about_the_timing() {
-    for seed in 0..6 {
-        let (from, to) = if seed < 4 { (3000, 400) } else { (400, 3000) };
-        let steps = [
-            step(100, 0, Fault::Alter(Alteration::Lease(from))),
-            step(4000, 0, Fault::Alter(Alteration::Lease(to))),
-            step(4150 + 150 * (seed % 4), 4500, Fault::AgentsCut(TargetNode::Primary)),
-            step(6500, 50, Fault::AgentKilled(TargetNode::Standby(0))),
-        ];
-        assert_eq!(outcome(seed, POSTGRES, &steps).failures, Vec::<String>::new(), "seed {seed}");
-    }
-}
-
 /// The third node is away, so the second one keeps the untried value until its start fails once.
 #[test]
 fn one_failed_start_rolls_nothing_back() {
@@ -90,41 +74,6 @@ fn one_failed_start_rolls_nothing_back() {
     assert_eq!(run.failures, Vec::<String>::new());
     let (before, after) = run.story.split_once("it refuses").unwrap();
     assert!(before.contains("step=n2 reloads") && !after.contains("rejects the values"), "{}", run.story);
-}
-
-/// Another node takes over and accepts writes while the cut lasts. There is only one failover.
-#[test]
-fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
-    for seed in 1..=4 {
-        let quiet = outcome(seed, POSTGRES, &[step(500, 20_000, Fault::WallClock(TargetNode::Node(2), 5))]);
-        let cut = outcome(seed, POSTGRES, &[step(500, 20_000, Fault::ReplicationCut(TargetNode::Primary))]);
-        assert_eq!(cut.failures, Vec::<String>::new(), "seed {seed}");
-        assert_eq!(cut.epoch, quiet.epoch + 1, "seed {seed}");
-        let (some, all) = (cut.acknowledged, quiet.acknowledged);
-        assert!(2 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
-    }
-}
-
-/// The first node is lost with commits that no standby has, and comes back. The third node can't take the
-/// new primary's log. So the epoch opens only after the first node has removed these commits.
-#[test]
-fn an_atomic_rewind_lets_the_epoch_open() {
-    let steps = [
-        step(400, 600, Fault::ReplicationCut(TargetNode::Node(0))),
-        step(400, 20_000, Fault::ReplicationCut(TargetNode::Node(2))),
-        step(900, 3000, Fault::PowerOff(TargetNode::Node(0))),
-    ];
-    let dir = tempfile::tempdir().unwrap();
-    let runner = runner(dir.path(), false);
-    for seed in 1..=3 {
-        let [waits, atomic] = [false, true].map(|atomic_rewind| {
-            runner.run(&Plan { atomic_rewind, ..plan(seed, POSTGRES, &steps) }).unwrap()
-        });
-        assert_eq!(atomic.failures, Vec::<String>::new(), "seed {seed}");
-        let (few, many) = (waits.acknowledged, atomic.acknowledged);
-        println!("seed {seed}: {few} and {many} acknowledged");
-        assert!(many > 3 * few, "seed {seed}: {many} acknowledged, and {few} without: {}", atomic.story);
-    }
 }
 
 /// Commits wait in vain, somebody cancels their waits, and the primary is lost.
@@ -153,17 +102,6 @@ fn a_single_node_opens_without_waiting_for_a_lease() {
     });
     let opened_ms: Vec<u64> = opened_ms.collect();
     assert!(opened_ms.iter().any(|ms| *ms < 1000), "{opened_ms:?}");
-}
-
-/// No other node's log could be received either, so a failover would not help.
-#[test]
-fn where_no_database_reaches_another_nobody_is_replaced() {
-    for seed in 1..=4 {
-        let all = [0, 1, 2].map(|i| step(500, 30_000, Fault::ReplicationCut(TargetNode::Node(i))));
-        let quiet = outcome(seed, POSTGRES, &[step(500, 500, Fault::WallClock(TargetNode::Node(2), 5))]);
-        let cut = outcome(seed, POSTGRES, &all);
-        assert_eq!((cut.failures, cut.epoch), (Vec::new(), quiet.epoch), "seed {seed}");
-    }
 }
 
 /// If the old copy does not answer an inspection, the rebuild must still cut it off. Otherwise the copy would
@@ -206,48 +144,120 @@ fn an_election_with_accepted_loss_waits_for_the_chosen_node() {
     }
 }
 
-/// The primary is lost for 20 s while readers block the replay of both standbys. Clients can write again
-/// about as soon as without the readers.
-#[test]
-fn readers_do_not_hold_up_a_failover() {
-    for seed in 1..=3 {
-        let lost = step(1500, 20_000, Fault::PowerOff(TargetNode::Node(0)));
-        let reader = |i| step(500, 21_000, Fault::ReaderBlocks(TargetNode::Node(i)));
-        let quiet = outcome(seed, POSTGRES, &[lost]);
-        let blocked = outcome(seed, POSTGRES, &[reader(1), reader(2), lost]);
-        assert_eq!(blocked.failures, Vec::<String>::new(), "seed {seed}");
-        let (some, all) = (blocked.acknowledged, quiet.acknowledged);
-        assert!(3 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
-    }
-}
-
-/// The first inspection ends the connection of the foreign receiver. From then on, the standbys acknowledge
-/// commits as before.
-#[test]
-fn a_foreign_receiver_is_ended_soon() {
-    for product in [Product::Postgres, Product::MariaDb, Product::MySql] {
-        for seed in 1..=2 {
-            let clock = step(500, 10_000, Fault::WallClock(TargetNode::Node(2), 5));
-            let quiet = outcome(seed, product, &[clock]);
-            let foreign =
-                outcome(seed, product, &[step(500, 10_000, Fault::ForeignReceiver(TargetNode::Primary))]);
-            assert_eq!(foreign.failures, Vec::<String>::new(), "{product}, seed {seed}");
-            let (some, all) = (foreign.acknowledged, quiet.acknowledged);
-            assert!(2 * some > all, "{product}, seed {seed}: {some} instead of {all} acknowledged");
-        }
-    }
-}
-
 mod slow {
     use super::*;
 
+    /// A node is cut off while the lease changes between those of `wan` and `fast`, so it keeps the old
+    /// timing.
     #[test]
+    #[ignore = "make test-all runs it"]
+    fn nodes_may_disagree_about_the_timing() {
+        for seed in 0..6 {
+            let (from, to) = if seed < 4 { (3000, 400) } else { (400, 3000) };
+            let steps = [
+                step(100, 0, Fault::Alter(Alteration::Lease(from))),
+                step(4000, 0, Fault::Alter(Alteration::Lease(to))),
+                step(4150 + 150 * (seed % 4), 4500, Fault::AgentsCut(TargetNode::Primary)),
+                step(6500, 50, Fault::AgentKilled(TargetNode::Standby(0))),
+            ];
+            assert_eq!(outcome(seed, POSTGRES, &steps).failures, Vec::<String>::new(), "seed {seed}");
+        }
+    }
+
+    /// Another node takes over and accepts writes while the cut lasts. There is only one failover.
+    #[test]
+    #[ignore = "make test-all runs it"]
+    fn a_primary_whose_log_nobody_can_take_is_replaced_once() {
+        for seed in 1..=4 {
+            let quiet =
+                outcome(seed, POSTGRES, &[step(500, 20_000, Fault::WallClock(TargetNode::Node(2), 5))]);
+            let cut =
+                outcome(seed, POSTGRES, &[step(500, 20_000, Fault::ReplicationCut(TargetNode::Primary))]);
+            assert_eq!(cut.failures, Vec::<String>::new(), "seed {seed}");
+            assert_eq!(cut.epoch, quiet.epoch + 1, "seed {seed}");
+            let (some, all) = (cut.acknowledged, quiet.acknowledged);
+            assert!(2 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
+        }
+    }
+
+    /// The first node is lost with commits that no standby has, and comes back. The third node can't take the
+    /// new primary's log. So the epoch opens only after the first node has removed these commits.
+    #[test]
+    #[ignore = "make test-all runs it"]
+    fn an_atomic_rewind_lets_the_epoch_open() {
+        let steps = [
+            step(400, 600, Fault::ReplicationCut(TargetNode::Node(0))),
+            step(400, 20_000, Fault::ReplicationCut(TargetNode::Node(2))),
+            step(900, 3000, Fault::PowerOff(TargetNode::Node(0))),
+        ];
+        let dir = tempfile::tempdir().unwrap();
+        let runner = runner(dir.path(), false);
+        for seed in 1..=3 {
+            let [waits, atomic] = [false, true].map(|atomic_rewind| {
+                runner.run(&Plan { atomic_rewind, ..plan(seed, POSTGRES, &steps) }).unwrap()
+            });
+            assert_eq!(atomic.failures, Vec::<String>::new(), "seed {seed}");
+            let (few, many) = (waits.acknowledged, atomic.acknowledged);
+            println!("seed {seed}: {few} and {many} acknowledged");
+            assert!(many > 3 * few, "seed {seed}: {many} acknowledged, and {few} without: {}", atomic.story);
+        }
+    }
+
+    /// No other node's log could be received either, so a failover would not help.
+    #[test]
+    #[ignore = "make test-all runs it"]
+    fn where_no_database_reaches_another_nobody_is_replaced() {
+        for seed in 1..=4 {
+            let all = [0, 1, 2].map(|i| step(500, 30_000, Fault::ReplicationCut(TargetNode::Node(i))));
+            let quiet = outcome(seed, POSTGRES, &[step(500, 500, Fault::WallClock(TargetNode::Node(2), 5))]);
+            let cut = outcome(seed, POSTGRES, &all);
+            assert_eq!((cut.failures, cut.epoch), (Vec::new(), quiet.epoch), "seed {seed}");
+        }
+    }
+
+    /// The primary is lost for 20 s while readers block the replay of both standbys. Clients can write again
+    /// about as soon as without the readers.
+    #[test]
+    #[ignore = "make test-all runs it"]
+    fn readers_do_not_hold_up_a_failover() {
+        for seed in 1..=3 {
+            let lost = step(1500, 20_000, Fault::PowerOff(TargetNode::Node(0)));
+            let reader = |i| step(500, 21_000, Fault::ReaderBlocks(TargetNode::Node(i)));
+            let quiet = outcome(seed, POSTGRES, &[lost]);
+            let blocked = outcome(seed, POSTGRES, &[reader(1), reader(2), lost]);
+            assert_eq!(blocked.failures, Vec::<String>::new(), "seed {seed}");
+            let (some, all) = (blocked.acknowledged, quiet.acknowledged);
+            assert!(3 * some > all, "seed {seed}: {some} instead of {all} acknowledged");
+        }
+    }
+
+    /// The first inspection ends the connection of the foreign receiver. From then on, the standbys
+    /// acknowledge commits as before.
+    #[test]
+    #[ignore = "make test-all runs it"]
+    fn a_foreign_receiver_is_ended_soon() {
+        for product in [Product::Postgres, Product::MariaDb, Product::MySql] {
+            for seed in 1..=2 {
+                let clock = step(500, 10_000, Fault::WallClock(TargetNode::Node(2), 5));
+                let quiet = outcome(seed, product, &[clock]);
+                let foreign =
+                    outcome(seed, product, &[step(500, 10_000, Fault::ForeignReceiver(TargetNode::Primary))]);
+                assert_eq!(foreign.failures, Vec::<String>::new(), "{product}, seed {seed}");
+                let (some, all) = (foreign.acknowledged, quiet.acknowledged);
+                assert!(2 * some > all, "{product}, seed {seed}: {some} instead of {all} acknowledged");
+            }
+        }
+    }
+
+    #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seed_gives_one_run() {
         assert_reproducible(POSTGRES, 3);
     }
 
     /// The first node leads. Clients reach it, and the other nodes do not.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn commits_that_wait_for_nobody_are_noticed() {
         let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
         assert_noticed(POSTGRES, InjectedBug::CommitsAlone, &steps);
@@ -255,6 +265,7 @@ mod slow {
 
     /// The standbys come back first, and one of them leads.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn standbys_that_confirm_what_is_not_on_disk_are_noticed() {
         assert_noticed(
             POSTGRES,
@@ -265,6 +276,7 @@ mod slow {
 
     /// The primary is lost while a reader blocks the replay of a standby.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seal_that_waits_for_a_reader_is_noticed() {
         let steps = [
             step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
@@ -276,6 +288,7 @@ mod slow {
     /// A client that is not a member acknowledges commits. Then the first node, which leads, is cut off from
     /// the other nodes, and clients still reach this node.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_foreign_receiver_that_stays_is_noticed() {
         let steps = [
             step(500, 6000, Fault::ForeignReceiver(TargetNode::Primary)),
@@ -289,6 +302,7 @@ mod slow {
 
     /// The primary serves until its lease runs out, and a sealed standby still receives its log.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seal_that_does_not_cut_is_noticed() {
         assert_noticed(
             POSTGRES,
@@ -298,6 +312,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn further_seeds() {
         campaign(POSTGRES, common::further_seeds(SEEDS));
     }

@@ -1,10 +1,11 @@
 //! Tests with simulated clusters of MariaDB and MySQL: the seeds of every test run, and wrong database
 //! behaviour that must be noticed.
 
-mod common;
-
-use common::{assert_noticed, assert_plan_noticed, assert_reproducible, campaign, outcome, plan, step};
 use trine_sim::cluster::{Fault, InjectedBug, Plan, Product, Step, TargetNode};
+
+use crate::common::{
+    self, assert_noticed, assert_plan_noticed, assert_reproducible, campaign, outcome, plan, step,
+};
 
 const BOTH: [Product; 2] = [Product::MariaDb, Product::MySql];
 
@@ -89,6 +90,7 @@ mod soak {
     /// The standbys come back first, and one of them leads. Applied records are on a standby's disk, so the
     /// standbys must apply slowly.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn standbys_that_acknowledge_what_is_not_on_disk_are_noticed() {
         let steps = [
             step(300, 4000, Fault::SlowReplay(TargetNode::Node(1))),
@@ -103,6 +105,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seed_gives_one_run() {
         for product in BOTH {
             assert_reproducible(product, 2);
@@ -111,6 +114,7 @@ mod slow {
 
     /// The first node leads. Clients reach it, and the other nodes do not.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn commits_that_nobody_acknowledges_are_noticed() {
         assert_both_notice(
             InjectedBug::CommitsAlone,
@@ -122,6 +126,7 @@ mod slow {
     /// and for a moment it is the only node that does. Then the first node is lost. According to the rule,
     /// the other three nodes are enough.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn acknowledgements_of_whom_the_rule_does_not_name_are_noticed() {
         let mut steps = vec![step(500, 15_000, Fault::AgentsCut(TargetNode::Node(4)))];
         steps.extend([1, 2, 3].map(|i| step(7000, 600, Fault::ReplicationCut(TargetNode::Node(i)))));
@@ -139,12 +144,14 @@ mod slow {
 
     /// The primary serves until its lease runs out, and a sealed standby still receives its log.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seal_whose_receiver_goes_on_is_noticed() {
         assert_both_notice(InjectedBug::StreamsOn, &[step(500, 4000, Fault::AgentsCut(TargetNode::Primary))]);
     }
 
     /// The primary is lost while a reader blocks a standby from applying what it has received.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_seal_that_waits_for_a_reader_is_noticed() {
         let steps = [
             step(500, 8000, Fault::ReaderBlocks(TargetNode::Node(1))),
@@ -155,6 +162,7 @@ mod slow {
 
     /// Both standbys lag, and then the primary is lost.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_promotion_that_throws_the_received_log_away_is_noticed() {
         let steps = [
             step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
@@ -166,6 +174,7 @@ mod slow {
 
     /// Both standbys lag, and then all nodes lose their power.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_start_that_throws_the_received_log_away_is_noticed() {
         let steps = [
             step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
@@ -178,6 +187,7 @@ mod slow {
     /// The third node lags. The first node has lost its power and with it the end of its log. The second node
     /// comes back too late.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_tail_that_is_cut_off_and_not_set_aside_is_noticed() {
         let steps = [
             step(500, 3000, Fault::ReplicationCut(TargetNode::Node(2))),
@@ -188,6 +198,7 @@ mod slow {
 
     /// An administrator resets the log of the first node, which leads. Later this node is lost.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_reset_log_that_nobody_notices_is_noticed() {
         let steps = [
             step(500, 3000, Fault::LogReset(TargetNode::Node(0))),
@@ -198,6 +209,7 @@ mod slow {
 
     /// The first node writes records that no other node receives, and then follows another node.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_tail_that_nobody_notices_is_noticed() {
         let steps = [step(500, 4000, Fault::Pair(0, 1)), step(500, 4000, Fault::Pair(0, 2))];
         assert_noticed(Product::MySql, InjectedBug::TailUnnoticed, &steps);
@@ -207,6 +219,7 @@ mod slow {
     /// additional records when it loses its power, before the first has a new copy. The third node can't be
     /// copied while a barrier waits.
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_barrier_that_waits_for_nobody_is_noticed() {
         let steps = [
             step(500, 2500, Fault::Pair(0, 1)),
@@ -217,11 +230,13 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn further_seeds_of_mariadb() {
         campaign(Product::MariaDb, common::further_seeds(SEEDS));
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn further_seeds_of_mysql() {
         campaign(Product::MySql, common::further_seeds(SEEDS));
     }

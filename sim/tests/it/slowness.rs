@@ -1,11 +1,10 @@
 //! Simulated clusters whose disks and links are slow for minutes. Each delay is drawn from a distribution.
 
-mod common;
-
-use common::{outcome, step};
 use trine_sim::cluster::Fault::{DiskSlow, PowerOff, SlowLinks, SlowNetwork};
 use trine_sim::cluster::TargetNode::{Node, Primary};
 use trine_sim::cluster::{Product, Step};
+
+use crate::common::{outcome, step};
 
 /// By then, the nodes know what is usual.
 const FROM: u64 = 12_000;
@@ -25,6 +24,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_slow_primary_is_left_unless_all_are_slow() {
         assert_eq!(moves(1, Product::Postgres, &slow_disks(1, 40_000)), 1);
         assert_eq!(moves(1, Product::Postgres, &slow_disks(3, 40_000)), 0);
@@ -41,23 +41,27 @@ mod soak {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn nothing_moves_without_a_better_place() {
         assert_moves(&slow_disks(2, 50_000), 0);
         assert_moves(&[step(FROM, 50_000, SlowNetwork(150))], 0);
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn a_primary_with_slow_links_is_left_once() {
         assert_moves(&[step(FROM, 60_000, SlowLinks(Primary, 200))], 1);
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn slowness_that_follows_the_primary_moves_it_once() {
         let follows = |i: u64| step(FROM + i * 5000, 5000, DiskSlow(Primary, 60));
         assert_moves(&(0..36).map(follows).collect::<Vec<_>>(), 1);
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn nothing_is_lost_if_a_node_fails_around_the_move() {
         let mut moved = 0;
         for (seed, node) in (1..=9_u64).zip((0..3).cycle()) {

@@ -1,5 +1,4 @@
 //! Tests that each search finds nothing. docs/internals/proof.md says what this shows.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
 use std::time::Duration;
 
@@ -23,8 +22,9 @@ macro_rules! searches {
     ($($test:ident: $name:literal;)*) => {
         $(
             #[test]
+            #[ignore = "make test-all runs it"]
             fn $test() {
-                crate::finds_nothing($name);
+                crate::searches::finds_nothing($name);
             }
         )*
 
@@ -35,33 +35,39 @@ macro_rules! searches {
 #[test]
 fn every_search_is_a_test() {
     for Scope { name, .. } in SCOPES {
-        assert!([TESTED, soak::TESTED].concat().contains(name), "{name:?} is not tested");
+        assert!([&["crash"], slow::TESTED, soak::TESTED].concat().contains(name), "{name:?} is not tested");
     }
 }
 
-searches! {
-    failovers: "failovers";
-    crash: "crash";
-    processes: "processes";
-    loss: "loss";
-    torn: "torn";
-    wiped: "wiped";
-    reset: "reset";
-    rebuild: "rebuild";
-    atomic_rewind: "atomic rewind";
-    switchover: "switchover";
-    choice: "choice";
-    available: "available";
-    five: "five";
-    more_voters: "more voters";
-    fewer_voters: "fewer voters";
-    lease_slow_holder: "lease, slow holder";
-    lease_fast_holder: "lease, fast holder";
-    lease_one_fast_voter: "lease, one fast voter";
-    lease_one_node: "lease, one node";
-    recovery_after_a_loss: "recovery, loss";
-    recovery_on_a_volume: "recovery, volume";
-    recovery_from_a_closed_port: "recovery, closed port";
+#[test]
+fn crash() {
+    finds_nothing("crash");
+}
+
+mod slow {
+    searches! {
+        failovers: "failovers";
+        processes: "processes";
+        loss: "loss";
+        torn: "torn";
+        wiped: "wiped";
+        reset: "reset";
+        rebuild: "rebuild";
+        atomic_rewind: "atomic rewind";
+        switchover: "switchover";
+        choice: "choice";
+        available: "available";
+        five: "five";
+        more_voters: "more voters";
+        fewer_voters: "fewer voters";
+        lease_slow_holder: "lease, slow holder";
+        lease_fast_holder: "lease, fast holder";
+        lease_one_fast_voter: "lease, one fast voter";
+        lease_one_node: "lease, one node";
+        recovery_after_a_loss: "recovery, loss";
+        recovery_on_a_volume: "recovery, volume";
+        recovery_from_a_closed_port: "recovery, closed port";
+    }
 }
 
 mod soak {

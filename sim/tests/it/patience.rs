@@ -1,12 +1,10 @@
 //! Simulated clusters whose nodes count as overloaded.
 
-mod common;
-
-use common::{plan, runner, step};
 use trine_sim::cluster::{Fault, Product, RunConditions, RunOutcome, TargetNode};
 
+use crate::common::{plan, runner, step};
+
 /// The first node leads. The fault begins when all nodes know of the strain.
-#[allow(clippy::unwrap_used, reason = "a test")]
 fn run(strained: Option<usize>, fault: Fault, lasts: u64) -> RunOutcome {
     let (dir, mut conditions) = (tempfile::tempdir().unwrap(), RunConditions::default());
     conditions.strains.extend(strained.map(|node| (0, node, 8)));

@@ -309,10 +309,14 @@ async fn the_database_has_an_oom_score_of_its_own() {
     check_oom_scores(&[("300", "0"), ("1000", "1000")]).await;
 }
 
-#[tokio::test]
-#[ignore = "needs CAP_SYS_RESOURCE, which even root lacks in most containers"]
-async fn the_database_of_a_protected_agent_is_not_protected() {
-    check_oom_scores(&[("-900", "0")]).await;
+mod by_hand {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs CAP_SYS_RESOURCE, which even root lacks in most containers"]
+    async fn the_database_of_a_protected_agent_is_not_protected() {
+        check_oom_scores(&[("-900", "0")]).await;
+    }
 }
 
 /// Each pair is the agent's score, and the score that the database must have.

@@ -1,10 +1,4 @@
 //! Helpers for the tests with simulated clusters.
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "each test program uses a part of it; a panic is a failed test"
-)]
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -22,7 +16,7 @@ pub(crate) fn runner(dir: &Path, verbose: bool) -> PlanRunner {
 /// The seeds of `make test`.
 pub(crate) const FIRST_SEEDS: RangeInclusive<u64> = 1..=8;
 
-/// The seeds that CI adds. `TRINE_SIM_SEEDS` sets another `last` one.
+/// The seeds that `make test-all` adds. `TRINE_SIM_SEEDS` sets another `last` one.
 pub(crate) fn further_seeds(last: u64) -> RangeInclusive<u64> {
     FIRST_SEEDS.end() + 1..=std::env::var("TRINE_SIM_SEEDS").map_or(last, |n| n.parse().unwrap())
 }

@@ -1,10 +1,9 @@
 //! What makes a simulated cluster cautious, and what does not.
 
-mod common;
-
-use common::{outcome, step};
 use trine_sim::cluster::TargetNode::{Node, Primary};
 use trine_sim::cluster::{Alteration, Fault, Product, Step};
+
+use crate::common::{outcome, step};
 
 const BEGINS: &str = "caution begins";
 const HELD: &str = "the administrator resumes";

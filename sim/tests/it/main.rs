@@ -1,0 +1,12 @@
+//! Tests of the model and of simulated clusters.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests: a panic is a failed test")]
+
+mod caution;
+mod clusters;
+mod common;
+mod firewalls;
+mod patience;
+mod safeguards;
+mod searches;
+mod semisync;
+mod slowness;
