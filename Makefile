@@ -11,13 +11,16 @@
 #                (as root; ENGINE=postgres or mariadb; CONTEXT=NAME IMAGE=NAME:TAG uses that cluster instead)
 # make build     builds the program for release: target/release/trine
 # make package   builds dist/: a deb, an rpm, a tarball, an OCI image with the database, and checksums
-#                (FORMATS="deb rpm tar oci"; ENGINE=postgres or mariadb; TRINE_BIN=FILE compiles nothing)
+#                (FORMATS="deb rpm tar oci"; ENGINE=postgres or mariadb; TRINE_BIN=FILE compiles nothing;
+#                PROFILE=dist takes much longer, for a faster program)
 # make docs      builds the manual as a site with a search: target/manual/index.html
 # make check     the lints, the stored forms, and the unit tests of the crates that you changed
-# make test      unit tests, model, simulation, and real faults on PostgreSQL, MariaDB and a volume
+# make test      unit tests, model, simulation, and real clusters of PostgreSQL and MariaDB, for any user
 #                (ONLY=switchover: the tests with this word in their names)
+# make test-all  every test, as root: hours. It goes on where it has stopped
+#                (MINUTES=20 runs a slice; FRESH=1 begins anew; PART=slow; ONLY=dns:: keeps no record)
 # make test-aws  the Terraform modules and the programs for AWS, against moto
-# make soak      every test of every tier, long tortures, and fresh fuzzing: hours
+# make soak      the same with 1000 seeds for each simulation, more rounds, and all on a real disk
 # make fuzz      new inputs for all parsers of bytes from outside
 #                (FUZZ_SECONDS=60 for each parser; TARGETS="api replication")
 # make bench     all measurements; the results are kept in bench/results/
@@ -34,7 +37,7 @@ CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
 
 .PHONY: help demo demo-down demo-restore demo-launch demo-kubernetes
-.PHONY: build package docs lint check test soak fuzz bench torture sim model
+.PHONY: build package docs lint check test test-all soak fuzz bench torture sim model
 
 help:
 	@sed -n 's/^# //p' $(firstword $(MAKEFILE_LIST))
@@ -43,7 +46,7 @@ demo:
 	@bash scripts/demo.sh
 
 demo-down:
-	@"$(or $(TRINE_BIN),$(CARGO_TARGET_DIR)/demo/trine)" local down --dir "$(DIR)" --wipe
+	@"$(or $(TRINE_BIN),$(CARGO_TARGET_DIR)/debug/trine)" local down --dir "$(DIR)" --wipe
 
 demo-restore:
 	@bash scripts/demo-restore.sh
@@ -69,6 +72,7 @@ lint:
 	bash scripts/check-dependencies.sh
 	bash scripts/lint.sh
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --test '*' -- -D warnings
 
 check:
 	cargo test --quiet -p trine-formats
@@ -78,12 +82,18 @@ check:
 test:
 	@bash scripts/test.sh $(ONLY)
 
+test-all soak:
+ifdef ONLY
+	@bash scripts/test-tier.sh soak $(ONLY)
+else
+	@python3 scripts/all_tests.py $(if $(MINUTES),--minutes "$(MINUTES)") \
+		$(if $(filter-out 0,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") \
+		$(if $(filter soak,$@),--long)
+endif
+
 .PHONY: test-aws
 test-aws:
 	@bash scripts/as-root.sh bash deploy/aws/tests/run.sh
-
-soak:
-	@bash scripts/soak.sh
 
 fuzz:
 	@bash scripts/fuzz.sh $(TARGETS)

@@ -3,7 +3,8 @@
 # Usage: scenarios.sh PROGRAM
 set -euo pipefail
 TRINE_BIN=$(realpath -e "$1")
-export TRINE_BIN
+# Users' agents follow their load.
+export TRINE_BIN TRINE_TEST_STRAIN=
 cd "$(dirname "$0")/.."
 scenarios=(
     disk_faults:: standby_lost_and_back consensus_leader_lost standby_database_restarted
@@ -11,4 +12,4 @@ scenarios=(
     primary_and_a_standby_lost_is_refused postgres_is_destroyed the_loss_of_all_machines
 )
 printf '| figure | measured | aim |\n|---|---:|---:|\n'
-bash scripts/test.sh --tier soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'
+bash scripts/test-tier.sh soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'

@@ -46,7 +46,7 @@ case "${1:-}" in
     bash scripts/install.sh console postgres
     if [ -z "${TRINE_BIN:-}" ]; then
         # The same build as in test.sh.
-        cargo build --workspace --bins --tests
+        cargo build --workspace --bin trine
         TRINE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/trine")
     fi
     ;;
@@ -78,6 +78,7 @@ if ! diff -rq "$work/dist" ../dist; then
     exit 1
 fi
 if [ "$1" = --test ]; then
+    export TRINE_TEST_STRAIN=1
     # With a long lease, a busy machine causes no failover. The console must show only the target's name.
     mkdir "$work/store"
     start_cluster --set timing.lease_ms=5000 --set "store.url=file://$work/store" \

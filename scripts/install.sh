@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Names the missing programs, and installs them from the distribution's packages.
 # Usage: install.sh postgres|mariadb|mysql|redis|tests|ci|bench|fuzz|console|lint|deb|rpm|oci|machines|jq
-#                   |kubernetes …
+#                   |kubernetes|python …
 #
-# `tests` is what `make test` needs, and `ci` is what the other tiers need. No service is started.
+# `tests` is what the gate needs, and `ci` is what the slow tests need. No service is started.
 # For mysql, the script installs only the C compiler. mysql-for-tests.sh provides MySQL itself.
 set -euo pipefail
 
@@ -106,6 +106,7 @@ for what in "$@"; do
         oci) need_programs dpkg-shlibdeps mmdebstrap umoci jq; continue ;;
         machines) need_programs mmdebstrap systemd-nspawn ip; continue ;;
         jq) need_programs jq; continue ;;
+        python) have python3 || need python; continue ;;
         kubernetes)
             need_programs containerd runc tini etcd ip iptables openssl umoci jq
             [ -x /usr/lib/cni/bridge ] || need cni

@@ -1,81 +1,74 @@
 #!/usr/bin/env bash
-# Installs what the tests of a tier need, runs them, and names the most expensive ones.
-# Usage: test.sh [--tier ci|soak] [ARGUMENTS OF NEXTEST, such as parts of the tests' names]
+# Runs the tests that any user can run, and those of the crates for which this user has the privileges.
+# Usage: test.sh [PARTS OF THE TESTS' NAMES]
+#        test.sh --tier TIER …    (see test-tier.sh)
 set -euo pipefail
 cd "$(dirname "$0")/.."
+[ "${1:-}" != --tier ] || exec bash scripts/test-tier.sh "${@:2}"
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
-tier=default
-if [ "${1:-}" = --tier ]; then
-    tier=${2:-}
-    shift
-    [[ $tier =~ ^(ci|soak)$ ]] || { echo "error: --tier is ci or soak" >&2; exit 2; }
-    shift
-fi
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# A user's PATH often lacks the databases' servers.
+PATH=$PATH:/usr/sbin:/sbin
 
-bash scripts/install.sh tests
-cargo nextest --version >/dev/null 2>&1 || cargo install --locked --debug cargo-nextest@0.9.143
+say "Looking at this machine"
+bash scripts/install.sh postgres mariadb jq python
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+left_out=()
+# Tries what the tests $1 need, because neither a user id nor a capability says what a sandbox allows.
+can() {
+    local said
+    said=$("${@:3}" 2>&1) && return
+    left_out+=("$1: they need $2${said:+ (${said%%$'\n'*})}")
+    return 1
+}
+# shellcheck disable=SC2016 # The inner shell expands the variable.
+mount_fuse='exec 3<>/dev/fuse && mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 probe "$0"'
+mapped=()
+[ "$(id -u)" -eq 0 ] || mapped=(--map-root-user)
+skipped=(slow soak by_hand) targets=(--tests)
+can "the tests with files of another user" root \
+    install -o 1 -g 1 /dev/null "$work/file" || skipped+=(as_root)
+can "the tests of commands that find /var/lib/trine" "a mount namespace" \
+    unshare "${mapped[@]}" --mount mount --bind "$work" /var/lib || skipped+=(with_mounts)
+if can "the tests that mount a volume" "root with CAP_SYS_ADMIN, and /dev/fuse" \
+    unshare --mount sh -c "$mount_fuse" "$work"; then
+    targets+=(--test=mount)
+else
+    skipped+=(with_fuse)
+fi
+report() {
+    printf 'LEFT OUT: %s\n' "${left_out[@]}" \
+        "faults of networks and disks, and the slow tests: they need root and hours (make test-all)"
+}
+report
+if [ -n "${TRINE_TEST_STRICT:-}" ] && [ ${#left_out[@]} -gt 0 ]; then
+    echo "error: this run may leave out only the slow tests: run it as root, with all capabilities" >&2
+    exit 1
+fi
+
 say "Building"
 # Always name the whole workspace: with `-p`, cargo chooses other features and builds dependencies again.
-cargo build --workspace --bins --tests
+for target in "${targets[@]}"; do cargo build --workspace --bins "$target"; done
 
-if [ "$tier" != default ]; then
-    say "Installing other servers and versions"
-    bash scripts/install.sh ci deb machines
-    bash scripts/machines.sh prepare &
-    machines=$!
-    bash scripts/mysql-for-tests.sh
-    for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
-    for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
-    bash scripts/patroni-for-tests.sh
-    bash scripts/cloud-init-for-tests.sh
-    for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
-    bash scripts/drivers-for-tests.sh
-    [ "$tier" != soak ] || bash scripts/presets-for-tests.sh
-    [ "$tier" != soak ] || bash scripts/patroni-for-tests.sh --program
-    bash scripts/previous-version.sh --build
-    wait "$machines"
-fi
-# The number of simulated clusters for each kind of database.
-if [ "$tier" = soak ]; then export TRINE_SIM_SEEDS=${TRINE_SIM_SEEDS:-1000}; fi
-
-# A test fails if the machine lacks something. Only a person's `make test` leaves such tests out instead,
-# and nextest counts them as skipped.
-if [ "$tier" = default ] && [ -z "${CI:-}" ] && [ ! -w /dev/fuse ]; then
-    say "SKIPPED: the tests that mount a volume, because this user can't open /dev/fuse"
-    set -- -E 'not (binary(mount) or (kind(test) and test(/(^|::)volume\w*::/)))' "$@"
-fi
-
-# A cluster's agents take their share of the processors first, however little its test gets done. So more
-# clusters than processors starve each other. In `make test`, the simulation takes the further place.
-at_once=$(nproc)
-[ "$tier" != default ] || at_once=$((at_once + 1))
-at_once=${TRINE_TESTS_AT_ONCE:-$at_once}
-# A scenario takes half the time in memory, and shows the same: its power-off is a kill, which no unflushed
-# write notices. `make soak` keeps the delays of a real disk.
-free_gib=$(awk '/^MemAvailable/ { print int($2 / 2^20) }' /proc/meminfo)
-memory=
-if [ "$tier" != soak ] && [ -z "${TRINE_TEST_DIR:-}" ] && [ "$(id -u)" -eq 0 ] &&
-    [ "$free_gib" -ge $((3 * at_once)) ]; then
-    memory=/var/tmp/trine-memory
-    mkdir -p "$memory"
-    if mountpoint -q "$memory"; then umount "$memory" || true; fi
-    mountpoint -q "$memory" || mount -t tmpfs -o mode=755 tmpfs "$memory"
-    export TRINE_TEST_DIR=$memory
-fi
-
-export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
-printf 'wall\tcpu\tset-up\tpackage\ttest\n' >"$TRINE_TEST_TIMES"
-host=$(rustc -vV | sed -n 's/^host: //p')
 say "Testing"
-failed=0
-# A killed PostgreSQL leaves a System V segment behind, and a machine has only 4096 of them.
-NEXTEST_TEST_THREADS=$at_once bash scripts/as-root.sh cargo nextest run --workspace --profile "$tier" \
-    --config "target.$host.runner=['unshare', '--ipc', '$target/debug/trine-timed']" "$@" || failed=1
-[ "$tier" = default ] || bash scripts/docker-for-tests.sh down || true
-# The folders of failed scenarios stay until the next run.
-if [ -n "$memory" ] && [ "$failed" -eq 0 ] && [ -z "${TRINE_TEST_KEEP:-}" ]; then umount "$memory" || true; fi
-say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"
-head -n 1 "$TRINE_TEST_TIMES"
-tail -n +2 "$TRINE_TEST_TIMES" | sort -rnk 2 | sed -n 1,10p
-exit "$failed"
+arguments=(--include-ignored "$@") failed=0
+for module in "${skipped[@]}"; do arguments+=(--skip "$module::"); done
+# nextest is faster, and ends a test that hangs. To compile it would take longer than it saves.
+runner=(test)
+if cargo nextest --version >/dev/null 2>&1; then
+    runner=(nextest run --no-tests=pass --test-threads="${TRINE_TESTS_AT_ONCE:-$(($(nproc) + 1))}")
+fi
+for target in "${targets[@]}"; do
+    cargo "${runner[@]}" --workspace "$target" --no-fail-fast --color=never -- "${arguments[@]}" 2>&1 |
+        tee -a "$work/output" || failed=1
+done
+say "Result"
+report
+awk '/^test .* FAILED$/ { print } /^test result: / { passed += $4; failed += $6 }
+    sub(/^ *Summary \[.*\] /, "") { passed += $4; failed += $1 - $4 }
+    END { printf "%d passed, %d failed\n", passed, failed; exit passed + failed == 0 }' "$work/output" ||
+    [ "$failed" -eq 1 ] || {
+    echo "error: none of these tests has such a name. For the slow ones: make test-all ONLY='$*'" >&2
+    failed=1
+}
+[ "$failed" -eq 0 ] || exit 1

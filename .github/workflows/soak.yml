@@ -1,4 +1,4 @@
-# Runs the parts of `make soak` (scripts/soak.sh) each night. A hosted runner ends a job after six hours, so
+# Runs the parts of `make soak` (scripts/all_tests.py) each night. A hosted runner ends a job after six hours, so
 # each part is a job of its own, and the tests are divided into slices. Keep the two lists of parts equal.
 name: Soak
 
@@ -37,6 +37,7 @@ jobs:
           - { part: torture-mysql, version: "8.0" }
           - { part: torture-mysql, version: "8.4" }
           - { part: torture }
+          - { part: console }
           - { part: aws }
           - { part: fuzz }
     # The tests need Debian and root. They make namespaces, control groups and loop devices, and /var/tmp must
@@ -49,6 +50,7 @@ jobs:
       PART: ${{ matrix.part }}
       VERSION: ${{ matrix.version }}
       SLICE: ${{ matrix.slice }}
+      TRINE_SIM_SEEDS: "1000"
       CARGO_INCREMENTAL: "0"
       CARGO_TARGET_DIR: /var/tmp/target
     steps:
@@ -75,7 +77,7 @@ jobs:
       - name: Run
         shell: bash
         run: |
-          tests() { bash scripts/test.sh --tier soak --partition "hash:$SLICE" "$@"; }
+          tests() { bash scripts/test-tier.sh soak --partition "hash:$SLICE" "$@"; }
           scenarios() { tests -E "binary(faults) and not test(/versions::/) and $1"; }
           case $PART in
             tests) tests ;;
@@ -97,6 +99,7 @@ jobs:
                 make torture "ENGINE=$engine" "SEED=$RANDOM" || failed=1
               done
               exit "$failed" ;;
+            console) bash scripts/console.sh --test ;;
             aws) make test-aws ;;
             fuzz) make fuzz ;;
             *) echo "error: there is no part $PART" >&2; exit 2 ;;

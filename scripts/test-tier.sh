@@ -1,0 +1,107 @@
+#!/usr/bin/env bash
+# Installs what the chosen tests need, runs each in a process of its own, and names the most expensive ones.
+# Usage: test-tier.sh gate|slow|soak [--list] [ARGUMENTS OF NEXTEST, such as parts of the tests' names]
+#        test-tier.sh --check    (only tries whether this user has the privileges)
+#
+# gate is tests/gate.txt. slow has all tests but those in a module `soak`, and soak has all, on a real disk.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*" >&2; }
+die() { echo "error: $*" >&2; exit 2; }
+bash scripts/as-root.sh unshare --ipc --net --mount true ||
+    die "these tests need root with CAP_SYS_ADMIN and CAP_NET_ADMIN. \`make test\` needs no privileges"
+case ${1:-} in
+    --check) exit ;;
+    gate | slow | soak) tier=$1 ;;
+    ci) tier=slow ;;
+    *) die "the tier is gate, slow or soak" ;;
+esac
+shift
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+
+bash scripts/install.sh tests >&2
+if ! cargo nextest --version >/dev/null 2>&1; then
+    if nextest=$(bash scripts/conda-tool.sh cargo-nextest 0.9); then
+        PATH=$PATH:${nextest%/*}
+    else
+        cargo install --locked --debug cargo-nextest@0.9.143
+    fi
+fi
+
+# Always name the whole workspace: with `-p`, cargo chooses other features and builds dependencies again.
+options=(--workspace --lib --test '*' --run-ignored all --profile "$tier")
+list() {
+    cargo nextest list "${options[@]}" --message-format json "$@" | jq -r '.["rust-suites"][] |
+        .["package-name"] + " " +
+        (.testcases | map_values(select(.["filter-match"].status == "matches")) | keys[])'
+}
+if [ "$tier" = gate ]; then
+    all=$(list) filter='none()'
+    while read -r package name; do
+        # A renamed test must not drop out of the gate unnoticed.
+        grep -q "^$package $name" <<<"$all" || die "tests/gate.txt names $name, which $package does not have"
+        filter+=" or package(=$package) and test(/^$name/)"
+    done < <(grep '^[^#]' tests/gate.txt)
+    options+=(-E "$filter")
+fi
+if [ "${1:-}" = --list ]; then
+    list "${@:2}"
+    exit
+fi
+choice=()
+for word in "$@"; do [ "$word" = --no-capture ] || choice+=("$word"); done
+chosen=$(list "${choice[@]}")
+[ -n "$chosen" ] || die "no test of the tier $tier has such a name"
+has() { grep -qE "$1" <<<"$chosen"; }
+
+say "Installing other servers and versions"
+bash scripts/mysql-for-tests.sh
+if [ "$tier" = soak ] || { [ "$tier" = slow ] && has '[ :]slow::'; }; then
+    bash scripts/install.sh ci deb machines
+    for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
+    for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
+    bash scripts/patroni-for-tests.sh
+    bash scripts/cloud-init-for-tests.sh
+    for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
+    bash scripts/drivers-for-tests.sh
+    # Each of these takes minutes.
+    ! has soak:: || bash scripts/presets-for-tests.sh
+    ! has soak:: || bash scripts/patroni-for-tests.sh --program
+    ! has ::package:: || bash scripts/machines.sh prepare
+    ! has '::versions::.*release|mixed_cluster' || bash scripts/previous-version.sh --build
+    ! has ::versions:: || bash scripts/previous-version.sh --build-latest
+fi
+
+# A cluster's agents take their share of the processors first, however little its test gets done. So more
+# clusters than processors starve each other.
+at_once=${TRINE_TESTS_AT_ONCE:-$(nproc)}
+# The load of one test must not stretch the time limits of another.
+export TRINE_TEST_STRAIN=${TRINE_TEST_STRAIN-1}
+# A scenario takes half the time in memory, and shows the same: its power-off is a kill, which no unflushed
+# write notices. The tier soak keeps the delays of a real disk.
+free_gib=$(awk '/^MemAvailable/ { print int($2 / 2^20) }' /proc/meminfo)
+memory=
+if [ "$tier" != soak ] && [ -z "${TRINE_TEST_DIR:-}" ] && [ "$(id -u)" -eq 0 ] &&
+    [ "$free_gib" -ge $((3 * at_once)) ]; then
+    memory=/var/tmp/trine-memory
+    mkdir -p "$memory"
+    if mountpoint -q "$memory"; then umount "$memory" || true; fi
+    mountpoint -q "$memory" || mount -t tmpfs -o mode=755 tmpfs "$memory"
+    export TRINE_TEST_DIR=$memory
+fi
+
+export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
+printf 'wall\tcpu\tset-up\tpackage\ttest\tresult\n' >"$TRINE_TEST_TIMES"
+host=$(rustc -vV | sed -n 's/^host: //p')
+say "Testing"
+failed=0
+# A killed PostgreSQL leaves a System V segment behind, and a machine has only 4096 of them.
+NEXTEST_TEST_THREADS=$at_once bash scripts/as-root.sh cargo nextest run "${options[@]}" \
+    --config "target.$host.runner=['unshare', '--ipc', '$target/debug/trine-timed']" "$@" || failed=1
+[ "$tier" = gate ] || bash scripts/docker-for-tests.sh down || true
+# The folders of failed scenarios stay until the next run.
+if [ -n "$memory" ] && [ "$failed" -eq 0 ] && [ -z "${TRINE_TEST_KEEP:-}" ]; then umount "$memory" || true; fi
+say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"
+head -n 1 "$TRINE_TEST_TIMES"
+tail -n +2 "$TRINE_TEST_TIMES" | sort -rnk 2 | sed -n 1,10p
+exit "$failed"

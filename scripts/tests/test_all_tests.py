@@ -1,0 +1,63 @@
+"""Runs all_tests.py in a repository whose tests are stand-ins."""
+
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+TIER = r"""
+[ "$1" != --check ] || exit 0
+[ "$2" != --list ] || exec cat names
+[ ! -e cannot-install ] || exit 1
+echo header >target/test-times-slow.tsv
+for name in $(grep -oP 'test\(=\K\w+' <<<"$3"); do
+    echo "$name" >>ran
+    case $name in hangs) continue ;; fails) result=failed ;; *) result=passed ;; esac
+    printf '1\t1\t0\tp\t%s\t%s\n' "$name" "$result" >>target/test-times-slow.tsv
+done
+"""
+
+
+class Rounds(unittest.TestCase):
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.dir, self.env = Path(folder.name), {"PATH": os.environ["PATH"]}
+        (self.dir / "scripts").mkdir()
+        (self.dir / "scripts/test-tier.sh").write_text(TIER)
+        commit = "touch names; git init -q; git add .; git -c user.name=t -c user.email=t commit -qm t"
+        subprocess.check_call(commit, shell=True, cwd=self.dir, env=self.env)
+
+    def slice(self, names, *options):
+        """Returns the exit code, and the tests that ran."""
+        (self.dir / "names").write_text("".join(f"p {name}\n" for name in names))
+        (self.dir / "ran").write_text("")
+        command = [sys.executable, Path(__file__).resolve().parents[1] / "all_tests.py", "--part=slow"]
+        command += options
+        done = subprocess.run(command, cwd=self.dir, env=self.env, capture_output=True, check=False)
+        return done.returncode, (self.dir / "ran").read_text().split()
+
+    def test_slices_run_each_test_once(self):
+        names = [f"t{n}" for n in range(5 * os.cpu_count())]
+        _, first = self.slice(names, "--minutes=0")
+        self.assertTrue(0 < len(first) < len(names))
+        with (self.dir / "target/test-all-slow.tsv").open("a") as record:
+            record.write("pass")
+        self.assertEqual(self.slice(names), (0, names[len(first) :]))
+        self.assertEqual(self.slice(names, "--minutes=0"), (0, first), "a new round begins")
+        self.assertEqual(self.slice(names, "--fresh"), (0, names))
+
+    def test_a_failure_stays_until_the_sources_change(self):
+        names = ["fails", "good", "hangs"]
+        self.assertEqual(self.slice(names), (1, names))
+        self.assertEqual(self.slice(names), (1, []))
+        self.assertEqual(self.slice(["good", "hangs"]), (1, ["hangs"]))
+        self.assertEqual(self.slice(["good"]), (0, []))
+
+    def test_a_failed_installation_decides_no_test(self):
+        (self.dir / "cannot-install").touch()
+        self.assertEqual(self.slice(["good"]), (1, []))
+        (self.dir / "cannot-install").unlink()
+        self.assertEqual(self.slice(["good"]), (0, ["good"]))
