@@ -33,7 +33,7 @@ class Part:
 
 def parts(is_long: bool = False) -> Iterator[Part]:
     yield Part("lint", "make lint")
-    yield Part("test", "bash scripts/cloud-init-for-tests.sh && TRINE_TEST_STRICT=1 make test")
+    yield Part("test", "TRINE_TEST_STRICT=1 make test")
     yield Part("cargo", "cargo test")
     yield Part("scripts", "python3 -B -m unittest discover scripts/tests")
     slow, soak = "binary(faults) or binary(engines) or test(/(^|::)slow::/)", "test(/(^|::)soak::/)"

@@ -108,7 +108,7 @@ pub fn mariadb(files: &Path) -> Result<String> {
 }
 
 #[cfg(test)]
-mod tests {
+mod slow {
     use std::path::PathBuf;
 
     use super::*;
@@ -120,6 +120,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn redis_sees_a_damaged_file() {
         let dir = folder("redis");
         fs::create_dir(dir.join("appendonlydir")).unwrap();
@@ -135,6 +136,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn sqlite_sees_a_damaged_page() {
         let dir = folder("sqlite");
         let rows = "create table list (pos integer primary key, value integer not null); with recursive n(i) \
@@ -150,6 +152,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-all runs it"]
     fn mariadb_sees_a_damaged_page() {
         let dir = folder("mariadb");
         namespace::run(Command::new("chown").arg("mysql:mysql").arg(&dir)).unwrap();

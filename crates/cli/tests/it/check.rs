@@ -50,6 +50,7 @@ impl Folder {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: make test runs it"]
 fn one_run_lists_all_problems() {
     let folder = Folder::new();
     assert_eq!(folder.init("127.0.34.1", &[]).0, 0);
@@ -81,6 +82,7 @@ fn one_run_lists_all_problems() {
 }
 
 #[test]
+#[ignore = "needs MariaDB: make test runs it"]
 fn mariadb_judges_its_parameters() {
     let folder = Folder::new();
     assert_eq!(folder.init("127.0.34.2", &["--engine=MariaDB"]).0, 0);
@@ -91,6 +93,7 @@ fn mariadb_judges_its_parameters() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: make test runs it"]
 fn init_refuses_only_what_is_wrong_on_the_nodes_too() {
     for (address, setting, exit, words) in [
         ("192.0.2.1", "shared_bufers=1GB", 2, "did you mean"),

@@ -186,7 +186,8 @@ async fn the_log_tells_whose_session_is_which_of_the_databases() {
     let env = behind("127.0.0.0/8", WireProtocol::MySql).await;
     let db = env.database(Target::Local).await;
     let mut client = env.connect().await;
-    client.send(&version_1("10.1.2.3")).await;
+    // The log also has the sessions of other tests, so none of them may use this address.
+    client.send(&version_1("10.9.8.7")).await;
     let mut server = db.accept().await;
     server.send(&greeting()).await;
     client.expect(&greeting()).await;
@@ -194,6 +195,6 @@ async fn the_log_tells_whose_session_is_which_of_the_databases() {
     server.send(&crate::mysql::ok(2, 2)).await;
     client.expect(&crate::mysql::ok(2, 2)).await;
     drop((client, server));
-    let lines = log.of("10.1.2.3:51234".parse().unwrap()).await;
+    let lines = log.of("10.9.8.7:51234".parse().unwrap()).await;
     assert!(lines[0].contains("backend=1 ") || lines[0].ends_with("backend=1"), "{lines:?}");
 }
