@@ -80,14 +80,15 @@ check:
 	@bash scripts/test-changed.sh
 
 test:
-	@bash scripts/test.sh $(ONLY)
+	@bash scripts/test.sh $(ONLY:%='%')
 
 test-all soak:
 ifdef ONLY
-	@bash scripts/test-tier.sh soak $(ONLY)
+	$(if $(MINUTES)$(PART)$(FRESH),$(error ONLY keeps no record, so it takes no MINUTES, PART or FRESH))
+	@bash scripts/test-tier.sh soak $(ONLY:%='%')
 else
 	@python3 scripts/all_tests.py $(if $(MINUTES),--minutes "$(MINUTES)") \
-		$(if $(filter-out 0,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") \
+		$(if $(filter 1,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") \
 		$(if $(filter soak,$@),--long)
 endif
 

@@ -65,7 +65,8 @@ def parts(is_long: bool = False) -> Iterator[Part]:
 def sources() -> str:
     """The commit, with a hash of the changes that are not committed."""
     commit = subprocess.check_output(["git", "rev-parse", "--short", "HEAD"], text=True).strip()
-    changes = subprocess.check_output(["git", "diff", "HEAD"])
+    new = "git ls-files --others --exclude-standard | git hash-object --stdin-paths"
+    changes = subprocess.check_output(f"git diff HEAD && {new}", shell=True)
     return f"{commit}+{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
 
 
@@ -83,7 +84,7 @@ class Record:
         self.file.truncate(text.rfind(b"\n") + 1)
         rows = [line.split("\t") for line in path.read_text().splitlines()]
         self.results = {(row[2], row[3]): (row[0], row[1]) for row in rows if len(row) == 4}
-        self.sources = sources()
+        self.sources, self.has_grown = sources(), False
 
     def is_due(self, part: Part, test: str) -> bool:
         """A failure is a bug report, so only other sources get another try."""
@@ -92,6 +93,7 @@ class Record:
 
     def add(self, part: Part, test: str, result: str) -> None:
         self.results[part.name, test] = result, self.sources
+        self.has_grown = True
         print(result, self.sources, part.name, test, sep="\t", file=self.file, flush=True)
 
 
@@ -129,10 +131,10 @@ def run_part(part: Part, record: Record, deadline: float) -> bool:
         del record.results[gone]
     due = [test for test in tests if record.is_due(part, test)]
     for first in range(0, len(due), BATCH):
+        if record.has_grown and time.monotonic() >= deadline:
+            return False
         print(f"\n==> {part.name}: {len(due) - first} of {len(tests)} to go", flush=True)
         run_batch(part, due[first : first + BATCH], record)
-        if time.monotonic() >= deadline:
-            return False
     return True
 
 
@@ -145,6 +147,8 @@ def main() -> int:
     args = parser.parse_args()
     name = ("soak" if args.long else "test-all") + (f"-{args.part}" if args.part else "")
     deadline, path = time.monotonic() + 60 * args.minutes, TARGET / f"{name}.tsv"
+    if not Path(".git").exists():
+        sys.exit("error: these tests build earlier releases, so they need a git clone. `make test` does not")
     subprocess.check_call([*TIER, "--check"])
     TARGET.mkdir(parents=True, exist_ok=True)
     record = Record(path, args.fresh)

@@ -212,7 +212,7 @@ apt() {
         sleep 5
     done
     rm -f "$log"
-    die "apt-get $* failed"
+    die "apt-get $* failed: install these yourself: ${packages[*]}"
 }
 
 case "$manager" in

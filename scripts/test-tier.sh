@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*" >&2; }
 die() { echo "error: $*" >&2; exit 2; }
-bash scripts/as-root.sh unshare --ipc --net --mount true ||
+bash scripts/as-root.sh unshare --ipc --net --mount true 2>/dev/null ||
     die "these tests need root with CAP_SYS_ADMIN and CAP_NET_ADMIN. \`make test\` needs no privileges"
 case ${1:-} in
     --check) exit ;;
@@ -17,6 +17,9 @@ case ${1:-} in
     *) die "the tier is gate, slow or soak" ;;
 esac
 shift
+# The databases' user must reach the tests' folders, and no test may find a real cluster.
+umask 022
+unset TRINE_API TRINE_CA TRINE_TOKEN
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 bash scripts/install.sh tests >&2

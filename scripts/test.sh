@@ -8,8 +8,12 @@ cd "$(dirname "$0")/.."
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 # A user's PATH often lacks the databases' servers.
 PATH=$PATH:/usr/sbin:/sbin
+# The databases' user must reach the tests' folders, and no test may find a real cluster.
+umask 022
+unset TRINE_API TRINE_CA TRINE_TOKEN
 
 say "Looking at this machine"
+command -v cargo >/dev/null || { echo "error: Rust is missing: see https://rustup.rs" >&2; exit 1; }
 bash scripts/install.sh postgres mariadb jq python
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -64,11 +68,12 @@ for target in "${targets[@]}"; do
 done
 say "Result"
 report
-awk '/^test .* FAILED$/ { print } /^test result: / { passed += $4; failed += $6 }
+awk '/^test .* FAILED$|^ +FAIL \[/ && !seen[$0]++ { print }
+    /^test result: / { passed += $4; failed += $6 }
     sub(/^ *Summary \[.*\] /, "") { passed += $4; failed += $1 - $4 }
     END { printf "%d passed, %d failed\n", passed, failed; exit passed + failed == 0 }' "$work/output" ||
     [ "$failed" -eq 1 ] || {
     echo "error: none of these tests has such a name. For the slow ones: make test-all ONLY='$*'" >&2
-    failed=1
+    exit 1
 }
-[ "$failed" -eq 0 ] || exit 1
+[ "$failed" -eq 0 ] || { echo "error: a test or its program has failed: see above" >&2; exit 1; }

@@ -27,6 +27,7 @@ class Rounds(unittest.TestCase):
         self.dir, self.env = Path(folder.name), {"PATH": os.environ["PATH"]}
         (self.dir / "scripts").mkdir()
         (self.dir / "scripts/test-tier.sh").write_text(TIER)
+        (self.dir / ".gitignore").write_text("ran\ntarget\n")
         commit = "touch names; git init -q; git add .; git -c user.name=t -c user.email=t commit -qm t"
         subprocess.check_call(commit, shell=True, cwd=self.dir, env=self.env)
 

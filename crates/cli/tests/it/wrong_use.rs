@@ -6,7 +6,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 fn trine(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_trine")).args(args).env_remove("TRINE_TOKEN").output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_trine"))
+        .args(args)
+        .env_remove("TRINE_TOKEN")
+        .env_remove("TRINE_API")
+        .env_remove("TRINE_CA")
+        .output()
+        .unwrap()
 }
 
 /// Checks that the command ends with this exit code, and that stderr contains all `words`.
@@ -30,8 +36,8 @@ fn text(path: &Path) -> String {
 fn the_version_names_the_commit() {
     let version = String::from_utf8(trine(&["--version"]).stdout).unwrap();
     assert_eq!(String::from_utf8(trine(&["version"]).stdout).unwrap(), version);
-    // Sources without a repository have no commit.
-    let head = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
+    // Sources without a repository of their own have no commit.
+    let head = Command::new("git").args(["--git-dir=../../.git", "rev-parse", "--short", "HEAD"]).output();
     let commit = match head {
         Ok(head) if head.status.success() => String::from_utf8(head.stdout).unwrap().trim().to_owned(),
         _ => "unknown".to_owned(),
