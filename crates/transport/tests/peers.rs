@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trine_platform::{BoxStream, HostPort, Listener, Network, RelayThreads, TcpNetwork};
-use trine_protocol::NodeName;
+use trine_platform::{BootClock, BoxStream, Clock, HostPort, Listener, Network, RelayThreads, TcpNetwork};
+use trine_protocol::{Moment, NodeName};
 use trine_transport::{
     ALPN_RPC, Authority, CallError, CallRefused, Identity, PeerServer, Peers, Service, parse, response_body,
 };
@@ -80,8 +80,9 @@ impl Service for Example {
 }
 
 async fn echo(greeting: String, mut stream: BoxStream) {
-    stream.write_all(greeting.as_bytes()).await.unwrap();
-    stream.flush().await.unwrap();
+    // Some clients leave at once.
+    let _ = stream.write_all(greeting.as_bytes()).await;
+    let _ = stream.flush().await;
     let (mut r, mut w) = tokio::io::split(stream);
     let _ = tokio::io::copy(&mut r, &mut w).await;
     let _ = w.shutdown().await;
@@ -98,12 +99,16 @@ struct TestServer {
 
 impl TestServer {
     async fn start(identity: Arc<Identity>, on: SocketAddr) -> Self {
+        Self::start_with(identity, on, RelayThreads::inline()).await
+    }
+
+    /// Without privileges, a relay thread has a low priority, and waits for all other tests.
+    async fn start_with(identity: Arc<Identity>, on: SocketAddr, relays: RelayThreads) -> Self {
         let listener = TcpNetwork.listen(on).await.unwrap();
         let address = listener.local_addr().unwrap();
         let service =
             Arc::new(Example { elsewhere: Handle::current(), hung: Notify::new(), dropped: Arc::default() });
         let stop = CancellationToken::new();
-        let relays = RelayThreads::start(1).unwrap();
         let relay = relays.reserve().handle();
         let task = tokio::spawn(PeerServer::run(
             listener,
@@ -126,9 +131,32 @@ fn on(last: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, last], 0))
 }
 
+/// A clock whose patience is pinned to this factor.
+#[derive(Debug)]
+struct PatientClock(u32);
+
+impl Clock for PatientClock {
+    fn now(&self) -> Moment {
+        BootClock.now()
+    }
+
+    fn wall(&self) -> Duration {
+        BootClock.wall()
+    }
+
+    fn patient(&self, usual: Duration) -> Duration {
+        usual * self.0
+    }
+}
+
+/// For the tests that are not about a time limit.
 fn peers(identity: Arc<Identity>, list: &[(&str, SocketAddr)]) -> Arc<Peers> {
+    peers_with_patience(16, identity, list)
+}
+
+fn peers_with_patience(factor: u32, identity: Arc<Identity>, list: &[(&str, SocketAddr)]) -> Arc<Peers> {
     let addresses: BTreeMap<_, _> = list.iter().map(|(n, a)| (name(n), *a)).collect();
-    Arc::new(Peers::new(identity, Arc::new(TcpNetwork), addresses))
+    Arc::new(Peers::new(identity, Arc::new(TcpNetwork), addresses).with_clock(Arc::new(PatientClock(factor))))
 }
 
 #[tokio::test]
@@ -331,7 +359,7 @@ async fn nodes_of_other_clusters_and_other_names_are_refused() {
 async fn a_hung_handler_blocks_nobody_and_ends_with_its_caller() {
     let ca = Authority::create("c1").unwrap();
     let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
-    let peers = peers(identity(&ca, "n2"), &[("n1", server.address)]);
+    let peers = peers_with_patience(1, identity(&ca, "n2"), &[("n1", server.address)]);
     let waiting = {
         let peers = peers.clone();
         tokio::spawn(async move { peers.call::<_, ()>(&name("n1"), "hang", &(), LONG).await })
@@ -481,7 +509,7 @@ async fn after_a_silent_cut_the_next_call_succeeds() {
     let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
     let healthy = TestServer::start(identity(&ca, "n3"), on(3)).await;
     let link = CuttableLink::to(server.address).await;
-    let peers = peers(identity(&ca, "n2"), &[("n1", link.address), ("n3", healthy.address)]);
+    let peers = peers_with_patience(1, identity(&ca, "n2"), &[("n1", link.address), ("n3", healthy.address)]);
     let _: i64 = peers.call(&name("n1"), "add", &[1], LONG).await.unwrap();
 
     link.cut.send_replace(true);
@@ -518,7 +546,7 @@ async fn a_long_call_lasts_while_the_peer_replies_to_pings() {
     let ca = Authority::create("c1").unwrap();
     let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
     let link = CuttableLink::to(server.address).await;
-    let (peers, n1) = (peers(identity(&ca, "n2"), &[("n1", link.address)]), name("n1"));
+    let (peers, n1) = (peers_with_patience(1, identity(&ca, "n2"), &[("n1", link.address)]), name("n1"));
     let mut call = std::pin::pin!(peers.call::<_, ()>(&n1, "hang", &(), 6 * LONG));
     assert!(tokio::time::timeout(Duration::from_millis(3500), &mut call).await.is_err(), "it still waits");
     link.cut.send_replace(true);
@@ -533,7 +561,7 @@ async fn a_long_call_lasts_while_the_peer_replies_to_pings() {
 #[tokio::test]
 async fn calls_are_answered_while_the_thread_of_their_handshake_hangs() {
     let ca = Authority::create("c1").unwrap();
-    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+    let server = TestServer::start_with(identity(&ca, "n1"), on(1), RelayThreads::start(1).unwrap()).await;
     let (peers, n1) = (peers(identity(&ca, "n2"), &[("n1", server.address)]), name("n1"));
     let _: i64 = peers.call(&n1, "add", &[1], LONG).await.unwrap();
     let (go_on, blocks) = std::sync::mpsc::channel::<()>();
@@ -581,7 +609,7 @@ async fn a_stream_carries_bytes_after_its_preface() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_belongs_to_the_runtime_that_uses_it() {
     let ca = Authority::create("c1").unwrap();
-    let server = TestServer::start(identity(&ca, "n1"), on(1)).await;
+    let server = TestServer::start_with(identity(&ca, "n1"), on(1), RelayThreads::start(1).unwrap()).await;
     let peers = peers(identity(&ca, "n2"), &[("n1", server.address)]);
     let mut stream = peers.open_stream(&name("n1"), &json!({"to": "elsewhere"})).await.unwrap();
     stream.read_exact(&mut [0; 13]).await.unwrap();
