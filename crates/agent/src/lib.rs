@@ -80,6 +80,7 @@ mod testing;
 mod upgrade;
 
 pub use agent::{Machine, OpenEngine, run_with, start, start_with_host};
+pub use controller::prepare_restart;
 #[cfg(feature = "engines")]
 pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;

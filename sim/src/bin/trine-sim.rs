@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use clap::Parser;
 use trine_sim::cluster::{
-    Campaign, Plan, PlanRunner, Product, RunConditions, draw_operations, run_from_stdin,
+    Campaign, Plan, PlanRunner, Product, RunConditions, draw_operations, draw_sites, run_from_stdin,
 };
 
 /// Runs clusters of real agents over a simulated network, disks and databases. Each seed is one cluster, what
@@ -30,6 +30,9 @@ struct Args {
     /// Mix planned operations of all kinds with crashes
     #[arg(long, conflicts_with = "changes")]
     operations: bool,
+    /// Two sites with a store, which switch, fail and are forced
+    #[arg(long, conflicts_with_all = ["changes", "operations", "database"])]
+    sites: bool,
     /// Only this seed, and its story
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
@@ -84,6 +87,10 @@ fn run(args: &Args) -> io::Result<bool> {
         let plan = if args.changes { plan.with_changes() } else { plan };
         let (plan, conditions) = match draw_operations(seed, args.database) {
             (plan, chores) if args.operations => (plan, RunConditions::with_chores(chores)),
+            _ if args.sites => {
+                let (plan, sites) = draw_sites(seed);
+                (plan, RunConditions::with_sites(sites))
+            }
             _ => (plan.clone(), RunConditions::drawn_for(&plan)),
         };
         let outcome = PlanRunner::new(&program, dir.path(), args.verbose)?.run_with(&plan, &conditions)?;
@@ -98,7 +105,11 @@ fn run(args: &Args) -> io::Result<bool> {
     let Args { from, seeds, database: product, changes, twice, keep_going, .. } = *args;
     let campaign = Campaign { from, seeds, product, changes, twice, keep_going };
     let (runners, stop) = (runners.collect::<io::Result<Vec<_>>>()?, interrupted()?);
-    let run = if args.operations { Campaign::run_operations } else { Campaign::run };
+    let run = match (args.operations, args.sites) {
+        (true, _) => Campaign::run_operations,
+        (_, true) => Campaign::run_sites,
+        _ => Campaign::run,
+    };
     let sum = run(campaign, &runners, &stop)?;
     println!("{sum}");
     Ok(sum.failed.is_empty())

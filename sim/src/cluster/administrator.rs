@@ -78,7 +78,7 @@ impl Administrator {
     }
 
     /// An upgrade that is refused is ordered again at the end, so that it holds up no other chore.
-    async fn do_chore(&mut self, chore: Chore) -> Attempt {
+    pub(super) async fn do_chore(&mut self, chore: Chore) -> Attempt {
         let node = |i| name(i).ok_or("no such machine");
         let tried_once = match chore {
             Chore::Alter(alteration) => return self.make(alteration).await,

@@ -13,6 +13,7 @@ use super::product::Product;
 use super::runner::PlanRunner;
 use super::shrink::shrink_plan;
 use super::simulation::RunOutcome;
+use super::site_plan::draw_sites;
 
 /// The number of seeds after which the campaign prints its progress.
 const PROGRESS_EVERY: u64 = 1000;
@@ -89,6 +90,17 @@ impl Campaign {
         })
     }
 
+    /// The same with the runs of [`draw_sites`].
+    ///
+    /// # Errors
+    /// A run could not be started.
+    pub fn run_sites(self, runners: &[PlanRunner], stop: &AtomicBool) -> io::Result<CampaignTotals> {
+        self.run_drawn(runners, stop, |_, seed| {
+            let (plan, sites) = draw_sites(seed);
+            (plan, RunConditions::with_sites(sites))
+        })
+    }
+
     fn run_drawn(self, runners: &[PlanRunner], stop: &AtomicBool, draw: Draw) -> io::Result<CampaignTotals> {
         #[allow(clippy::disallowed_methods, reason = "how long the campaign itself takes")]
         let began = Instant::now();
@@ -132,7 +144,8 @@ impl Campaign {
             let mut state = locked(state);
             let sum = &mut state.sum;
             sum.runs += 1;
-            sum.faults += plan.steps.len() as u64;
+            sum.faults +=
+                (plan.steps.len() + conditions.sites.as_ref().map_or(0, |sites| sites.events.len())) as u64;
             sum.acknowledged += outcome.acknowledged;
             sum.epochs += outcome.epoch;
             sum.simulated_ms += outcome.simulated_ms;
@@ -155,7 +168,7 @@ impl Campaign {
         if !outcome.failures.is_empty() {
             let fails = |plan: &Plan| run(plan).is_ok_and(|o| !o.failures.is_empty());
             let short = shrink_plan(plan, fails);
-            let outcome = run(&short)?;
+            let outcome = if short == *plan { outcome.clone() } else { run(&short)? };
             let lines: Vec<&str> = outcome.story.lines().collect();
             let last = lines
                 .iter()

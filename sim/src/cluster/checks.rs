@@ -80,7 +80,7 @@ fn newest_primary(world: &World) -> Option<usize> {
     leading.max_by_key(|(_, m)| m.db.epoch).map(|(i, _)| i)
 }
 
-fn primary(world: &World) -> Option<&Database> {
+pub(super) fn primary(world: &World) -> Option<&Database> {
     world.machines.get(newest_primary(world)?).map(|m| &m.db)
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::firewall::FirewallRule;
 use super::plan::{Chore, Plan};
+use super::site_plan::SitePlan;
 
 /// What holds for a run beside the faults of its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,9 +24,17 @@ pub struct RunConditions {
     /// From when on which node counts as slowed by which factor, in the order of time. It ends with the
     /// faults.
     pub strains: Vec<(u64, usize, u32)>,
+    /// `Some`: the cluster has a store and a second site.
+    pub sites: Option<SitePlan>,
 }
 
 impl RunConditions {
+    /// Returns the conditions of a run with two sites.
+    #[must_use]
+    pub fn with_sites(sites: SitePlan) -> Self {
+        Self { sites: Some(sites), ..Self::default() }
+    }
+
     /// Returns the conditions of a run with planned operations.
     #[must_use]
     pub fn with_chores(chores: Vec<(u64, Chore)>) -> Self {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use trine_agent::{Config, Host, InstalledPrograms};
 use trine_platform::{Blocking, Disk as _};
 use trine_protocol::{FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
+use trine_store::Bucket;
 
 use super::handle::DatabaseHandle;
 
@@ -77,6 +79,10 @@ impl Host for SimHost {
         let has_failed = self.handle.with(|w, i| w.machine(i).equipment.has_volume_failed);
         let (path, failure) = (self.volume.display().to_string(), has_failed.then(|| "it fails".to_owned()));
         Some([(ReplacedPart::Data, ProbedDisk { name: path.clone(), path, failure })].into())
+    }
+
+    fn bucket(&self) -> Option<Arc<dyn Bucket>> {
+        Some(Arc::new(self.handle.with(|w, _| w.storage.clone())?))
     }
 
     fn blocking(&self) -> Blocking {

@@ -1,6 +1,7 @@
 //! The real agent of one simulated node.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +9,12 @@ use std::{fs, io};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use trine_agent::{Config, Machine, Secrets};
-use trine_config::{SECRETS_FILE, SPECIFICATION_FILE};
+use trine_agent::{AgentError, Config, Machine, RestartReason, Secrets};
+use trine_config::{SECRETS_FILE, SPECIFICATION_FILE, STORE_KEY_FILE};
 use trine_engine_core::Engine;
 use trine_platform::{Clock as _, Disk as _, RelayThreads};
 use trine_protocol::{NodeName, Patience};
+use trine_store::Keyring;
 use trine_transport::Authority;
 
 use super::handle::DatabaseHandle;
@@ -46,6 +48,8 @@ pub(super) fn address(i: usize) -> IpAddr {
 #[derive(Debug)]
 pub struct Folders {
     path: PathBuf,
+    cluster: &'static str,
+    store_url: Option<&'static str>,
 }
 
 impl Folders {
@@ -54,23 +58,46 @@ impl Folders {
     /// # Errors
     /// The folders can't be created.
     pub fn create(path: &Path, nodes: usize) -> io::Result<Self> {
-        let authority = Authority::create(CLUSTER).map_err(io::Error::other)?.at_time(u64::MAX);
+        Self::open(path).with_certificates(nodes)
+    }
+
+    /// Creates the folders of a site, with a store.
+    pub(super) fn of_site(path: &Path, cluster: &'static str, store_url: &'static str) -> io::Result<Self> {
+        Self { path: path.join(cluster), cluster, store_url: Some(store_url) }.with_certificates(3)
+    }
+
+    /// Gives each node these keys of the store.
+    pub(super) fn write_keys(&self, keys: &Keyring) -> io::Result<()> {
+        for node in fs::read_dir(&self.path)? {
+            let file = node?.path().join(STORE_KEY_FILE);
+            fs::write(&file, keys.to_file())?;
+            fs::set_permissions(file, fs::Permissions::from_mode(0o600))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn with_certificates(self, nodes: usize) -> io::Result<Self> {
+        let authority = Authority::create(self.cluster).map_err(io::Error::other)?.at_time(u64::MAX);
         for i in 0..nodes {
             let Some(name) = name(i) else { continue };
-            let tls = path.join(name.as_str()).join("tls");
+            let tls = self.path.join(name.as_str()).join("tls");
             fs::create_dir_all(&tls)?;
             let (cert, key) = authority.issue(&name, &[address(i).into()]).map_err(io::Error::other)?;
             fs::write(tls.join("ca.pem"), authority.to_pem().0)?;
             fs::write(tls.join("node.pem"), cert)?;
             fs::write(tls.join("node.key"), key)?;
         }
-        Ok(Self { path: path.to_owned() })
+        Ok(self)
     }
 
     /// Returns the folders that another process has created.
     #[must_use]
     pub fn open(path: &Path) -> Self {
-        Self { path: path.to_owned() }
+        Self { path: path.to_owned(), cluster: CLUSTER, store_url: None }
     }
 
     /// Removes the secrets of the last run, and tells the first node to create a new cluster.
@@ -93,14 +120,18 @@ impl Folders {
         let count = if i < plan.founders() { plan.founders() } else { plan.nodes };
         let (me, kind, acks) = (name(i)?, plan.product.engine().as_str(), plan.acks.min(count - 1));
         let durability = if plan.available { "available" } else { "strict" };
+        let cluster = self.cluster;
         let mut text = format!(
-            "cluster = '{CLUSTER}'\ncluster_id = '{CLUSTER}'\nnode = '{me}'\ndir = '{}'\n\
+            "cluster = '{cluster}'\ncluster_id = '{cluster}'\nnode = '{me}'\ndir = '{}'\n\
              engine = {{ kind = '{kind}', verify_every_h = 0 }}\n\
              sync = {{ acks = {acks}, durability = '{durability}', grace_ms = 5000 }}\n\
              replace = {{ spares = ['/spare'], failed_after_s = 1, slow_after_s = 0 }}\n\
              endpoint = {{ max_connections = 100, reader_max_lag_ms = 0 }}\n",
             self.path.join(me.as_str()).display()
         );
+        if let Some(url) = self.store_url {
+            text += &format!("store = {{ url = '{url}', verify_every_h = 0 }}\n");
+        }
         for k in 0..count {
             let (name, ip, priority) = (name(k)?, address(k), plan.priorities.get(k).unwrap_or(&100));
             text += &format!(
@@ -165,6 +196,13 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
         let ended =
             trine_agent::start_with_host(config.clone(), secrets, machine, host, CancellationToken::new())
                 .await;
+        if let Err(AgentError::Restart(why @ (RestartReason::Reform { .. } | RestartReason::Superseded))) =
+            &ended
+            && config.store.is_some()
+        {
+            // A full disk ends a real agent in the same way.
+            let _ = trine_agent::prepare_restart(&disk, why);
+        }
         if let Err(error) = ended {
             lock(&world).trace(format!("the agent of {} ends: {error}", config.node));
             if !lock(&world).machine(i).is_member && error.to_string().contains("is not a member") {

@@ -2,16 +2,20 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 use tracing::Level;
 
+use super::client::SharedHistory;
 use super::conditions::RunConditions;
+use super::machine::entropy;
 use super::node::Folders;
 use super::plan::Plan;
-use super::simulation::{RunOutcome, run};
+use super::simulation::{RunOutcome, Simulation};
+use super::trace::{self, Trace};
 
 /// The number of nodes in the largest cluster of any plan.
 const NODES: usize = 5;
@@ -91,4 +95,39 @@ pub fn run_from_stdin() -> io::Result<()> {
     let level = if request.verbose { Level::DEBUG } else { Level::INFO };
     let outcome = run(&request.plan, &request.conditions, &Folders::open(&request.folders), level)?;
     io::stdout().write_all(&serde_json::to_vec(&outcome)?)
+}
+
+/// Runs a plan on its own thread. Only the first run of a process is reproducible, because some libraries
+/// count their objects and use the count as randomness.
+///
+/// # Errors
+/// The thread can't be started, or the folders can't be used.
+fn run(plan: &Plan, conditions: &RunConditions, folders: &Folders, level: Level) -> io::Result<RunOutcome> {
+    trace::install();
+    let run = || {
+        entropy::seed_thread(plan.seed);
+        folders.reset()?;
+        let trace = Trace::default();
+        let capture = trace.capture_logs(level);
+        let ran = catch_unwind(AssertUnwindSafe(|| match &conditions.sites {
+            Some(sites) => super::sites::run(plan, sites, folders, &trace),
+            None => Simulation::new(plan, conditions, folders, &trace, SharedHistory::default()).run(),
+        }));
+        drop(capture);
+        let mut outcome = ran.unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().cloned();
+            let text =
+                text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).unwrap_or_default();
+            RunOutcome { failures: vec![format!("a panic: {text}")], ..RunOutcome::default() }
+        });
+        (outcome.story, outcome.digest) = (trace.text(), trace.digest());
+        Ok(outcome)
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name(format!("seed {}", plan.seed)).stack_size(8 << 20);
+        thread
+            .spawn_scoped(scope, run)?
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("a run's thread died")))
+    })
 }

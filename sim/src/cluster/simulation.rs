@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,12 +11,11 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
-use tracing::Level;
 use trine_agent::Ports;
 use turmoil::Sim;
 
 use super::administrator::Administrator;
-use super::client::{Client, ClientHistory, SharedHistory, lock_history};
+use super::client::{Client, SharedHistory, lock_history};
 use super::conditions::RunConditions;
 use super::database::Database;
 use super::machine::clock::SimClock;
@@ -64,43 +61,6 @@ pub struct RunOutcome {
     pub opened_ms: u64,
 }
 
-/// Runs a plan on its own thread. Only the first run of a process is reproducible, because some libraries
-/// count their objects and use the count as randomness. See [`PlanRunner`](super::PlanRunner).
-///
-/// # Errors
-/// The thread can't be started, or the folders can't be used.
-pub(super) fn run(
-    plan: &Plan,
-    conditions: &RunConditions,
-    folders: &Folders,
-    level: Level,
-) -> io::Result<RunOutcome> {
-    trace::install();
-    let run = || {
-        entropy::seed_thread(plan.seed);
-        folders.reset()?;
-        let trace = Trace::default();
-        let capture = trace.capture_logs(level);
-        let ran = catch_unwind(AssertUnwindSafe(|| Simulation::new(plan, conditions, folders, &trace).run()));
-        drop(capture);
-        let mut outcome = ran.unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text =
-                text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).unwrap_or_default();
-            RunOutcome { failures: vec![format!("a panic: {text}")], ..RunOutcome::default() }
-        });
-        (outcome.story, outcome.digest) = (trace.text(), trace.digest());
-        Ok(outcome)
-    };
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name(format!("seed {}", plan.seed)).stack_size(8 << 20);
-        thread
-            .spawn_scoped(scope, run)?
-            .join()
-            .unwrap_or_else(|_| Err(io::Error::other("a run's thread died")))
-    })
-}
-
 impl fmt::Display for RunOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.failures.iter().try_for_each(|failure| writeln!(f, "FAILURE: {failure}"))?;
@@ -128,7 +88,13 @@ pub(super) struct Simulation<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    fn new(plan: &'a Plan, conditions: &'a RunConditions, folders: &Folders, trace: &Trace) -> Self {
+    pub(super) fn new(
+        plan: &'a Plan,
+        conditions: &'a RunConditions,
+        folders: &Folders,
+        trace: &Trace,
+        history: SharedHistory,
+    ) -> Self {
         let mut rng = StdRng::seed_from_u64(plan.seed ^ 0x5EED);
         let time = Arc::new(AtomicU64::new(0));
         let machines = (0..plan.nodes)
@@ -155,7 +121,6 @@ impl<'a> Simulation<'a> {
         world.product = plan.product;
         world.atomic_rewind = plan.atomic_rewind;
         let world: Shared = Arc::new(Mutex::new(world));
-        let history: SharedHistory = Arc::new(Mutex::new(ClientHistory::default()));
         let requests: RequestQueue = Arc::new(Mutex::new(VecDeque::new()));
         let mut sim = turmoil::Builder::new()
             .simulation_duration(Duration::from_secs(3600))
@@ -175,7 +140,7 @@ impl<'a> Simulation<'a> {
             sim.host(address(i), move || {
                 let (config, world) = (config.clone(), world.clone());
                 async move {
-                    trace::set_current_node(config.node.to_string());
+                    trace::set_current_node(format!("{}{}", lock(&world).trace.prefix(), config.node));
                     node::run(config, world, i, is_founder).await
                 }
             });
@@ -227,7 +192,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn run(mut self) -> RunOutcome {
+    pub(super) fn run(mut self) -> RunOutcome {
         let failures = match self.run_plan() {
             Ok(()) => {
                 let mut history = lock_history(&self.history);
@@ -335,7 +300,7 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    fn tick(&mut self) -> Result<(), String> {
+    pub(super) fn tick(&mut self) -> Result<(), String> {
         let now = {
             let mut world = lock(&self.world);
             (0..TICK_MS).for_each(|_| world.tick());

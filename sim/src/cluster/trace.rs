@@ -17,6 +17,8 @@ const MAX_LINES: usize = 20_000;
 #[derive(Clone, Default)]
 pub(super) struct Trace {
     inner: Arc<Mutex<TraceState>>,
+    /// What the lines of this clone begin with.
+    prefix: &'static str,
 }
 
 #[derive(Default)]
@@ -47,11 +49,20 @@ pub(super) fn set_current_node(name: String) {
 }
 
 impl Trace {
+    /// Returns a clone that says of which site its lines are.
+    pub(super) fn of_site(&self, prefix: &'static str) -> Self {
+        Self { prefix, ..self.clone() }
+    }
+
+    pub(super) fn prefix(&self) -> &'static str {
+        self.prefix
+    }
+
     /// Adds a line.
     pub(super) fn line(&self, now: u64, who: &str, text: &str) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.now = now;
-        let line = format!("{:>7}.{:03} {who:<5} {text}", now / 1_000_000, now / 1000 % 1000);
+        let line = format!("{:>7}.{:03} {}{who:<5} {text}", now / 1_000_000, now / 1000 % 1000, self.prefix);
         // FNV-1a. The hash need not be safe against attacks.
         for byte in line.bytes() {
             inner.digest = (inner.digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3);

@@ -18,6 +18,7 @@ use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
 use super::plan::{Chore, InjectedBug};
 use super::product::Product;
+use super::storage::SimBucket;
 use super::trace::Trace;
 
 /// One millisecond in nanoseconds.
@@ -109,8 +110,10 @@ pub(super) struct World {
     pub(super) atomic_rewind: bool,
     /// The names of the machines. A copy, because they are needed every millisecond.
     pub(super) names: Arc<[NodeName]>,
+    /// Only in a run with two sites.
+    pub(super) storage: Option<SimBucket>,
     time: Arc<AtomicU64>,
-    next_id: u64,
+    pub(super) next_id: u64,
     /// Every promotion so far: the epoch, the machine, and the last record of its log at that time.
     promotions: Vec<(u64, usize, Option<u64>)>,
 }
@@ -143,6 +146,7 @@ impl World {
             product: Product::default(),
             atomic_rewind: false,
             names,
+            storage: None,
             time,
             next_id: 0,
             promotions: Vec::new(),

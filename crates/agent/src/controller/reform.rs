@@ -59,7 +59,10 @@ pub(crate) fn pending_reform(disk: &dyn Disk) -> Result<Option<PendingReform>, A
 
 /// Prepares the disk for the restart: removes the files of the old consensus group, and saves what the next
 /// start needs.
-pub(crate) fn prepare_restart(disk: &dyn Disk, restart: &RestartReason) -> Result<(), AgentError> {
+///
+/// # Errors
+/// The disk fails.
+pub fn prepare_restart(disk: &dyn Disk, restart: &RestartReason) -> Result<(), AgentError> {
     if let RestartReason::Reform { state, actor } = restart {
         let text = serde_json::to_vec(&PendingReform { state: (**state).clone(), actor: actor.clone() })
             .map_err(|e| AgentError::Corrupt { name: REFORM_FILE, why: e.to_string() })?;

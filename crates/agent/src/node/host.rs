@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use trine_config::Config;
 use trine_platform::Blocking;
 use trine_protocol::{FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
+use trine_store::Bucket;
 
 use crate::installed::InstalledPrograms;
 
@@ -47,5 +49,10 @@ pub trait Host: Debug + Send + Sync {
     /// Where the files in the node's folder are written.
     fn blocking(&self) -> Blocking {
         Blocking::Threads
+    }
+
+    /// The storage of the store. `None`: the agent opens `store.url` itself.
+    fn bucket(&self) -> Option<Arc<dyn Bucket>> {
+        None
     }
 }

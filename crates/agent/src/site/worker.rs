@@ -12,7 +12,6 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::sleep;
 use trine_engine_core::guard::own_program;
-use trine_platform::Blocking;
 use trine_protocol::{Epoch, Site, SiteReport, SiteSource, SiteStage};
 
 use crate::node::Node;
@@ -97,5 +96,5 @@ async fn run(node: &Node, began: Job) -> io::Result<()> {
 /// Removes the source's password when the move is over.
 pub(super) async fn forget_source(node: &Node) {
     let path = node.config().dir.join(SOURCE_FILE);
-    drop(Blocking::Threads.run(move || std::fs::remove_file(path)).await);
+    drop(node.host.blocking().run(move || std::fs::remove_file(path)).await);
 }

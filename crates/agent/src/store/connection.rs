@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_config::{Config, ConfigError, VolumeSection, load_store_keys};
-use trine_platform::{Blocking, error_chain};
+use trine_platform::error_chain;
 use trine_protocol::{ClusterState, Moment};
 use trine_store::{BucketFeatures, Keyring, NewSeries, Store, StoreError, limit_hung_calls};
 
@@ -111,13 +111,18 @@ fn clock_problem(cx: &Context, opened: &Opened) -> Option<String> {
 }
 
 /// Runs a call of a check, which is given up after [`TIMEOUT`] and then repeated.
-async fn blocking<T: Send + 'static>(place: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
-    limit_hung_calls(place, async { Blocking::Threads.run(call).await }).await
+async fn blocking<T: Send + 'static>(
+    cx: &Context,
+    place: &str,
+    call: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let threads = cx.node.host.blocking();
+    limit_hung_calls(place, async move { threads.run(call).await }).await
 }
 
 async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Result<(), ConnectionError> {
     let path = cx.started_with.key_file.clone();
-    let keys = blocking(OWN_FILES, move || load_store_keys(&path)).await?;
+    let keys = blocking(cx, OWN_FILES, move || load_store_keys(&path)).await?;
     let now = cx.node.clock.now();
     let interval =
         if cx.node.store.has_problem(StoreTask::Clock) { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
@@ -151,11 +156,15 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
 
 async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, BucketFeatures), StoreError> {
     let url = cx.started_with.url.clone();
-    let bucket = blocking(&url.to_string(), move || url.bucket()).await?;
+    let bucket = match cx.node.host.bucket() {
+        Some(bucket) => bucket,
+        None => blocking(cx, &url.to_string(), move || url.bucket()).await?,
+    };
     let (record, used) =
         (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.started_with.url));
     let node = cx.node.clone();
-    let was_used = blocking(OWN_FILES, move || used_series(&node.config())).await.as_deref() == Some(series);
+    let was_used =
+        blocking(cx, OWN_FILES, move || used_series(&node.config())).await.as_deref() == Some(series);
     if was_used {
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
         Store::open(bucket.clone(), series, keys.clone()).await?;
@@ -171,13 +180,14 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
         created_ms: cx.node.clock.wall_ms(),
     };
     new.check_may_begin(&*bucket).await?;
-    let opened = Store::open_or_create(bucket, new, keys, cx.started_with.allow_unconditional).await?;
+    let (store, features) =
+        Store::open_or_create(bucket, new, keys, cx.started_with.allow_unconditional).await?;
     if !was_used {
         let write = move || {
             let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());
             written.map_err(|source| StoreError::Write { path: record, source })
         };
-        blocking(OWN_FILES, write).await?;
+        blocking(cx, OWN_FILES, write).await?;
     }
-    Ok(opened)
+    Ok((store.with_blocking(cx.node.host.blocking()), features))
 }

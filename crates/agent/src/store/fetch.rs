@@ -62,6 +62,7 @@ pub(crate) async fn plan_latest(
 pub(crate) struct BackupFolder {
     pub(crate) path: PathBuf,
     threads: RelayThreads,
+    blocking: Blocking,
 }
 
 impl BackupFolder {
@@ -94,7 +95,8 @@ impl BackupFolder {
 
     async fn create(node: &Node) -> Result<(Self, BackupFetch<'static>), FetchError> {
         let path = node.config().data_home().join(format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
-        let folder = Self { path: path.clone(), threads: store_threads(node)?.clone() };
+        let (threads, blocking) = (store_threads(node)?.clone(), node.host.blocking());
+        let folder = Self { path: path.clone(), threads, blocking: blocking.clone() };
         let progress = node.progress.clone();
         let report = move |event: FetchEvent<'_>| match event {
             FetchEvent::Begun(backup) => {
@@ -105,7 +107,7 @@ impl BackupFolder {
             FetchEvent::FellBack(..) | FetchEvent::Complete(..) => {}
         };
         let fetch = BackupFetch { report: Box::new(report), ..BackupFetch::new(&path) };
-        folder.threads.run(async { Blocking::Threads.run(move || create_folder(path)).await }).await??;
+        folder.threads.run(async move { blocking.run(move || create_folder(path)).await }).await??;
         Ok((folder, fetch))
     }
 
@@ -120,9 +122,9 @@ impl BackupFolder {
 
 impl Drop for BackupFolder {
     fn drop(&mut self) {
-        let path = std::mem::take(&mut self.path);
+        let (path, blocking) = (std::mem::take(&mut self.path), self.blocking.clone());
         // A new thread gets the priority of the thread that starts it.
-        let remove = async move { Blocking::Threads.run(move || remove_folder(&path)).await };
+        let remove = async move { blocking.run(move || remove_folder(&path)).await };
         self.threads.reserve().handle().spawn(remove);
     }
 }

@@ -39,7 +39,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trine_config::StoreConfig;
 use trine_engine_core::BackupSource;
-use trine_platform::{Blocking, RelayThreads};
+use trine_platform::RelayThreads;
 use trine_protocol::ClusterState;
 
 use crate::node::{Node, with_each_value};
@@ -81,10 +81,9 @@ pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
     let Some((config, source)) = node.config().store.clone().zip(node.store.source.clone()) else {
         return std::future::pending().await;
     };
-    let dir = node.config().data_home();
-    let _ = threads
-        .run(async { Blocking::Threads.run(move || BackupFolder::remove_abandoned(&dir)).await })
-        .await;
+    let (dir, blocking) = (node.config().data_home(), node.host.blocking());
+    let _ =
+        threads.run(async move { blocking.run(move || BackupFolder::remove_abandoned(&dir)).await }).await;
     let _ = node.store.threads.set(threads.clone());
     let context = Arc::new(Context { node, started_with: config, source });
     loop {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
-use trine_platform::{Blocking, error_chain, shorten};
+use trine_platform::{error_chain, shorten};
 use trine_protocol::{EventKind, Evidence};
 use trine_store::{BackupVerification, Store, StoreError};
 
@@ -85,7 +85,7 @@ pub(super) async fn verify_backups(cx: &Context) {
 
 async fn remove_abandoned(cx: &Context) {
     let folder = VerifyFolder::path_of(&cx.node.config());
-    Blocking::Threads.run(move || VerifyFolder::remove_abandoned(&folder)).await;
+    cx.node.host.blocking().run(move || VerifyFolder::remove_abandoned(&folder)).await;
 }
 
 fn is_shipper(cx: &Context) -> bool {

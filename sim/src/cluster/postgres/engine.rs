@@ -92,6 +92,23 @@ impl Engine for SimEngine {
         Some(std::sync::Arc::new(self.handle.clone()))
     }
 
+    fn enable_backups(&self) -> Option<std::sync::Arc<dyn trine_engine_core::BackupSource>> {
+        Some(std::sync::Arc::new(self.handle.clone()))
+    }
+
+    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
+        self.handle.append_log(log).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        backup: trine_engine_core::FetchedBackup,
+        _: ReplicationStopped,
+        _: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        self.handle.restore(backup).await
+    }
+
     async fn attach(&self) -> Result<ProcessState, EngineError> {
         self.handle.delay(1, 10).await;
         Ok(self.handle.with(|w, i| w.process(i)))

@@ -1,5 +1,6 @@
 //! The simulated PostgreSQL: its engine, its inspections and its replication.
 
+mod backup;
 pub(super) mod engine;
 pub(super) mod inspection;
 mod major;

@@ -1,0 +1,314 @@
+//! A run with two sites and a store. After the events, one site must lead and the other follow. Then a
+//! disaster strikes, and one forced command must open what is left.
+
+mod person;
+mod site;
+
+use std::error::Error;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use trine_history::{list, register};
+use trine_store::Keyring;
+
+use self::site::SimSite;
+use super::checks;
+use super::client::{SharedHistory, lock_history};
+use super::conditions::RunConditions;
+use super::database::timeline;
+use super::entry::{Entry, EntryKind};
+use super::node::Folders;
+use super::plan::{Fault, Plan, TargetNode};
+use super::simulation::{RunOutcome, Simulation};
+use super::site_plan::{SiteEvent, SitePlan};
+use super::storage::{SimBucket, Storage};
+use super::trace::Trace;
+use super::world::{MS, lock};
+
+type Checked<T = ()> = Result<T, Box<dyn Error>>;
+
+/// What the wall clocks show at the beginning. All times here are in milliseconds.
+const BEGAN: u64 = 1_767_225_600_000;
+const FOR_EVER: u64 = 3_000_000;
+/// How long a person repeats a command of the plan.
+const PATIENCE: u64 = 3000;
+/// How long both sites may write after force, while nothing fails. A node may have to open the store first.
+const MAX_OVERLAP: u64 = 6000;
+/// The slowest recovery waits for an audit of the store, a base backup, and the pause before a new copy.
+const RECOVERY_TIMEOUT: u64 = 300_000;
+
+struct SiteRun<'a> {
+    sites: [SimSite<'a>; 2],
+    plan: &'a SitePlan,
+    bucket: SimBucket,
+    history: SharedHistory,
+    keys: Keyring,
+    rng: StdRng,
+    now: u64,
+    is_forced: bool,
+    /// Since when both sites write, although they could know of each other.
+    overlap: Option<u64>,
+}
+
+pub(super) fn run(plan: &Plan, sites: &SitePlan, folders: &Folders, trace: &Trace) -> RunOutcome {
+    let (second, conditions) = (Plan { seed: !plan.seed, ..plan.clone() }, RunConditions::default());
+    let mut outcome = RunOutcome::default();
+    let mut run = || -> Checked {
+        let (dir, mut rng) = (tempfile::tempdir_in(folders.path())?, StdRng::seed_from_u64(plan.seed));
+        let storage = Storage::new(StdRng::seed_from_u64(rng.random()), sites.follows_copy);
+        let bucket = SimBucket { storage: Arc::new(Mutex::new(storage)), site: 0 };
+        let (history, keys) = (SharedHistory::default(), Keyring::generate()?);
+        let site = |site, plan, (name, prefix), url| -> Checked<SimSite<'_>> {
+            let folders = Folders::of_site(dir.path(), name, url)?;
+            folders.reset().and_then(|()| folders.write_keys(&keys))?;
+            let cluster =
+                Simulation::new(plan, &conditions, &folders, &trace.of_site(prefix), history.clone());
+            Ok(SimSite::new(cluster, folders, SimBucket { site, ..bucket.clone() }))
+        };
+        let url = if sites.follows_copy { "s3://copy/trine" } else { "s3://store/trine" };
+        let both = [site(0, plan, ("a", "a/"), "s3://store/trine")?, site(1, &second, ("b", "b/"), url)?];
+        let mut run = SiteRun {
+            sites: both,
+            plan: sites,
+            bucket,
+            history,
+            keys,
+            rng,
+            now: 0,
+            is_forced: false,
+            overlap: None,
+        };
+        let ended = run.run(&mut outcome);
+        outcome
+            .failures
+            .extend(run.sites.iter().flat_map(|site| lock(&site.cluster.world).violations.clone()));
+        (outcome.simulated_ms, outcome.acknowledged) =
+            (run.now, lock_history(&run.history).writes.len() as u64);
+        ended
+    };
+    let ended = run();
+    outcome.failures.extend(ended.err().map(|why| why.to_string()));
+    outcome
+}
+
+impl<'a> SiteRun<'a> {
+    fn run(&mut self, outcome: &mut RunOutcome) -> Checked {
+        self.open()?;
+        outcome.opened_ms = self.now;
+        let first_rows = self.site(1).copies().into_iter().min_by_key(Vec::len).unwrap_or_default();
+        for (at, site, event) in &self.plan.events {
+            self.wait(FOR_EVER, |run| run.now >= outcome.opened_ms + at)?;
+            self.begin(*site, *event)?;
+        }
+        self.wait(8000, |run| run.is_calm() && run.sites.iter().all(SimSite::is_idle))?;
+        let leader = self.mend()?;
+        let log = self.check_rows(leader)?;
+        if !log.starts_with(&first_rows) {
+            return Err("rows are lost that both sites had".into());
+        }
+        outcome.epoch = timeline(&log);
+        self.check_way_out(leader)
+    }
+
+    fn site(&mut self, site: usize) -> &mut SimSite<'a> {
+        let [first, second] = &mut self.sites;
+        if site == 0 { first } else { second }
+    }
+
+    fn open(&mut self) -> Checked {
+        self.site(1).begin(Fault::AllOff(TargetNode::Primary, 0), FOR_EVER);
+        self.require("the first site opens", 30_000, |run| run.site(0).is_healthy())?;
+        self.site(0).command(SiteEvent::Allow, 30_000);
+        self.require("the store gets a claim", 30_000, |run| {
+            run.bucket.lock().objects.keys().any(|name| name.contains("/sites/"))
+        })?;
+        self.bucket.lock().replicate();
+        self.site(1).let_follow("b", "a")?;
+        self.site(1).cluster.end_expired_faults(u64::MAX);
+        self.require("the second site gets its copies", 60_000, |run| run.site(1).copies().len() == 3)
+    }
+
+    fn begin(&mut self, site: usize, event: SiteEvent) -> Checked {
+        lock(&self.site(site).cluster.world).trace(format!("EVENT {event:?}"));
+        let fail =
+            |rate, lasts| self.bucket.lock().failures.extend([(site, (rate, BEGAN + self.now + lasts))]);
+        match event {
+            SiteEvent::StoreAway(lasts) => fail(1.0, lasts),
+            SiteEvent::StoreFlaky(lasts) => fail(0.15, lasts),
+            SiteEvent::Fault(fault, lasts) => self.site(site).begin(fault, lasts),
+            SiteEvent::LosePiece => {
+                let objects = &mut self.bucket.lock().objects;
+                let newest = objects.keys().rfind(|name| name.starts_with("a/log/")).cloned();
+                objects.remove(&newest.unwrap_or_default());
+            }
+            SiteEvent::RotateKey => {
+                self.keys.rotate()?;
+                let keys = self.keys.clone();
+                self.site(site).folders.write_keys(&keys)?;
+            }
+            command => {
+                self.is_forced |=
+                    matches!(command, SiteEvent::Force | SiteEvent::ForceWithoutStore | SiteEvent::Revive);
+                self.site(site).command(command, PATIENCE);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all faults, and gives the commands that make one site lead. Returns this site.
+    fn mend(&mut self) -> Checked<usize> {
+        self.bucket.lock().failures.clear();
+        for site in &mut self.sites {
+            lock(&site.cluster.world).trace("everything is mended");
+            site.cluster.end_expired_faults(u64::MAX);
+        }
+        let (began, mut turn) = (self.now, self.rng.random_range(0..2));
+        loop {
+            if self.plan.follows_copy && self.sites.iter().all(SimSite::writes) {
+                // Nothing can stop a site that uses another storage.
+                self.site(0).begin(Fault::AllOff(TargetNode::Primary, 0), FOR_EVER);
+            }
+            let writers = |run: &Self| run.sites.each_ref().map(|site| (site.writes(), site.is_healthy()));
+            let (before, steady) = (writers(self), if self.is_forced { 3000 } else { 1500 });
+            if !self.wait(steady, |run| writers(run) != before)? && !self.sites.iter().all(SimSite::writes) {
+                self.sites.iter().try_for_each(|site| site.folders.write_keys(&self.keys))?;
+                let is_idle = self.sites.iter().all(SimSite::is_idle);
+                if let Some(leader) = self.sites.iter().position(SimSite::is_healthy).filter(|_| is_idle) {
+                    return Ok(leader);
+                }
+                if is_idle && !self.sites.iter().any(SimSite::writes) {
+                    turn += 1;
+                    let command = match (self.now - began > 60_000 && self.may_need_force(), turn % 4) {
+                        (false, _) => SiteEvent::Promote,
+                        (true, 0 | 1) => SiteEvent::Revive,
+                        (true, _) => SiteEvent::ForceWithoutStore,
+                    };
+                    self.begin(turn % 2, command)?;
+                    self.wait(5000, |run| run.sites.iter().any(SimSite::writes))?;
+                }
+            }
+            self.require("a site leads again", 0, |run| run.now < began + RECOVERY_TIMEOUT)?;
+        }
+    }
+
+    fn may_need_force(&self) -> bool {
+        let destroys = |event| matches!(event, SiteEvent::LosePiece | SiteEvent::Fault(Fault::Wiped(_), _));
+        self.is_forced || self.plan.events.iter().any(|(.., event)| destroys(*event))
+    }
+
+    /// Compares the leader's log with what the clients saw, and with the other site. Returns it.
+    fn check_rows(&mut self, leader: usize) -> Checked<Vec<Entry>> {
+        let (settled, before) = (self.now * MS, self.site(leader).primary_log());
+        self.site(1 - leader).command(SiteEvent::Follow, PATIENCE);
+        self.require("clients write, and the other site follows", RECOVERY_TIMEOUT, |run| {
+            let is_apart = run.is_forced
+                && (run.plan.follows_copy
+                    || run.bucket.lock().objects.keys().any(|name| !name.starts_with("a/")));
+            let follows =
+                run.site(1 - leader).copies().iter().filter(|log| log.starts_with(&before)).count() == 3;
+            let serves = lock_history(&run.history).served.values().any(|asked| *asked > settled);
+            (follows || is_apart) && serves && run.site(leader).is_healthy()
+        })?;
+        let log = self.site(leader).primary_log();
+        let value =
+            |entry: &Entry| if let EntryKind::Append(value) = entry.kind { Some(value) } else { None };
+        let (rows, history): (Vec<u64>, _) =
+            (log.iter().filter_map(value).collect(), lock_history(&self.history));
+        if self.is_forced {
+            let mut later = history.appends.iter().filter(|a| a.span.is_answered() && a.span.asked > settled);
+            return if later.all(|a| rows.contains(&a.value)) {
+                Ok(log)
+            } else {
+                Err("a row from after the force is lost".into())
+            };
+        }
+        if let Some(failure) = list::check(&history.appends, &history.reads, &rows).first() {
+            return Err(failure.to_string().into());
+        }
+        history.registers.values().try_for_each(|all| register::check(all).map_err(|f| f.to_string()))?;
+        Ok(log)
+    }
+
+    /// Destroys the store and one site, perhaps during a switch, and perhaps two nodes of the other site.
+    fn check_way_out(&mut self, leader: usize) -> Checked {
+        self.site(leader).command(SiteEvent::Demote, 200);
+        self.site(1 - leader).command(SiteEvent::Promote, 700);
+        let delay = self.rng.random_range(0..700);
+        self.wait(delay, |_| false)?;
+        let left = self.rng.random_range(0..2);
+        let left = if self.site(left).copies().len() == 3 { left } else { leader };
+        self.begin(left, SiteEvent::StoreAway(FOR_EVER))?;
+        self.site(1 - left).begin(Fault::AllOff(TargetNode::Primary, 0), FOR_EVER);
+        let (first, lost) = (self.rng.random_range(0..3), self.rng.random_range(0..3));
+        for node in first..first + 3 {
+            self.site(left).begin(
+                Fault::PowerOff(TargetNode::Node(node)),
+                if node < first + lost { FOR_EVER } else { 10 },
+            );
+        }
+        self.wait(1000, |_| false)?;
+        let copies = self.site(left).copies();
+        self.is_forced = true;
+        self.require("the last commands end", 2 * PATIENCE, |run| run.site(left).is_idle())?;
+        self.site(left).command(SiteEvent::ForceWithoutStore, 30_000);
+        self.require("one forced command opens a sound copy", 60_000, |run| {
+            let site = run.site(left);
+            site.writes() && site.is_idle() && site.person.has_succeeded.load(Relaxed)
+        })?;
+        let log = self.site(left).primary_log();
+        let is_longest = |copy: &&Vec<Entry>| {
+            !copies.iter().any(|other| other.len() > copy.len() && other.starts_with(copy))
+        };
+        let keeps = copies.iter().filter(is_longest).any(|copy| log.starts_with(copy));
+        if keeps { Ok(()) } else { Err("the forced command has lost rows that a copy had".into()) }
+    }
+
+    fn is_calm(&self) -> bool {
+        self.sites.iter().all(|site| site.cluster.active.is_empty())
+            && (0..2).all(|site| self.bucket.lock().failure_rate(site) == 0.0)
+    }
+
+    fn require(&mut self, what: &str, within: u64, so: impl Fn(&mut Self) -> bool) -> Checked {
+        if self.wait(within, so)? {
+            return Ok(());
+        }
+        let [a, b] = self.sites.each_ref().map(|site| checks::describe(&lock(&site.cluster.world)));
+        Err(format!("it does not happen that {what}. a: {a}. b: {b}").into())
+    }
+
+    /// Returns whether the condition has become true in time.
+    fn wait(&mut self, within: u64, so: impl Fn(&mut Self) -> bool) -> Checked<bool> {
+        let end = self.now + within;
+        while !so(self) {
+            if self.now >= end {
+                return Ok(false);
+            }
+            (0..5).try_for_each(|_| self.tick())?;
+        }
+        Ok(true)
+    }
+
+    fn tick(&mut self) -> Checked {
+        self.bucket.lock().now_ms = BEGAN + self.now;
+        for SimSite { cluster, .. } in &mut self.sites {
+            cluster.tick()?;
+            self.now = lock(&cluster.world).now / MS;
+            cluster.end_expired_faults(self.now * MS);
+        }
+        if self.now.is_multiple_of(300) {
+            self.bucket.lock().replicate();
+        }
+        let both = self.sites.iter().all(SimSite::writes);
+        self.overlap =
+            self.overlap.or(Some(self.now)).filter(|_| both && self.is_calm() && !self.plan.follows_copy);
+        match self.overlap {
+            _ if both && !self.is_forced => Err("both sites write without force".into()),
+            Some(since) if self.now - since > MAX_OVERLAP => {
+                Err("both sites write, and reach the store".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}

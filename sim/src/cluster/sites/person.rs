@@ -1,0 +1,93 @@
+//! The person who gives the commands at one site.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{sleep, timeout};
+use trine_api::{Client, Request, SiteAction, SiteRequest};
+
+use crate::cluster::administrator::Administrator;
+use crate::cluster::machine::network::SimNetwork;
+use crate::cluster::node::{TOKEN, address};
+use crate::cluster::site_plan::SiteEvent;
+use crate::cluster::world::{Shared, lock};
+
+#[derive(Debug)]
+pub(super) struct Person {
+    world: Shared,
+    ca: PathBuf,
+    /// The number of commands that were given and have not ended.
+    pub(super) commands: AtomicUsize,
+    /// Whether the site has accepted the last command that has ended.
+    pub(super) has_succeeded: AtomicBool,
+}
+
+impl Person {
+    pub(super) fn new(world: Shared, ca: &Path) -> Arc<Self> {
+        Arc::new(Self { world, ca: ca.to_owned(), commands: 0.into(), has_succeeded: false.into() })
+    }
+
+    /// Repeats each command until it is accepted, for at most its time.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        mut commands: UnboundedReceiver<(SiteEvent, Duration)>,
+    ) -> turmoil::Result {
+        while let Some((command, patience)) = commands.recv().await {
+            let this = self.clone();
+            tokio::task::spawn_local(async move {
+                this.has_succeeded.store(timeout(patience, this.repeat(command)).await.is_ok(), Relaxed);
+                this.commands.fetch_sub(1, Relaxed);
+            });
+        }
+        Ok(())
+    }
+
+    async fn repeat(&self, command: SiteEvent) {
+        loop {
+            let answer = self.ask(command).await.map_err(|error| error.to_string());
+            lock(&self.world).trace(format!("the person asks for {command:?}: {answer:?}"));
+            if answer.is_ok() {
+                return;
+            }
+            sleep(Duration::from_millis(300)).await;
+        }
+    }
+
+    async fn ask(&self, command: SiteEvent) -> Result<String, Box<dyn Error>> {
+        let node = {
+            let mut world = lock(&self.world);
+            let first = usize::try_from(world.between(0, 2))?;
+            (first..first + 3).map(|i| i % 3).find(|i| world.machine(*i).agent_up).ok_or("no agent runs")?
+        };
+        let url = format!("https://{}:{}", address(node), trine_agent::Ports::default().api);
+        let client = Client::new(&[url], Some(TOKEN.to_owned()), Some(&self.ca))?
+            .with_network(Arc::new(SimNetwork::default()));
+        let mut request = SiteRequest::from(match command {
+            SiteEvent::Chore(chore) => {
+                return Administrator::new(client, self.world.clone())
+                    .do_chore(chore)
+                    .await
+                    .map(|()| String::new());
+            }
+            SiteEvent::Revive => {
+                let failover = Request::AcceptDataLoss {
+                    node: None,
+                    confirm: true,
+                    read_positions: true,
+                    from_store: false,
+                };
+                return Ok(client.request(&failover).await?.message);
+            }
+            SiteEvent::Allow => SiteAction::Allow,
+            SiteEvent::Demote => SiteAction::Demote,
+            SiteEvent::Follow => SiteAction::Follow,
+            _ => SiteAction::Promote,
+        });
+        request.accept_data_loss = matches!(command, SiteEvent::Force | SiteEvent::ForceWithoutStore);
+        Ok(client.change_site(&request).await?.effect)
+    }
+}
