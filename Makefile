@@ -111,5 +111,5 @@ model:
 
 sim:
 	cargo run --profile demo -p trine-sim --bin trine-sim -- $(if $(DATABASE),--database $(DATABASE)) \
-		$(if $(CHANGES),--changes) $(if $(OPERATIONS),--operations) \
+		$(if $(CHANGES),--changes) $(if $(OPERATIONS),--operations) $(if $(SITES),--sites) \
 		$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))

@@ -103,7 +103,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
 }
 
 /// Whether a primary runs that may be told to write alone. Its alarm names the flag.
-fn is_survivor(status: &Status) -> bool {
+pub(crate) fn is_survivor(status: &Status) -> bool {
     let runs = status.primary.as_ref().is_some_and(|primary| wait::runs(status, primary));
     runs && status.alarms.iter().any(|alarm| alarm.contains("--write-alone"))
 }

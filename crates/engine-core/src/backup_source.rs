@@ -71,6 +71,19 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// early.
     async fn last_replay_barrier(&self) -> Option<u64>;
 
+    /// The latest part of the log that this node has read, and that a replay refuses.
+    fn unfit_log(&self) -> Option<Range<u64>> {
+        None
+    }
+
+    /// On a standby that is sealed at `end`: whether it has later changes, which have no offset.
+    ///
+    /// # Errors
+    /// Those of [`read_log`](Self::read_log).
+    async fn has_changes_after(&self, _end: u64) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     /// The settings that statements have made permanent on this node, and that are not in the log.
     ///
     /// # Errors

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use trine_engine_core::common::replace_copy::{keep_old_copy, plan_keeping};
 use trine_engine_core::fetched_backup::{check_identity, report_replay};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{CopyId, EngineError, FetchedBackup, OffsetUnit, Progress};
@@ -47,13 +46,8 @@ impl EngineState {
         let paths = &self.paths;
         fs::rename(&folder, &paths.fresh).map_err(EngineError::io("move the new copy to", &paths.fresh))?;
         let _lock = self.operation_lock.lock().await;
-        plan_keeping(&paths.home, &paths.copy, keep_old_as.as_deref())?;
-        self.install_fresh(identity).await?;
-        if keep_old_as.is_none() {
-            return self.remove_old_copy().await;
-        }
-        self.open_state().diverged_log = None;
-        keep_old_copy(&paths.home, &paths.fresh, &paths.old)
+        self.install_fresh(identity, keep_old_as.as_deref()).await?;
+        self.remove_old_copy().await
     }
 
     /// With `owner`, the files of the volume get this user and this group.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use trine_engine_core::common::files::{remove_tree, sync_dir};
+use trine_engine_core::common::replace_copy::{keep_old_copy, plan_keeping};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::history::DivergedLog;
 use trine_engine_core::{
@@ -220,7 +221,7 @@ impl EngineState {
             }
         };
         let _lock = self.operation_lock.lock().await;
-        self.install_fresh(CopyId(taken.identity)).await?;
+        self.install_fresh(CopyId(taken.identity), None).await?;
         tracing::info!(sent = taken.sent, from = %upstream.node, "a new copy of the volume is complete");
         self.remove_old_copy().await
     }
@@ -278,7 +279,12 @@ impl EngineState {
     }
 
     /// Puts the complete new copy in the place of the old one. The caller holds both locks.
-    pub(super) async fn install_fresh(&self, identity: CopyId) -> Result<(), EngineError> {
+    pub(super) async fn install_fresh(
+        &self,
+        identity: CopyId,
+        keep_old_as: Option<&std::path::Path>,
+    ) -> Result<(), EngineError> {
+        plan_keeping(&self.paths.home, &self.paths.copy, keep_old_as)?;
         self.paths.mark_complete()?;
         let (open, serving) = self.open_volume();
         if let Some(open) = open {
@@ -286,6 +292,8 @@ impl EngineState {
         }
         self.paths.identity.replace(identity, || self.paths.swap())?;
         self.open_state().copy = CopyState::Complete;
+        keep_old_copy(&self.paths.home, &self.paths.fresh, &self.paths.old)?;
+        self.open_state().diverged_log.take_if(|_| !self.paths.old.exists());
         Ok(())
     }
 

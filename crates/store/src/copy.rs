@@ -10,6 +10,7 @@ use crate::damage_notes::DAMAGED;
 use crate::descriptor::DESCRIPTOR;
 use crate::inventory::{BOUNDARIES, HOLDS, VERIFIED};
 use crate::log::LOG;
+use crate::sites::{SITES, VISITS};
 use crate::store::{PARALLEL_REQUESTS, PROBES};
 use crate::{Bucket, BucketError, BucketFeatures, Descriptor, ObjectInfo, Store, StoreError};
 
@@ -52,6 +53,7 @@ impl<'a> StoreCopy<'a> {
         if listed.iter().any(|object| object.name.starts_with(&claims)) {
             return Err(StoreError::CopyInUse(series.clone()));
         }
+        Self::check_sites(source, target, &listed).await?;
         let sizes: HashMap<String, u64> = listed.into_iter().map(|o| (o.name, o.size)).collect();
         let mut this = Self { source, target, missing: Vec::new(), present: 0 };
         for folder in LATE_FOLDERS.into_iter().rev() {
@@ -63,13 +65,36 @@ impl<'a> StoreCopy<'a> {
         }
         let is_early = |object: &ObjectInfo| {
             let folder = object.name.split_once('/').map(|(folder, _)| folder);
-            // Claims and notes on damage hold in their own storage only.
-            folder.is_some_and(|folder| {
-                ![PROBES, CLAIMS, DAMAGED].contains(&folder) && !LATE_FOLDERS.contains(&folder)
-            })
+            // Claims, visits and notes on damage hold in their own storage only.
+            !object.name.starts_with(VISITS)
+                && folder.is_some_and(|folder| {
+                    ![PROBES, CLAIMS, DAMAGED].contains(&folder) && !LATE_FOLDERS.contains(&folder)
+                })
         };
         this.add_stage(source.list_all().await?.into_iter().filter(is_early), &sizes)?;
         Ok(this)
+    }
+
+    /// Refuses a target in which a site was promoted.
+    async fn check_sites(
+        source: &Store,
+        target: &dyn Bucket,
+        listed: &[ObjectInfo],
+    ) -> Result<(), StoreError> {
+        let folder = format!("{}/", source.full_name(SITES));
+        let names = listed.iter().filter_map(|object| object.name.strip_prefix(&folder));
+        let Some(last) = names.filter(|name| !name.contains('/')).max() else { return Ok(()) };
+        let name = format!("{folder}{last}");
+        let theirs = target.read(&name, None).await.map_err(StoreError::bucket("read", &name))?;
+        match source.read_raw(&format!("{SITES}/{last}"), None).await {
+            Ok(own) if own == theirs => Ok(()),
+            Err(error) if !error.is_missing() => Err(error),
+            _ => Err(StoreError::Unusable {
+                url: "that is the target".to_owned(),
+                why: "a site was promoted in it. Make sure that only one site writes, and use another target"
+                    .to_owned(),
+            }),
+        }
     }
 
     /// Adds objects that are copied before those so far. `sizes` has the target's objects.

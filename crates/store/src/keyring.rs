@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
-use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, error::Unspecified, hmac};
 
 use crate::StoreError;
@@ -209,7 +208,8 @@ fn only_nonce() -> Nonce {
 }
 
 fn fill_random(bytes: &mut [u8]) -> Result<(), StoreError> {
-    SystemRandom::new().fill(bytes).map_err(|_| StoreError::Encode("a random number".to_owned()))
+    // Unlike ring's generator, this one takes the seed of a simulation.
+    getrandom::fill(bytes).map_err(|_| StoreError::Encode("a random number".to_owned()))
 }
 
 /// This number of random bytes, in hexadecimal digits.

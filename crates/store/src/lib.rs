@@ -17,7 +17,7 @@
 //! | `boundaries/ID` | what lies before this boundary has expired |
 //! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
 //! | `claims/NUMBER`, `secrets/solo[-N]` | only in a group of one: who may lead, and the passwords |
-//! | `sites/NUMBER` | only with a second site: a [`StoredClaim`] |
+//! | `sites/NUMBER`, `sites/visits/ID/N` | only with a second site: a [`StoredClaim`], a [`SiteVisit`] |
 //! | `place` | only until a group of one has served: its [`GroupPlace`] may get a new database |
 //!
 //! # Invariants
@@ -70,6 +70,6 @@ pub use log::{LogHistory, LogReader, LogTail, MAX_PIECE_BYTES, Mark, Marks, Tail
 pub use log::{LoggedTransaction, MAX_PIECE_TRANSACTIONS, TransactionBatch, TransactionWriter};
 pub use place::GroupPlace;
 pub use retention::{BackupFate, Expiry, ExpiryPlan, HoldScope, NewHold, RetentionPeriod, RetentionPolicy};
-pub use sites::{SiteAccess, StoredClaim};
+pub use sites::{SiteAccess, SiteChain, SiteVisit, StoredClaim};
 pub use store::Store;
 pub use verify::StoreReport;

@@ -1,13 +1,16 @@
 //! The chain of claims with which the sites of one series take turns.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_protocol::SiteClaim;
+use trine_protocol::{SiteClaim, Values};
 
-use crate::{Store, StoreError};
+use crate::{RetentionPolicy, Store, StoreError};
 
 pub(crate) const SITES: &str = "sites";
+pub(crate) const VISITS: &str = "sites/visits";
 
 /// What a site needs to use the data of the one that leads.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +24,29 @@ pub struct SiteAccess {
     pub other_superusers: Vec<String>,
     /// The password of `app`.
     pub app: String,
+    /// The holder's settings. Empty: it runs an older version.
+    #[serde(default, skip_serializing_if = "Values::is_empty")]
+    pub settings: Values,
+}
+
+impl SiteAccess {
+    /// The settings that say how long backups stay.
+    pub const RETENTION: [&str; 4] =
+        ["store.retention_days", "store.keep_daily", "store.keep_weekly", "store.keep_monthly"];
+
+    /// The policy that keeps what `own` keeps, and what the holder keeps.
+    #[must_use]
+    pub fn retention_with(&self, own: RetentionPolicy) -> RetentionPolicy {
+        let number =
+            |key: &str| self.settings.get(key).and_then(|value| value.parse::<u16>().ok()).unwrap_or(0);
+        let [days, daily, weekly, monthly] = Self::RETENTION.map(number);
+        RetentionPolicy {
+            window: own.window.max(Duration::from_secs(u64::from(days) * 86_400)),
+            daily: own.daily.max(daily.into()),
+            weekly: own.weekly.max(weekly.into()),
+            monthly: own.monthly.max(monthly.into()),
+        }
+    }
 }
 
 /// Shows no secret.
@@ -42,6 +68,32 @@ pub struct StoredClaim {
     pub access: SiteAccess,
 }
 
+/// The end of the chain.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SiteChain {
+    /// The newest claim that was read.
+    pub newest: Option<StoredClaim>,
+    /// The number of the last claim, or 0.
+    pub last: u64,
+    /// Why the last claim can't be read, although it exists.
+    pub unreadable: Option<StoreError>,
+}
+
+/// What a following site tells the holder. A holder that reads this would read that site's claim, too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteVisit {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The term of the newest claim that it has read.
+    pub term: u64,
+    /// Whether this claim is a release.
+    pub is_released: bool,
+    /// Its settings.
+    pub settings: Values,
+}
+
 impl Store {
     /// The newest claim. With one that is `known`, this takes a single request. `None`: the series has no
     /// sites.
@@ -52,18 +104,51 @@ impl Store {
         &self,
         known: Option<StoredClaim>,
     ) -> Result<Option<StoredClaim>, StoreError> {
-        let mut number = match &known {
-            Some(known) => known.number + 1,
-            None => self.list(SITES, "").await?.iter().filter_map(|o| o.name.parse().ok()).max().unwrap_or(1),
-        };
-        // A listing may be old.
-        let mut newest = known;
-        loop {
-            match self.read_json(&name(number)).await {
-                Err(error) if error.is_missing() => return Ok(newest),
-                read => (newest, number) = (Some(read?), number + 1),
+        let chain = self.site_chain(known).await?;
+        chain.unreadable.map_or(Ok(chain.newest), Err)
+    }
+
+    /// Like [`newest_site_claim`](Self::newest_site_claim), but tells a claim that can't be read from an
+    /// outage.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn site_chain(&self, known: Option<StoredClaim>) -> Result<SiteChain, StoreError> {
+        let last = known.as_ref().map_or(0, |known| known.number);
+        // NFS remembers for a minute that a name is missing, but checks a directory that is opened.
+        let is_directory = self.bucket().may_vanish();
+        let listed = if known.is_none() || is_directory { self.last_site_claim(last).await? } else { 0 };
+        let (mut chain, mut number) =
+            (SiteChain { newest: known, last, unreadable: None }, listed.max(last + 1));
+        // The listing of a bucket may be old.
+        while !is_directory || number <= listed {
+            let read = match self.read_json(&name(number)).await {
+                Err(error) if error.is_missing() && number > listed => break,
+                Err(error) if error.is_missing() => return Err(error),
+                Err(error) if !error.is_damage() => {
+                    if self.last_site_claim(number - 1).await? < number {
+                        return Err(error);
+                    }
+                    // The rights may be wrong for this object alone.
+                    let again = self.read_json(&name(number)).await;
+                    self.check_present().await?;
+                    again
+                }
+                read => read,
+            };
+            match read {
+                Ok(claim) => (chain.newest, chain.unreadable) = (Some(claim), None),
+                Err(error) => chain.unreadable = Some(error),
             }
+            (chain.last, number) = (number, number + 1);
         }
+        self.check_not_vanished().await.map(|()| chain)
+    }
+
+    /// The highest listed number after `known`, or 0.
+    async fn last_site_claim(&self, known: u64) -> Result<u64, StoreError> {
+        let listed = self.list(SITES, &format!("{known:020}")).await?;
+        Ok(listed.iter().filter_map(|object| object.name.parse().ok()).max().unwrap_or(0))
     }
 
     /// Writes a claim again that the storage has lost.
@@ -84,14 +169,64 @@ impl Store {
         claim: SiteClaim,
         access: SiteAccess,
     ) -> Result<(), StoreError> {
-        let number = newest.map_or(1, |newest| newest.number + 1);
-        match self.create_json(&name(number), &StoredClaim { number, claim, access }).await {
-            Err(StoreError::Conflict(_)) => Ok(()),
-            created => created,
+        self.add_site_claim_after(newest.map_or(0, |newest| newest.number), claim, access).await.map(drop)
+    }
+
+    /// Adds a claim after the number `last`, and returns it. `None`: another claim has got this place.
+    ///
+    /// # Errors
+    /// Those of [`add_site_claim`](Self::add_site_claim).
+    pub async fn add_site_claim_after(
+        &self,
+        last: u64,
+        claim: SiteClaim,
+        access: SiteAccess,
+    ) -> Result<Option<StoredClaim>, StoreError> {
+        let stored = StoredClaim { number: last + 1, claim, access };
+        match self.create_json(&name(stored.number), &stored).await {
+            Err(StoreError::Conflict(_)) => Ok(None),
+            created => created.map(|()| Some(stored)),
         }
+    }
+
+    /// The newest visit of each cluster, by its id, with its number. `None`: this one can't be read.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn site_visits(&self) -> Result<BTreeMap<String, (u64, Option<SiteVisit>)>, StoreError> {
+        let parse = |name: &str| {
+            name.split_once('/').and_then(|(id, n)| Some((id.to_owned(), (n.parse().ok()?, None))))
+        };
+        let mut visits: BTreeMap<_, _> =
+            self.list(VISITS, "").await?.iter().filter_map(|object| parse(&object.name)).collect();
+        for (id, (number, visit)) in &mut visits {
+            match self.read_json(&visit_name(id, *number)).await {
+                Err(error) if error.is_damage() => {}
+                read => *visit = Some(read?),
+            }
+        }
+        Ok(visits)
+    }
+
+    /// Makes `visit` the newest one of this cluster.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub async fn add_site_visit(&self, cluster_id: &str, visit: &SiteVisit) -> Result<(), StoreError> {
+        let (number, newest) = self.site_visits().await?.remove(cluster_id).unwrap_or_default();
+        if newest.is_some_and(|newest| {
+            newest == *visit || (newest.term, newest.is_released) > (visit.term, visit.is_released)
+        }) {
+            return Ok(());
+        }
+        self.create_json(&visit_name(cluster_id, number + 1), visit).await
     }
 }
 
 fn name(number: u64) -> String {
     format!("{SITES}/{number:020}")
+}
+
+fn visit_name(cluster_id: &str, number: u64) -> String {
+    format!("{VISITS}/{cluster_id}/{number:010}")
 }

@@ -83,6 +83,16 @@ impl Store {
         Self { blocking, ..self }
     }
 
+    /// Opens another series in the same storage, with the same keys.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub async fn open_other(&self, series: &str) -> Result<Self, StoreError> {
+        Ok(Self::open(self.bucket.clone(), series, (*self.keys).clone())
+            .await?
+            .with_blocking(self.blocking.clone()))
+    }
+
     /// The same series in a storage that has a copy of it.
     #[must_use]
     pub fn in_bucket(&self, bucket: Arc<dyn Bucket>) -> Self {
@@ -133,7 +143,7 @@ impl Store {
         found.filter(|found| *found == *self.descriptor).map(drop).ok_or(StoreError::NoSeries(series.clone()))
     }
 
-    async fn check_not_vanished(&self) -> Result<(), StoreError> {
+    pub(crate) async fn check_not_vanished(&self) -> Result<(), StoreError> {
         if self.bucket.may_vanish() { self.check_present().await } else { Ok(()) }
     }
 

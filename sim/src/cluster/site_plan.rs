@@ -66,6 +66,7 @@ pub fn draw_sites(seed: u64) -> (Plan, SitePlan) {
             4 | 5 => vec![
                 (0, leader, fault(Fault::SlowReplay(Standby(0)), 3000 + lasts)),
                 (0, leader, fault(Fault::PowerOff(Standby(1)), 1000 + soon)),
+                (0, leader, StoreAway(1000 + soon)),
                 (950 + soon, leader, fault(Fault::DatabaseHangs(Standby(0)), 2 * lasts)),
                 (1000 + soon, leader, fault(Fault::Wiped(Primary), 50)),
             ],

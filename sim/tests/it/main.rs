@@ -9,4 +9,5 @@ mod patience;
 mod safeguards;
 mod searches;
 mod semisync;
+mod sites;
 mod slowness;

@@ -13,7 +13,7 @@ use crate::Lines;
 /// postcard, this is assumed for all types except these.
 const ONLY_JSON: &str = "AccessRules BackupVerification Boundary CloneSource Descriptor Hold \
     HydrationProgress IndexParts LogHistory Manifest Pin RecoveryWindow ReplayTime RestorePoint SourceUse \
-    PrimarySettings SiteAccess Sources StoredClaim StoreReport Verified";
+    PrimarySettings SiteAccess SiteVisit Sources StoredClaim StoreReport Verified";
 
 /// The options of serde that show in the names, or that change no form.
 const UNLISTED: [&str; 7] =

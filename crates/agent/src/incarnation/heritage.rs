@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use trine_config::{Config, SPECIFICATION_FILE};
 use trine_platform::{Disk, FileDisk, error_chain};
-use trine_protocol::{Machines, NodeSpecification, Values};
+use trine_protocol::{Machines, NodeSpecification, Record, Site, Values};
 
 use super::SwitchError;
 
@@ -86,5 +86,17 @@ mod tests {
         let (config, removed) = fit_specification(&TestNode::new("n1").await.node.config(), &mut stored);
         assert!(stored.values.keys().eq(["timing.heartbeat_ms", "timing.lease_ms"]), "{removed:?}");
         assert_eq!((removed.len(), config.timing.lease.as_secs()), (3, 10));
+    }
+}
+
+/// Lets a leading site take part in the claims after a restore in place, which gives it this id.
+pub(super) fn keep_term(specification: &mut NodeSpecification, cluster_id: String) {
+    if let Some(record) = specification.records.get_mut(Site::KEY)
+        && let Ok(site) = serde_json::from_str::<Site>(record)
+        && site.claims_series().is_some()
+        && site.generation == specification.version.0
+        && site.admits_writers()
+    {
+        *record = site.restored(cluster_id).entry().1.unwrap_or_default();
     }
 }

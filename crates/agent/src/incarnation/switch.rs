@@ -13,6 +13,7 @@ use trine_config::Config;
 use trine_platform::DiskRole;
 use trine_protocol::Position;
 
+use super::heritage::keep_term;
 use super::{SwitchError, hand_down, loaded_specification};
 use crate::disks::{DURABLE, NodeDisk, is_mount_or_link, is_mount_point, move_aside, settle_for_new_copy};
 
@@ -128,9 +129,10 @@ impl IncarnationSwitch {
             write(&config.incarnation_file(), &format!("{}\n", switch.incarnation))?;
         }
         // Settings, members and tokens stay as they are now, like the node's files.
-        if let Some(specification) =
+        if let Some(mut specification) =
             loaded_specification(&Self::old_files(config, DiskRole::State, switch.incarnation))?
         {
+            keep_term(&mut specification, format!("{}.r{}", config.cluster_id, switch.incarnation));
             hand_down(&config.dir, &specification)?;
         }
         if switch.origin.is_some() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use trine_protocol::{Site, SiteReport, SiteSource};
+use trine_protocol::{Site, SiteReport, SiteStanding};
 use trine_store::{Store, StoredClaim};
 
 use super::Node;
@@ -16,6 +16,12 @@ pub(crate) struct SiteState {
     /// The newest claim that this node has read. It never gets older.
     pub(crate) claim: watch::Sender<Option<StoredClaim>>,
     pub(crate) report: watch::Sender<SiteReport>,
+    /// The series from which the claim is.
+    pub(crate) claim_series: watch::Sender<Option<String>>,
+    /// The [names](trine_store::StoreUrl::storage_names) of the open storage.
+    pub(crate) storage: watch::Sender<Vec<String>>,
+    /// Whether the copy does not count, and is to be set aside.
+    pub(crate) has_foreign_copy: watch::Sender<bool>,
     /// While the node follows the store: the offset up to which its log is from there.
     pub(crate) fed_to: watch::Sender<Option<u64>>,
     /// Why the claims can't be read, or are of no use.
@@ -42,11 +48,14 @@ impl Node {
         (site.series.as_ref() == Some(&store.descriptor().series)).then_some(store)
     }
 
-    /// Whether nothing says that another site has been promoted, and something says that none has.
-    pub(crate) fn has_term(&self, site: &Site) -> bool {
-        let is_overtaken = self.site.claim.borrow().as_ref().is_some_and(|c| site.is_overtaken_by(&c.claim));
-        site.source != SiteSource::Store
-            || (!is_overtaken && self.site.report.borrow().confirmed == Some(site.term))
+    /// Whether the term of `site` lasts, as far as any node knows.
+    pub(crate) fn standing(&self, site: &Site) -> SiteStanding {
+        let (own, newest) = (self.site.report.borrow().clone(), self.site.claim.borrow().clone());
+        let view = self.cluster_view.borrow();
+        let others =
+            view.reports.iter().filter(|(name, _)| *name != self.me() && view.is_recent(&*self.clock));
+        let reports: Vec<_> = others.filter_map(|(_, full)| full.site.as_ref()).chain([&own]).collect();
+        site.standing(newest.as_ref().map(|newest| &newest.claim), &reports)
     }
 
     /// The offset up to which the store has this node's log.

@@ -173,8 +173,11 @@ fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: Cl
     let positions = cluster_view.reports.iter().filter_map(|(name, a)| Some((name, a.report.position?)));
     node.positions().record(primary.as_ref(), positions, now);
     // While the store is down, the nodes keep the knowledge alive for those that restart.
-    let confirmed = cluster_view.site_reports().iter().filter_map(|report| report.confirmed).max();
-    node.update_site_report(|own| own.confirmed = own.confirmed.max(confirmed));
+    for other in cluster_view.site_reports() {
+        node.update_site_report(|own| {
+            (own.confirmed, own.owned) = (own.confirmed.max(other.confirmed), own.owned.max(other.owned));
+        });
+    }
     node.cluster_view.send_replace(views.complete(cluster_view, &*node.clock));
 }
 

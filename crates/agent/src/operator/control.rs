@@ -177,6 +177,9 @@ impl Control for NodeControl {
         request: trine_api::SiteRequest,
         actor: Actor,
     ) -> Result<trine_api::SiteAnswer, ApiError> {
+        if request.action == trine_api::SiteAction::Promote && request.accept_data_loss {
+            return super::forced_promotion::force(&self.0, &request, actor).await;
+        }
         super::site::change(&self.0, &request, actor).await.map(Into::into)
     }
 

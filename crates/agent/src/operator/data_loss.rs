@@ -6,8 +6,8 @@ use std::sync::Arc;
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
-    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, ProblemKind,
-    WAITS_FOR_APPLY, differing_copies,
+    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, ProblemKind, Site,
+    SiteSource, SiteStage, SiteStanding, WAITS_FOR_APPLY, differing_copies,
 };
 
 use super::request::{propose, read_state};
@@ -17,6 +17,7 @@ use super::survivors::{RESPONSE_TIMEOUT, Survivors, reachable_positions, read_po
 use crate::node::Node;
 use crate::node::PositionHistory;
 use crate::restart::RestartReason;
+use crate::site::Chain;
 
 /// What the person has agreed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,42 @@ pub(crate) async fn accept(
     to: Option<NodeName>,
     consent: Consent,
 ) -> Result<Accepted, ApiError> {
+    let Some(site) = node.state().site().filter(|site| site.source == SiteSource::Store) else {
+        return accept_for(node, actor, to, consent, None).await;
+    };
+    let is_read = Chain::read(node, &site, false).await.is_ok();
+    let why = match node.standing(&site) {
+        _ if site.stage != SiteStage::Leading => site.text(),
+        SiteStanding::Ended => "this site's turn is over, and another site may take writes",
+        SiteStanding::Doubted => {
+            "the newest claim of the sites can't be read, so another site may take writes"
+        }
+        SiteStanding::Unknown if node.consensus.leader().borrow().is_some() => {
+            "the store has not said whether another site was promoted"
+        }
+        _ => {
+            let mut accepted = accept_for(node, actor, to, consent, Some(site)).await?;
+            if let Some(estimate) = accepted.estimate.as_mut().filter(|_| !is_read) {
+                estimate
+                    .text
+                    .push_str(". If another site was promoted, this one stops when the store is back");
+            }
+            return Ok(accepted);
+        }
+    };
+    Err(ApiError::not_safe(format!(
+        "{why}. To let this site lead all the same, run `trine promote --accept-data-loss`"
+    )))
+}
+
+/// Like [`accept`], without a look at the claims. A new consensus group goes on with the record `site`.
+pub(super) async fn accept_for(
+    node: &Arc<Node>,
+    actor: Option<Actor>,
+    to: Option<NodeName>,
+    consent: Consent,
+    site: Option<Site>,
+) -> Result<Accepted, ApiError> {
     if consent == (Consent::Failover { from_store: true }) {
         check_catch_up(node)?;
     }
@@ -52,6 +89,9 @@ pub(crate) async fn accept(
     }
     let voters = node.config().voters().filter(|voter| present.contains_key(&voter.name)).count();
     let is_majority = 2 * voters > node.config().voters().count();
+    if is_majority && site.as_ref().is_some_and(Site::holds_elections) {
+        return Err(ApiError::not_yet("the voters elect a leader"));
+    }
     let mut reasons = Vec::new();
     if !is_majority {
         let read = read_positions(node, &mut present, to.as_ref(), consent != Consent::Nothing).await?;
@@ -130,6 +170,8 @@ pub(crate) async fn accept(
             )));
         }
         tracing::warn!("an operator accepted data loss without a majority: this node continues alone");
+        let checked = node.site.report.borrow().checked.unwrap_or(0);
+        let state = site.map_or(state.clone(), |site| Arc::new(site.reform(&state, checked, position.epoch)));
         node.restart.send_replace(Some(RestartReason::Reform { state, actor }));
         let message = format!(
             "{winner} continues without the other nodes, in a new consensus group. They join this group when \

@@ -64,11 +64,12 @@ pub(crate) struct NodeFindings {
 
 /// Examines this node.
 pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
-    let (of_files, examined, disk, versions) = tokio::join!(
+    let (of_files, examined, disk, versions, of_sites) = tokio::join!(
         crate::controller::config_findings(node),
         timeout(EXAMINE_TIMEOUT, node.engine.diagnose()),
         timeout(DISK_TIMEOUT, disk_space(node)),
-        timeout(EXAMINE_TIMEOUT, node.engine.versions())
+        timeout(EXAMINE_TIMEOUT, node.engine.versions()),
+        timeout(EXAMINE_TIMEOUT, crate::site::differing_settings(node))
     );
     let (mut found, problem) = match examined {
         Ok(Ok(found)) => (found, None),
@@ -98,6 +99,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
             .and_then(differing_copies),
     );
     found.extend(of_files);
+    found.extend(of_sites.unwrap_or_default());
     found.extend(super::members::successor_finding(node.me(), &node.state()));
     found.extend(store_finding(node));
     found.extend(expiry_finding(node));

@@ -9,6 +9,7 @@ mod doctor;
 mod drill;
 mod drill_list;
 mod drill_runner;
+mod forced_promotion;
 mod health;
 mod member_preview;
 mod members;

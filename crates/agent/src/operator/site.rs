@@ -2,12 +2,14 @@
 
 use trine_api::{ApiError, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
 use trine_platform::error_chain;
-use trine_protocol::{Actor, ClusterState, Disruption, Site, SiteClaim, SiteSource, SiteStage, admit};
-use trine_store::{LogTail, Store, StoredClaim};
+use trine_protocol::{
+    Actor, ClusterState, Disruption, Site, SiteClaim, SiteSource, SiteStage, SiteStanding, admit,
+};
+use trine_store::{LogTail, StoreAuditor, StoreError, StoredClaim};
 
 use super::request::{check_change, propose, read_state};
 use crate::node::Node;
-use crate::site::{read_claim, site_change};
+use crate::site::{Chain, site_change, visit};
 
 /// A demotion stops the writes until the store has the rest of the log, so little may be left.
 const MAX_SECONDS_BEHIND: f64 = 5.0;
@@ -28,7 +30,7 @@ pub(super) fn status(node: &Node, status: &Status) -> Option<SiteStatus> {
         let lacking = lacking_copies(node, &state, &site);
         let all_run = status.nodes.iter().all(|n| n.state == NodeState::Running && n.problem.is_none());
         shown.is_well = all_run && lacking.is_none() && status.alarms.is_empty();
-        shown.obstacle = lacking.or_else(|| open_source(node, claim.as_ref().map(|c| &c.claim)));
+        shown.obstacle = lacking.or_else(|| open_source(node, &site, claim.as_ref().map(|c| &c.claim)));
     }
     Some(shown)
 }
@@ -43,11 +45,24 @@ fn lacking_copies(node: &Node, state: &ClusterState, site: &Site) -> Option<Stri
 }
 
 /// Why the source may get further changes.
-fn open_source(node: &Node, claim: Option<&SiteClaim>) -> Option<String> {
+fn open_source(node: &Node, site: &Site, claim: Option<&SiteClaim>) -> Option<String> {
     match claim {
-        Some(claim) => {
-            claim.end.is_none().then(|| format!("{} still leads: run `trine demote` there", claim.cluster))
+        Some(claim) if !claim.is_in(&node.site.storage.borrow()) => Some(format!(
+            "{} uses the store {}, and would not see a promotion in this copy of it: give both sites the \
+             same store.url, or switch that site off and add --accept-data-loss",
+            claim.cluster,
+            claim.storage.first().map_or("", String::as_str)
+        )),
+        Some(claim) if claim.end.is_none() => {
+            Some(format!("{} still leads: run `trine demote` there", claim.cluster))
         }
+        Some(claim) => (!claim.passes_to(&site.cluster_id)).then(|| {
+            format!(
+                "{} has not confirmed that both sites use one store: start it, and check store.url and \
+                 store.key. If it is lost, add --accept-data-loss",
+                claim.cluster
+            )
+        }),
         None => node.cluster_view.borrow().site_reports().iter().find_map(|report| report.obstacle.clone()),
     }
 }
@@ -73,16 +88,30 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
     };
     let has_sites = site.source == SiteSource::Store;
     let (new, effect) = match (request.action, site.stage) {
-        (Demote, Leading) if has_sites => {
+        (Allow, Leading) if site.shared.is_some() => {
+            let new = first_site(node, &state)?;
+            (Some(new.clone()), new.text().to_owned())
+        }
+        (Demote, Leading) if has_sites && site.shared.is_none() => {
             check_demotion(node, &state, &site).await?;
             (
                 Some(site.demote(&state)),
                 "the primary stops, and no site takes writes until one is promoted".to_owned(),
             )
         }
+        (Promote, Promoting) if site.ignores_store => return Ok(site.text().to_owned()),
+        (Promote, Replaced) if request.accept_data_loss => {
+            let (new, effect) = promotion(node, &state, &site, true).await?;
+            let own = "The commits that only this site has are set aside. To lead with them instead, add \
+                --ignore-store";
+            (new, format!("{effect}. {own}"))
+        }
         (Promote, Following | Promoting) => promotion(node, &state, &site, request.accept_data_loss).await?,
-        (Promote, Demoting) => return call_off(node, &state, &site, request.dry_run).await,
-        (Promote, Leading) if !node.has_term(&site) => return force_term(node, &site, request),
+        (Promote, Demoting) if request.dry_run => return Ok("the demotion is called off".to_owned()),
+        (Promote, Demoting) => return call_off(node, &state, &site).await,
+        (Promote, Leading) if node.standing(&site) != SiteStanding::Confirmed => {
+            return force_term(node, &site, request);
+        }
         (Follow, Replaced) => {
             let effect = "the nodes follow, and set a copy aside that has what the leading site lacks";
             (Some(site.in_stage(Following)), effect.to_owned())
@@ -100,7 +129,7 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
     record(node, &state, new.as_ref(), request, actor).await.map(|()| effect)
 }
 
-async fn record(
+pub(super) async fn record(
     node: &Node,
     state: &ClusterState,
     new: Option<&Site>,
@@ -125,19 +154,29 @@ fn first_site(node: &Node, state: &ClusterState) -> Result<Site, ApiError> {
     }
 }
 
-async fn newest_claim(node: &Node, site: &Site) -> Result<(Store, StoredClaim), ApiError> {
-    let store = node
-        .site_store(site)
-        .ok_or_else(|| ApiError::not_safe("the store is not open: see `trine status`"))?;
-    let claim = read_claim(node, &store, false).await.map_err(|e| ApiError::failed(error_chain(&e)))?;
-    Ok((store, claim.ok_or_else(|| ApiError::not_safe("the store has no claim of a site yet"))?))
+async fn newest_claim(node: &Node, site: &Site) -> Result<(Chain, StoredClaim), ApiError> {
+    Chain::read_newest(node, site).await.map_err(ApiError::not_safe)
+}
+
+/// An older version would release a term without any proof, and knows of no departure.
+pub(super) fn check_versions(node: &Node) -> Result<(), ApiError> {
+    let view = node.cluster_view.borrow();
+    match view.reports.iter().find(|(_, full)| full.site.as_ref().is_some_and(|site| site.checked.is_none()))
+    {
+        Some((name, _)) => {
+            Err(ApiError::not_safe(format!("{name} runs an older trine: upgrade it, or stop its agent")))
+        }
+        None => Ok(()),
+    }
 }
 
 async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Result<(), ApiError> {
+    check_versions(node)?;
     admit(state, &node.readiness(state), Disruption::Demotion)
         .map_err(|why| ApiError::not_safe(why.to_string()))?;
-    let (store, newest) = newest_claim(node, site).await?;
-    let tail = LogTail::open(&store).await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+    let (Chain { store, .. }, newest) = newest_claim(node, site).await?;
+    let failed = |error: StoreError| ApiError::failed(error_chain(&error));
+    let tail = LogTail::open(&store).await.map_err(failed)?;
     let is_near = super::status::status(node).store.is_some_and(|s| {
         s.behind_seconds
             < MAX_SECONDS_BEHIND
@@ -148,7 +187,20 @@ async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Resul
         && site.owns(&newest.claim)
         && newest.claim.epoch >= state.epoch
     {
-        return Ok(());
+        let (backups, stored) = (store.backups().await.map_err(failed)?, node.stored_offset().unwrap_or(0));
+        let loss = match backups.iter().rfind(|backup| tail.history().contains(backup.end)) {
+            Some(backup) => StoreAuditor::default()
+                .check(&store, backup, tail.history(), stored)
+                .await
+                .map_err(failed)?
+                .map(|loss| error_chain(&loss)),
+            None => Some("it has no base backup".to_owned()),
+        };
+        return loss.map_or(Ok(()), |why| {
+            Err(ApiError::not_safe(format!(
+                "the store can't give another site the newest state ({why}): run `trine backup`"
+            )))
+        });
     }
     Err(ApiError::not_safe(
         "the store lacks the newest log, so writes would stop for long: see `trine status`",
@@ -162,7 +214,14 @@ async fn promotion(
     is_forced: bool,
 ) -> Result<(Option<Site>, String), ApiError> {
     let claim = match site.source {
-        SiteSource::Store => Some(newest_claim(node, site).await?.1.claim),
+        SiteSource::Store => {
+            let (chain, newest) = newest_claim(node, site).await?;
+            if newest.claim.end.is_some() && !newest.claim.passes_to(&site.cluster_id) && !is_forced {
+                // Clients wait, and the node's own answer may take a second.
+                visit(node, site, &chain, &mut None).await.map_err(ApiError::not_safe)?;
+            }
+            Some(newest.claim)
+        }
         SiteSource::Subscriptions if is_forced => {
             return Err(ApiError::wrong_use(
                 "without the source, the sequences can't be copied: bring it back",
@@ -170,8 +229,15 @@ async fn promotion(
         }
         _ => None,
     };
-    let open = open_source(node, claim.as_ref());
-    let obstacle = lacking_copies(node, state, site).or(open.clone().filter(|_| !is_forced));
+    let open = open_source(node, site, claim.as_ref());
+    let is_copy = claim.as_ref().is_some_and(|claim| !claim.is_in(&node.site.storage.borrow()));
+    let hint = if is_forced && claim.is_some() {
+        ". With --ignore-store, the site leads with what it has"
+    } else {
+        ""
+    };
+    let obstacle =
+        lacking_copies(node, state, site).map(|why| why + hint).or(open.clone().filter(|_| !is_forced));
     if let Some(why) = obstacle.filter(|_| site.stage == SiteStage::Following) {
         return Err(ApiError::not_safe(why));
     }
@@ -181,10 +247,10 @@ async fn promotion(
         (Some(claim), shown) if is_forced && open.is_some() => {
             let end = shown.and_then(|shown| time(shown.newest_log_ms?));
             let end = end.map_or_else(|| "the end of the store's log".to_owned(), |end| end.to_string());
+            let condition = if is_copy { "" } else { " and can't reach the store" };
             format!(
-                "each commit of {0} after {end} is lost. If {0} still runs and can't reach the store, it \
-                 goes on \
-                 taking writes",
+                "each commit of {0} after {end} is lost. If {0} still runs{condition}, it goes on taking \
+                 writes",
                 claim.cluster
             )
         }
@@ -197,19 +263,31 @@ async fn promotion(
         }
         _ => "the cluster takes the source's last changes, and then the writes of clients".to_owned(),
     };
-    let new = site
+    let lost = || "the store has lost the newest claims of the sites: add --accept-data-loss".to_owned();
+    let mut new = site
         .promote(claim.as_ref(), is_forced)
-        .ok_or_else(|| ApiError::not_safe(open.unwrap_or_default()))?;
+        .ok_or_else(|| ApiError::not_safe(open.unwrap_or_else(lost)))?;
+    if is_copy {
+        check_versions(node)?;
+        // The other site's log may go on arriving in the shared series.
+        new.next_series.get_or_insert_with(|| own_series(node, state));
+    }
     Ok((Some(new), effect))
 }
 
+/// A name for the series after a departure, like that of a reformed group.
+pub(super) fn own_series(node: &Node, state: &ClusterState) -> String {
+    format!("{}.{}-{}", state.cluster_id, state.generation, node.clock.wall_ms())
+}
+
 /// Ends a demotion whose release is not in the store yet.
-async fn call_off(node: &Node, state: &ClusterState, site: &Site, dry_run: bool) -> Result<String, ApiError> {
-    let (store, newest) = newest_claim(node, site).await?;
-    if site.owns(&newest.claim) && !dry_run {
-        let added =
-            store.add_site_claim(Some(&newest), site.take_over(state, &newest.claim), newest.access.clone());
-        added.await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+async fn call_off(node: &Node, state: &ClusterState, site: &Site) -> Result<String, ApiError> {
+    let (chain, newest) = newest_claim(node, site).await?;
+    if site.owns(&newest.claim) {
+        chain
+            .add(node, site, site.take_over(state, &newest.claim), newest.access)
+            .await
+            .map_err(ApiError::failed)?;
     }
     // The next request finds out which of the two has won.
     Err(ApiError::not_safe("the demotion has not ended yet"))
@@ -217,6 +295,9 @@ async fn call_off(node: &Node, state: &ClusterState, site: &Site, dry_run: bool)
 
 /// Lets a site go on that can't see in the store whether it still leads.
 fn force_term(node: &Node, site: &Site, request: &SiteRequest) -> Result<String, ApiError> {
+    if node.standing(site) == SiteStanding::Ended {
+        return Err(ApiError::not_safe("another site was promoted, and this one stops"));
+    }
     if !request.accept_data_loss {
         return Err(ApiError::not_safe(
             "the store does not say whether another site was promoted: repair it, or add --accept-data-loss",

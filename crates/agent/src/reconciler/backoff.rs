@@ -37,6 +37,8 @@ pub(super) struct RetryContext {
     /// A database that has not started with some settings may start with others.
     settings: DatabaseSettings,
     is_disk_full: bool,
+    /// A promotion must not wait for the end of a pause.
+    term: Option<u64>,
 }
 
 impl RetryContext {
@@ -46,6 +48,7 @@ impl RetryContext {
         let settings = DatabaseSettings { parameters: engine.parameters.clone(), hba: engine.hba.clone() };
         Self {
             settings,
+            term: state.site().map(|site| site.term),
             is_disk_full: node.disks.low_space.borrow().is_some(),
             primary: state.primary().cloned(),
             request: state.request.as_ref().map(|(number, _)| *number),
@@ -92,6 +95,7 @@ mod tests {
             request,
             settings: DatabaseSettings::default(),
             is_disk_full: false,
+            term: None,
         };
         let mut backoff = Backoff::default();
         let mut copies = |times: u32, retry_context: &RetryContext| {

@@ -5,9 +5,11 @@
 //! would prefer it to the old copy, and it has each acknowledged commit of the old copy. The old copy stays
 //! in place until the new one is complete. A catch-up decides nothing, so it can be interrupted at any time.
 
-use trine_engine_core::{EngineError, FetchedBackup};
+use std::path::PathBuf;
+
+use trine_engine_core::{CopyId, EngineError, FetchedBackup};
 use trine_protocol::Position;
-use trine_store::RestorePlan;
+use trine_store::{RestorePlan, Store};
 
 use crate::node::{Node, ReconcilerState, Replication};
 use crate::store::{BackupFolder, FetchError, plan_latest};
@@ -42,21 +44,35 @@ pub(super) async fn catch_up(
     }
     crate::observe::require_disks(node).await?;
     let identity = engine.identity().await?.ok_or(CatchUpError::NoIdentity)?;
+    let old = node.config().data_home().join(format!("before-failover-{}", node.clock.wall_ms()));
+    let (_, end) = restore_latest(node, engine, &store, own, identity, Some(old.clone())).await?;
+    tracing::warn!(from = %own, to = %end, old_copy = %old.display(), "caught up with the store");
+    Ok(end)
+}
+
+/// Makes a copy with all of the store's log, which must reach beyond `own`. Returns where the replay has
+/// begun and ended. Only for a cluster without a primary: the store lags behind the acknowledged commits.
+pub(super) async fn restore_latest(
+    node: &Node,
+    engine: &Replication,
+    store: &Store,
+    own: Position,
+    identity: CopyId,
+    keep_old_as: Option<PathBuf>,
+) -> Result<(u64, Position), CatchUpError> {
     node.progress.send_replace(trine_engine_core::Progress::default());
     node.update_reconciler(|r| r.work = Some(ReconcilerState::COPIES_STORE));
-    let (catalog, plan) = plan_latest(node, &store, |_| true).await?;
+    let (catalog, plan) = plan_latest(node, store, |_| true).await?;
     let end = plan.point.position;
     if end <= own {
         return Err(CatchUpError::NotFurther);
     }
     let (folder, RestorePlan { log, .. }) = BackupFolder::fetch_with_fallback(node, catalog, plan).await?;
-    let old = node.config().data_home().join(format!("before-failover-{}", node.clock.wall_ms()));
-    let fetched =
-        FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: Some(old.clone()) };
+    let (start, fetched) =
+        (log.from, FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as });
     let cut_off = engine.cut_off().await;
     // Nobody may have acknowledged the end of the store's log, so readers must not see it yet.
     node.last_streaming.send_replace(None);
     engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;
-    tracing::warn!(from = %own, to = %end, old_copy = %old.display(), "caught up with the store");
-    Ok(end)
+    Ok((start, end))
 }

@@ -151,7 +151,7 @@ fn is_streaming(node: &Node, epoch: Epoch) -> bool {
 }
 
 /// Gives a primary that answers too late twice the time, again and again.
-async fn ask_history(
+pub(super) async fn ask_history(
     node: &Node,
     primary: &NodeName,
     epoch: Epoch,

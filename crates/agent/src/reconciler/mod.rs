@@ -6,12 +6,14 @@
 mod backoff;
 mod catch_up;
 mod create;
+mod feed;
 mod follow;
 mod held_rebuild;
 mod lead;
 mod rebuild;
 mod redundancy;
 mod seal;
+mod site_copy;
 mod source;
 mod store_copy;
 mod survivor;
@@ -79,10 +81,10 @@ enum ReconcileError {
     Disk(#[from] Arc<crate::disks::DiskProblem>),
     #[error("can't read the log in the store")]
     Store(#[from] crate::store::FetchError),
-    #[error("{0}, and has no later base backup")]
-    NoLaterBackup(&'static str),
+    #[error("{0}, and there is no later base backup: run `trine backup` on the leading site")]
+    NoLaterBackup(String),
     #[error("can't make a copy from the store")]
-    NewCopy(#[source] crate::store::FetchError),
+    NewCopy(#[source] catch_up::CatchUpError),
     #[error("can't find the address of {node}")]
     Address { node: NodeName, source: CallError },
 }
@@ -97,8 +99,10 @@ fn costly_error(costly: CostlyStep, what: &'static str) -> impl FnOnce(EngineErr
 
 /// Brings the database to the node's goal, again and again.
 pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
-    restore_promise(&node).await;
-    let mut source = source::SourceFollower::default();
+    // A survivor needs this without any run. Each run reads it again after an error.
+    let _ = site_copy::checked(&node);
+    restore_promise(&node, &engine).await;
+    let mut feed = None;
     let mut changes = ChangeWatcher::new(&node);
     let mut backoff = Backoff::default();
     loop {
@@ -122,7 +126,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             continue;
         }
         let run = async {
-            match source.divert(&node, &engine, &goal).await? {
+            match source::divert(&node, &engine, &goal, &mut feed).await? {
                 Some(outcome) => Ok(outcome),
                 None => reconcile(&node, &engine, &goal).await,
             }
@@ -144,17 +148,22 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
                 });
                 None
             }
-            Ok(Outcome::RetrySoon) => Some(RETRY_SOON_DELAY),
+            Ok(Outcome::RetrySoon) => {
+                if feed.is_some() {
+                    backoff.reset();
+                }
+                Some(RETRY_SOON_DELAY)
+            }
             Err(error) => {
                 let text = error_chain(&error);
                 let pause = match error {
                     ReconcileError::CostlyStep { costly, .. } => {
                         backoff.record_failure(costly, retry_context.clone())
                     }
-                    ReconcileError::Store(_) => {
+                    ReconcileError::Store(_) | ReconcileError::NoLaterBackup(_) => {
                         backoff.record_failure(CostlyStep::Start, retry_context.clone())
                     }
-                    ReconcileError::NewCopy(_) | ReconcileError::NoLaterBackup(_) => {
+                    ReconcileError::NewCopy(_) => {
                         backoff.record_failure(CostlyStep::Copy, retry_context.clone())
                     }
                     _ => RETRY_DELAY,
@@ -225,13 +234,16 @@ async fn stop_for_new_volume(node: &Node) {
 
 /// Asks consensus for the epoch that this node may have promised, if its disk contains no promise. The disk
 /// may have been wiped. Until then, the node does not seal, follow or grant a lease.
-async fn restore_promise(node: &Node) {
+async fn restore_promise(node: &Arc<Node>, engine: &Replication) {
     while !node.voter.knows_promise() {
+        // A site that has only followed has promised nothing, and may have lost its majority.
+        survivor::run_tasks(node, engine).await;
         node.update_reconciler(|r| r.work = Some("asking consensus which epoch this node may have promised"));
         let found = node.consensus.read(node.clock.patient(READ_TIMEOUT)).await;
         if let Some(state) = found.as_ref().ok().filter(|state| !state.members.is_empty()) {
             // A lease grows only under a primary.
-            let grown = state.begun.then(|| longest_lease(&state.settings).as_millis().try_into().ok());
+            let grown = (state.begun && state.epoch > Epoch::ZERO)
+                .then(|| longest_lease(&state.settings).as_millis().try_into().ok());
             node.voter.assume_lease(grown.flatten().unwrap_or(state.settings.lease_ms)).await;
         }
         match found {
@@ -305,7 +317,9 @@ async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Resul
         }
         Goal::Follow { epoch, primary, repair } => {
             let followed = follow::follow(node, engine, *epoch, primary, *repair).await;
-            followed.or_else(|error| upgrade::replace_other_version(node, error))
+            followed
+                .or_else(|error| upgrade::replace_other_version(node, error))
+                .or_else(|error| source::replace_other_data(node, error))
         }
     }
 }

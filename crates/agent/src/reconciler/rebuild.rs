@@ -131,7 +131,9 @@ async fn copy(
     if engine.check_room().await.is_err() {
         wait_redundant(node).await;
     }
-    if is_redundant(&node.state(), node.me())
+    let keeps_old = *node.site.has_foreign_copy.borrow();
+    if !keeps_old
+        && is_redundant(&node.state(), node.me())
         && engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
     {
         let text = format!("{} has deleted its old copy: its disk has no space for a second copy", node.me());
@@ -152,6 +154,9 @@ async fn copy(
             .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
         format!("{} has a fresh copy of the data of {primary}", node.me())
     };
+    if let Some(site) = node.site().filter(|_| keeps_old) {
+        super::site_copy::note_checked(node, &site).await?;
+    }
     node.metrics.rejoins.with([if is_first { "clone" } else { "rebuild" }]).increment();
     node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
     node.inspect().await;

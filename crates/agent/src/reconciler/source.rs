@@ -1,338 +1,256 @@
-//! Takes the place of a seal while the cluster follows a source: gives the copy the log in the store, or
-//! leaves the copy to the worker of a move.
+//! Takes the place of a seal while the cluster follows a source, and keeps a leading site from what it must
+//! not use: a term that may be over, and a copy that does not count.
 //!
 //! # Invariants
-//! - A copy with log that the leading site lacks is set aside, never deleted.
 //! - After a term of this site has ended, no copy is sealed or follows a primary before it is checked.
+//! - While the site leads, only `rebuild.rs` makes a copy. One from the store alone would lack commits that
+//!   its node has acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
-use trine_config::EngineKind;
-use trine_engine_core::{CopyId, EngineError, FetchedBackup, ProcessState, Progress, Role};
+use trine_engine_core::EngineError;
+use trine_engine_core::common::replace_copy::keep_when_replaced;
 use trine_protocol::{
-    CopyState, Epoch, EventKind, Evidence, Goal, Moment, Position, Repair, Site, SiteSource, SiteStage,
+    CopyState, EpochState, Goal, Record, Repair, Site, SiteSource, SiteStage, SiteStanding,
 };
-use trine_store::{LogTail, RestorePlan, Store, TailRead};
+use trine_store::LogHistory;
 
-use super::lead::step_down_cleanly;
-use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
-use crate::lease::wait_stopped;
-use crate::node::{Node, ReconcilerState, Replication};
-use crate::store::{BackupFolder, FetchError, plan_latest, store_threads};
+use super::feed::{self, Feed};
+use super::lead::{give_up, step_down_cleanly};
+use super::rebuild::require_rebuild;
+use super::site_copy::{aside_name, checked, note_checked, read_position};
+use super::{Outcome, ReconcileError, engine_error};
+use crate::node::{Node, Replication};
+use crate::observe::require_disks;
 
-/// The state file with the number of ended terms after which the copy was last checked.
-const CHECKED_FILE: &str = "site-checked";
 /// How long the primary may make no progress with its changed pages, while it still serves.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time between two thorough listings of the log.
-const LISTING_INTERVAL: Duration = Duration::from_secs(15);
-/// After this many failed starts in a row, the copy counts as broken.
-const MAX_START_FAILURES: u32 = 5;
 
-const DIVERGED: &str = "its copy has log that the leading site lacks";
-
-/// What the reconciler remembers between its runs.
-#[derive(Default)]
-pub(super) struct SourceFollower {
-    /// `None`: the file was not read yet.
-    checked: Option<u64>,
-    feed: Option<Feed>,
-}
-
-/// A running copy that is a part of the store's log.
-struct Feed {
-    tail: LogTail,
-    /// Where the copy needs the log next.
-    at: Position,
-    database: Option<u32>,
-    poll_due: Moment,
-    listing_due: Moment,
-    /// The number of the newest claim before the last poll.
-    claim: u64,
-}
-
-impl SourceFollower {
-    /// `None`: the source has no say in `goal` now.
-    pub(super) async fn divert(
-        &mut self,
-        node: &Arc<Node>,
-        engine: &Replication,
-        goal: &Goal,
-    ) -> Result<Option<Outcome>, ReconcileError> {
-        let site = node.site().filter(|site| site.source.is_physical() && !matches!(goal, Goal::Idle(_)));
-        let Some(site) = site else { return Ok(None) };
-        let wait = |why| {
-            node.update_reconciler(|r| r.work = Some(why));
-            Ok(Some(Outcome::RetrySoon))
-        };
-        if site.source != SiteSource::Store {
-            let is_taken = site.holds_elections() || *node.site.has_foreign_server.borrow();
-            return if is_taken { wait("following the source") } else { Ok(None) };
-        }
-        if let Some(epoch) = node.serving.epoch() {
-            if site.stage != SiteStage::Demoting || !matches!(goal, Goal::Lead { .. }) {
-                return Ok(None);
-            }
-            let _ = node.fencing.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
-            step_down_cleanly(node, epoch).await;
-            return Ok(Some(Outcome::Reached(None)));
-        }
-        let follows = matches!(site.stage, SiteStage::Following | SiteStage::Promoting);
-        let is_unchecked = site.stage != SiteStage::Replaced && self.checked(node)? < site.ended_terms;
-        if !follows {
-            self.feed = None;
-            node.update_site_report(|report| {
-                (report.is_ready, report.fresh_ms, report.newest_log_ms) = (false, None, None)
-            });
-        }
-        if site.stage == SiteStage::Replaced {
-            node.last_streaming.send_replace(None);
-        }
-        if follows || is_unchecked {
-            let Some(store) = node.site_store(&site) else { return wait("waiting for the store") };
-            // The node votes meanwhile.
-            let epoch = node.state().epoch;
-            node.voter.promise(epoch).await?;
-            node.set_sealed_copy(None);
-            node.update_reconciler(|r| {
-                r.sealed = (!follows).then_some((epoch, None));
-                (r.following, r.leading, r.stepped_down, r.failed) = (None, None, None, None);
-            });
-            let fed = self.follow(node, engine, &site, &store).await;
-            node.update_site_report(|report| report.is_ready = self.feed.is_some());
-            return fed.map(|()| Some(Outcome::RetrySoon));
-        }
-        if site.stage == SiteStage::Leading && matches!(goal, Goal::Seal { .. }) && !node.has_term(&site) {
-            let why = "the store has not said yet whether another site was promoted: repair the store, or \
-                run \
-                       `trine promote --accept-data-loss`";
-            node.update_reconciler(|r| r.problem = Some(why.to_owned()));
-            return Ok(Some(Outcome::RetrySoon));
-        }
-        Ok(None)
-    }
-
-    fn checked(&mut self, node: &Node) -> Result<u64, ReconcileError> {
-        if let Some(disk) = node.site.disk.as_ref().filter(|_| self.checked.is_none()) {
-            self.checked = serde_json::from_slice(&disk.read(CHECKED_FILE)?.unwrap_or_default()).ok();
-        }
-        Ok(*self.checked.get_or_insert(0))
-    }
-
-    async fn note_checked(&mut self, node: &Node, site: &Site) -> Result<(), ReconcileError> {
-        if self.checked(node)? != site.ended_terms
-            && let Some(disk) = node.site.disk.clone()
-        {
-            let text = site.ended_terms.to_string();
-            disk.blocking().run(move || disk.write(CHECKED_FILE, text.as_bytes())).await?;
-        }
-        self.checked = Some(site.ended_terms);
-        Ok(())
-    }
-
-    async fn follow(
-        &mut self,
-        node: &Arc<Node>,
-        engine: &Replication,
-        site: &Site,
-        store: &Store,
-    ) -> Result<(), ReconcileError> {
-        let seen = node.inspection.borrow().clone();
-        let is_open = |feed: &Feed| {
-            seen.process != ProcessState::Stopped
-                && seen.database_pid.is_none_or(|pid| Some(pid) == feed.database)
-        };
-        let fed = match self.feed.take().filter(is_open) {
-            Some(feed) => feed_on(node, engine, site, feed).await,
-            None => self.open(node, engine, site, store).await.map(Some),
-        };
-        match fed {
-            Ok(feed) => self.feed = feed,
-            Err(
-                ReconcileError::Engine { source: EngineError::NeedsRebuild(why), .. }
-                | ReconcileError::CostlyStep { source: EngineError::NeedsRebuild(why), .. },
-            ) => {
-                let keeps_old = why == DIVERGED || self.checked(node)? < site.ended_terms;
-                make_copy(node, engine, store, &why, keeps_old).await?;
-                return self.note_checked(node, site).await;
-            }
-            Err(error) => return Err(error),
-        }
-        node.update_reconciler(|r| (r.work, r.problem, r.needs) = (None, None, None));
-        Ok(())
-    }
-
-    /// Starts the copy, and finds its place in the log.
-    async fn open(
-        &mut self,
-        node: &Arc<Node>,
-        engine: &Replication,
-        site: &Site,
-        store: &Store,
-    ) -> Result<Feed, ReconcileError> {
-        crate::observe::require_disks(node).await?;
-        // What this node knew of the shipping is of an earlier term.
-        node.store.order.send_replace(None);
-        let seen = node.inspect().await;
-        if seen.copy != CopyState::Complete {
-            return Err(unusable("it has no copy"));
-        }
-        if seen.role == Some(Role::Primary) {
-            node.fencing.kill();
-            wait_stopped(node).await;
-        }
-        let identity = engine.identity().await.ok().flatten();
-        if identity.zip(wanted_identity(node)).is_some_and(|(own, wanted)| own != wanted) {
-            return Err(unusable("the leading site has other data now, as after a major upgrade"));
-        }
-        let started = engine.start().await;
-        let has_failed = matches!(started, Err(EngineError::StartFailed { .. }));
-        node.update_reconciler(|r| r.start_failures = if has_failed { r.start_failures + 1 } else { 0 });
-        if node.reconciler.borrow().start_failures == MAX_START_FAILURES {
-            return Err(unusable("its database does not start"));
-        }
-        started.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
-        let at = engine.seal().await.map_err(engine_error("can't read the position of the copy"))?.position();
-        let (seen, store) = (node.inspect().await, store.clone());
-        let tail = store_threads(node)?.run(async move { LogTail::open(&store).await }).await;
-        let tail = tail.map_err(FetchError::from)?.map_err(FetchError::from)?;
-        let newest = at.epoch.max(Epoch(seen.timeline.unwrap_or(0)));
-        if site.has_foreign_epochs(self.checked(node)?, newest) || !tail.history().contains(at) {
-            return Err(unusable(DIVERGED));
-        }
-        self.note_checked(node, site).await?;
-        let now = node.clock.now();
-        Ok(Feed { tail, at, database: seen.database_pid, poll_due: now, listing_due: now, claim: 0 })
-    }
-}
-
-fn unusable(why: &str) -> ReconcileError {
-    engine_error("can't follow the store")(EngineError::NeedsRebuild(why.to_owned()))
-}
-
-/// PostgreSQL has the identity in its log. The other engines give each copy that of their own cluster.
-fn wanted_identity(node: &Node) -> Option<CopyId> {
-    let config = node.config();
-    match config.engine.kind {
-        EngineKind::Postgres => node.site.claim.borrow().as_ref().map(|claim| CopyId(claim.access.identity)),
-        _ => Some(CopyId(trine_volume::identity_of(&config.incarnation_id()))),
-    }
-}
-
-/// Polls the store if this is due, and gives the copy the next part of the log. `None`: the copy may have
-/// log that a failover has discarded.
-async fn feed_on(
-    node: &Node,
-    engine: &Replication,
-    site: &Site,
-    mut feed: Feed,
-) -> Result<Option<Feed>, ReconcileError> {
-    let (now, now_ms, newest) = (node.clock.now(), node.clock.wall_ms(), node.site.claim.borrow().clone());
-    let is_last = site.stage == SiteStage::Promoting && newest.as_ref().is_some_and(|c| site.owns(&c.claim));
-    let claim = newest.map_or(0, |newest| newest.number);
-    let has_log = |feed: &Feed| matches!(feed.tail.read(feed.at.offset), TailRead::Log(_));
-    let polls = now >= feed.poll_due || claim != feed.claim || (is_last && !has_log(&feed));
-    if polls {
-        let lists = claim != feed.claim || now >= feed.listing_due;
-        let poll = async move {
-            let from = feed.at.offset;
-            let polled = if lists { feed.tail.poll(from, true).await } else { feed.tail.glance(from).await };
-            polled.map(|()| feed)
-        };
-        feed = store_threads(node)?.run(poll).await.map_err(FetchError::from)?.map_err(FetchError::from)?;
-        let interval = node.config().store.as_ref().map_or(LISTING_INTERVAL, |store| store.interval);
-        (feed.poll_due, feed.claim) = (now + interval, claim);
-        if lists {
-            feed.listing_due = now + LISTING_INTERVAL;
-        }
-    }
-    if !feed.tail.history().contains(feed.at) {
-        return Ok(None);
-    }
-    let from = feed.at.offset;
-    let (mut fresh_ms, mut is_complete) = (polls.then_some(now_ms), polls);
-    match feed.tail.read(from) {
-        TailRead::Log(log) => {
-            let to = log.to;
-            let offset =
-                engine.append_log(*log).await.map_err(engine_error("can't apply the store's log"))?;
-            feed.at = Position { epoch: feed.tail.history().epoch_before(offset), offset };
-            if matches!(feed.tail.read(to), TailRead::Log(_)) {
-                (fresh_ms, is_complete) = (feed.tail.marks(from, to).last().map(|mark| mark.time_ms), false);
-            }
-        }
-        TailRead::Gap(_) => {
-            let why = "the store lacks the log that its copy needs next";
-            let store = node.site_store(site).ok_or(FetchError::NotOpen)?;
-            let helps = plan_latest(node, &store, |_| true).await?.1.point.position > feed.at;
-            return Err(if helps { unusable(why) } else { ReconcileError::NoLaterBackup(why) });
-        }
-        TailRead::End => {}
-    }
-    node.site.fed_to.send_replace(Some(feed.at.offset));
-    node.last_streaming.send_replace(Some(now));
-    let mut reached = None;
-    if is_last && is_complete {
-        let sealed = engine.seal().await.map_err(engine_error("can't read the position of the copy"))?;
-        reached = Some((site.term, sealed.position()));
-    }
-    node.update_site_report(|report| {
-        report.reached = reached.or(report.reached);
-        report.fresh_ms = fresh_ms.or(report.fresh_ms);
-        report.newest_log_ms = report.newest_log_ms.max(feed.tail.newest_mark().map(|mark| mark.time_ms));
-    });
-    if !is_last && !has_log(&feed) {
-        let (mut states, mut claims) = (node.consensus.state(), node.site.claim.subscribe());
-        let has_news = async {
-            tokio::select! {
-                _ = states.wait_for(|state| state.site().as_ref() != Some(site)) => {}
-                _ = claims.wait_for(|newest| newest.as_ref().is_some_and(|c| c.number != claim)) => {}
-            }
-        };
-        let _ = timeout(feed.poll_due.since(node.clock.now()), has_news).await;
-    }
-    Ok(Some(feed))
-}
-
-/// Makes a copy from the newest base backup.
-async fn make_copy(
+/// `None`: the source has no say in `goal` now. The reconciler keeps `feed` between its runs.
+pub(super) async fn divert(
     node: &Arc<Node>,
     engine: &Replication,
-    store: &Store,
-    why: &str,
-    keeps_old: bool,
-) -> Result<(), ReconcileError> {
-    let waits = || unusable("this node has yet to read the claim of the leading site");
-    let identity = wanted_identity(node).ok_or_else(waits)?;
-    let has_copy = node.inspect().await.copy == CopyState::Complete;
-    tracing::warn!(why, "this node makes a copy from the store");
-    node.last_streaming.send_replace(None);
-    node.update_site_report(|report| {
-        (report.is_ready, report.reached, report.fresh_ms) = (false, None, None)
-    });
-    let (catalog, plan) = plan_latest(node, store, |_| true).await.map_err(ReconcileError::NewCopy)?;
-    node.progress.send_replace(Progress::default());
-    node.update_reconciler(|r| {
-        (r.work, r.needs) = (Some(ReconcilerState::COPIES_STORE), has_copy.then_some(Repair::Rebuild))
-    });
-    let fetched = BackupFolder::fetch_with_fallback(node, catalog, plan).await;
-    let (folder, RestorePlan { log, .. }) = fetched.map_err(ReconcileError::NewCopy)?;
-    let old = (has_copy && keeps_old)
-        .then(|| node.config().data_home().join(format!("before-follow-{}", node.clock.wall_ms())));
-    let backup = FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as: old.clone() };
-    let made = engine.rebuild_from_backup(backup, engine.cut_off().await, &node.progress).await;
-    made.map_err(costly_error(CostlyStep::Copy, "can't make a copy from the store"))?;
-    node.update_reconciler(|r| (r.work, r.needs) = (None, None));
-    let text = match old {
-        Some(old) => format!(
-            "{} has a new copy, because {why}. The old one is in {}: check it, then delete it",
-            node.me(),
-            old.display()
-        ),
-        None => format!("{} has made its copy from the store", node.me()),
+    goal: &Goal,
+    feed: &mut Option<Feed>,
+) -> Result<Option<Outcome>, ReconcileError> {
+    let (state, fed) = (node.state(), feed.take());
+    let wait = |why| {
+        node.update_reconciler(|r| r.work = Some(why));
+        Ok(Some(Outcome::RetrySoon))
     };
-    node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
+    if state.specification.records.contains_key(Site::KEY) && Site::of(&state).is_none() {
+        return hold(node, goal, "this version of trine can't read whether the cluster follows: upgrade it")
+            .await;
+    }
+    let site = node.site().filter(|site| site.source.is_physical() && !matches!(goal, Goal::Idle(_)));
+    let Some(site) = site else { return Ok(None) };
+    if site.source != SiteSource::Store {
+        let is_taken = site.holds_elections() || *node.site.has_foreign_server.borrow();
+        return if is_taken { wait("following the source") } else { Ok(None) };
+    }
+    if let Some(epoch) = node.serving.epoch() {
+        if site.stage != SiteStage::Demoting || !matches!(goal, Goal::Lead { .. }) {
+            return Ok(None);
+        }
+        let _ = node.fencing.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
+        step_down_cleanly(node, epoch).await;
+        return Ok(Some(Outcome::Reached(None)));
+    }
+    let is_checked = checked(node)? >= site.ended_terms && !*node.site.has_foreign_copy.borrow();
+    if node.voter.promised() > state.epoch {
+        // The record may be from before the term in which this node has acknowledged commits.
+        return wait("waiting for consensus");
+    }
+    if matches!(site.stage, SiteStage::Following | SiteStage::Promoting) {
+        withdraw(node, false).await?;
+        if site.ignores_store {
+            return offer_copy(node, engine, &site).await.map(|()| Some(Outcome::RetrySoon));
+        }
+        let Some(store) = node.site_store(&site) else { return wait("waiting for the store") };
+        let mut states = node.consensus.state();
+        // The store may hang.
+        let gives_up =
+            async { drop(states.wait_for(|s| s.site().is_some_and(|now| now.ignores_store)).await) };
+        let fed = tokio::select! {
+            fed = feed::follow(node, engine, &site, &store, fed) => fed,
+            () = gives_up => Ok(None),
+        };
+        node.update_site_report(|report| report.is_ready = matches!(fed, Ok(Some(_))));
+        *feed = fed?;
+        return Ok(Some(Outcome::RetrySoon));
+    }
+    node.update_site_report(|report| {
+        (report.is_ready, report.fresh_ms, report.newest_log_ms) = (false, None, None)
+    });
+    if site.stage == SiteStage::Replaced {
+        node.last_streaming.send_replace(None);
+        return Ok(None);
+    }
+    if !is_checked {
+        return check_copy(node, engine, &site, goal).await.map(Some);
+    }
+    if site.stage == SiteStage::Demoting {
+        examine_end(node, &site).await;
+        return Ok(None);
+    }
+    if site.shared.is_some() && matches!(state.epoch_state, EpochState::Electing { accept_loss: true, .. }) {
+        // The person has heard what the claims say, before the agent restarted for its new group.
+        node.update_site_report(|report| report.confirmed = Some(site.term));
+    }
+    match node.standing(&site) {
+        SiteStanding::Confirmed => Ok(None),
+        SiteStanding::Doubted => {
+            let why = "the newest claim in the store can't be read, so another site may lead: give all nodes \
+                the newest store.key, or run `trine promote --accept-data-loss`";
+            hold(node, goal, why).await
+        }
+        _ => {
+            let why = "the store has not said yet whether another site was promoted: repair the store, or \
+                run `trine promote --accept-data-loss`";
+            hold(node, goal, why).await
+        }
+    }
+}
+
+/// Keeps this node from becoming a primary, and from helping another to.
+async fn hold(node: &Arc<Node>, goal: &Goal, why: &str) -> Result<Option<Outcome>, ReconcileError> {
+    match goal {
+        _ if node.serving.epoch().is_some() => return Ok(None),
+        Goal::Lead { epoch, .. } if node.reconciler.borrow().failed.is_none() => give_up(node, *epoch, why),
+        Goal::Lead { .. } | Goal::Bootstrap => {}
+        Goal::Seal { .. } => withdraw(node, false).await?,
+        _ => return Ok(None),
+    }
+    node.update_reconciler(|r| r.problem = Some(why.to_owned()));
+    Ok(Some(Outcome::RetrySoon))
+}
+
+/// Takes the copy out of the elections. If it `votes`, the node counts like one without a copy.
+async fn withdraw(node: &Node, votes: bool) -> Result<(), ReconcileError> {
+    let epoch = node.state().epoch;
+    node.voter.promise(epoch).await?;
+    node.set_sealed_copy(None);
+    node.update_reconciler(|r| {
+        r.sealed = votes.then_some((epoch, None));
+        (r.following, r.leading, r.stepped_down, r.failed) = (None, None, None, None);
+    });
     Ok(())
+}
+
+/// In a promotion without the store: reports the position of the copy, or that there is none.
+async fn offer_copy(node: &Arc<Node>, engine: &Replication, site: &Site) -> Result<(), ReconcileError> {
+    if node.site.report.borrow().reached.is_some_and(|(term, _)| term == site.term) {
+        return Ok(());
+    }
+    node.site.has_foreign_copy.send_replace(false);
+    let read = async {
+        require_disks(node).await?;
+        read_position(node, engine).await
+    }
+    .await;
+    // One failure must not cost the commits that only this copy has.
+    let is_final = read.as_ref().is_err_and(|e| {
+        e.needs_rebuild().is_some()
+            || node.reconciler.borrow().problem.as_ref() == Some(&trine_platform::error_chain(e))
+    });
+    node.update_site_report(|report| {
+        report.reached = read.as_ref().ok().map(|(position, _)| (site.term, *position));
+        (report.confirmed, report.refused) = (Some(site.term), is_final.then_some(site.term));
+    });
+    read.map(drop)
+}
+
+/// On a site that leads: lets the copy count, or else sets it aside once there is a primary to copy.
+async fn check_copy(
+    node: &Arc<Node>,
+    engine: &Replication,
+    site: &Site,
+    goal: &Goal,
+) -> Result<Outcome, ReconcileError> {
+    withdraw(node, true).await?;
+    if let Goal::Lead { epoch, .. } = goal {
+        give_up(node, *epoch, "the node has lost its state since the election");
+        return Ok(Outcome::RetrySoon);
+    }
+    require_disks(node).await?;
+    if !*node.site.has_foreign_copy.borrow() {
+        let counts = match read_position(node, engine).await {
+            // The record of an older version does not say where the term has begun.
+            Ok((_, newest)) if site.began.is_none() && newest == node.state().epoch => true,
+            Ok((at, newest)) => match goal {
+                // A rewind would cut off the commits that a forced promotion has left behind.
+                Goal::Follow { epoch, primary, .. }
+                    if Some(newest) <= site.began && site.lineage.is_none() =>
+                {
+                    let asked = super::follow::ask_history(node, primary, *epoch).await;
+                    let answer =
+                        asked.map_err(|source| ReconcileError::History { node: primary.clone(), source })?;
+                    let Some(answer) = answer else { return Ok(Outcome::RetrySoon) };
+                    site.counts(checked(node)?, newest) && LogHistory::from(&answer.history).contains(at)
+                }
+                _ => site.counts(checked(node)?, newest),
+            },
+            Err(error) if error.needs_rebuild().is_some() => node.inspect().await.copy != CopyState::Complete,
+            Err(error) => return Err(error),
+        };
+        if counts {
+            return note_checked(node, site).await.map(|()| Outcome::RetrySoon);
+        }
+        // A database that runs would show its position to a person who accepts data loss.
+        node.fencing.kill();
+        node.site.has_foreign_copy.send_replace(true);
+    }
+    let (name, home) = (aside_name(node), node.config().data_home());
+    require_rebuild(node, "its copy is no part of this site's log, and will be kept as before-follow-NUMBER");
+    let Goal::Follow { epoch, primary, repair: repair @ Some(Repair::Rebuild) } = goal else {
+        return Ok(Outcome::RetrySoon);
+    };
+    let keep = async |name: Option<String>| {
+        let home = home.clone();
+        let noted = node.host.blocking().run(move || keep_when_replaced(&home, name.as_deref())).await;
+        noted.map_err(engine_error("can't set the copy aside"))
+    };
+    keep(Some(name)).await?;
+    let outcome = super::follow::follow(node, engine, *epoch, primary, *repair).await?;
+    if !*node.site.has_foreign_copy.borrow() {
+        keep(None).await?;
+    }
+    Ok(outcome)
+}
+
+/// A node that was away may have missed a major upgrade of the other site.
+pub(super) fn replace_other_data(node: &Node, error: ReconcileError) -> Result<Outcome, ReconcileError> {
+    let has_followed =
+        node.site().is_some_and(|site| site.source == SiteSource::Store && site.began.is_some());
+    match error {
+        ReconcileError::Engine { source: EngineError::OtherCluster { .. }, .. } if has_followed => {
+            node.site.has_foreign_copy.send_replace(true);
+            Ok(Outcome::RetrySoon)
+        }
+        error => Err(error),
+    }
+}
+
+/// In a demotion: reports whether the position of the sealed copy stands for all that it has.
+async fn examine_end(node: &Node, site: &Site) {
+    let sealed =
+        node.reconciler.borrow().sealed.filter(|(epoch, _)| *epoch > site.epoch).and_then(|(_, end)| end);
+    let known = node.site.report.borrow().clone();
+    let new =
+        sealed.filter(|end| known.reached != Some((site.term, *end)) && known.refused != Some(site.term));
+    let Some((end, source)) = new.zip(node.store.source.as_ref()) else { return };
+    let why = match source.has_changes_after(end.offset).await {
+        Ok(false) => None,
+        Ok(true) => Some(
+            "the log ends with changes that no other site can replay, such as those of another \
+             gtid_domain_id: demote again after the next base backup"
+                .to_owned(),
+        ),
+        Err(error) => Some(format!("{} can't read the end of its log: {}", node.me(), error.chain())),
+    };
+    node.update_site_report(|report| match why {
+        None => report.reached = Some((site.term, end)),
+        why => (report.refused, report.obstacle) = (Some(site.term), why),
+    });
 }

@@ -239,7 +239,7 @@ async fn a_node_without_its_disk_waits_for_a_lease_that_is_longer_than_its_file_
     let t = TestNode::without_promise("n2").await;
     t.consensus.begin_epoch(5);
     t.consensus.edit(|state| state.settings.lease_ms = 9000);
-    super::restore_promise(&t.node).await;
+    super::restore_promise(&t.node, &t.replication()).await;
     let in_file = t.node.config().timing.lease;
     let restarted = crate::node::LocalVoter::open(t.node.clock.clone(), t.disk.clone(), in_file).unwrap();
     assert!(t.node.voter.lease_left() > 8 * in_file && restarted.lease_left() > 8 * in_file);

@@ -1,47 +1,30 @@
-//! Reads the claims of the sites, and adds those that this node's copy gives it the right to.
+//! Watches the claims of the sites, and adds those that this node's copy gives it the right to.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_platform::error_chain;
-use trine_protocol::{ElectionResult, Epoch, Site, SiteSource, SiteStage, elect};
-use trine_store::{SiteAccess, Store, StoreError, StoredClaim};
+use trine_protocol::{ElectionResult, Epoch, Position, Site, SiteSource, SiteStage, SiteStanding, elect};
+use trine_store::{LogTail, SiteAccess, SiteVisit, Store, StoreError, StoredClaim};
 
-use crate::lease::fence;
-use crate::node::{FenceReason, Node};
+use super::chain::{Chain, failed};
+use super::settings::own_settings;
+use super::visits::{name_heirs, visit};
+use crate::node::Node;
 
 /// The time between two listings of the claims, and of the other series.
 const LISTING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reads the newest claim, and tells the other tasks. Only a listing shows that claims are lost.
-pub(crate) async fn read_claim(
-    node: &Node,
-    store: &Store,
-    lists: bool,
-) -> Result<Option<StoredClaim>, StoreError> {
-    let known = node.site.claim.borrow().clone();
-    let found = store.newest_site_claim(known.clone().filter(|_| !lists)).await?;
-    let number = |claim: &Option<StoredClaim>| claim.as_ref().map(|claim| claim.number);
-    if let Some(known) = known.filter(|known| Some(known.number) > number(&found)) {
-        // A site that does not know it would take its place, and nobody would notice.
-        store.put_back_site_claim(&known).await?;
-    }
-    node.site.claim.send_if_modified(|newest| {
-        let is_newer = number(&found) > number(newest);
-        if is_newer {
-            *newest = found;
-        }
-        is_newer
-    });
-    Ok(node.site.claim.borrow().clone())
-}
+/// How long the store may fail before a promotion without a claim is given up.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns when the store may get the log of `epoch`.
 pub(crate) async fn await_claim(node: &Node, epoch: Epoch) {
-    if let Some(site) = node.state().site().filter(|site| site.source == SiteSource::Store) {
+    if let Some(site) =
+        node.state().site().filter(|site| site.source == SiteSource::Store && site.shared.is_none())
+    {
         let has_epoch =
-            |newest: &StoredClaim| newest.claim.holder == site.cluster_id && newest.claim.epoch >= epoch;
+            |newest: &StoredClaim| newest.claim.is_of(&site.cluster_id) && newest.claim.epoch >= epoch;
         drop(node.site.claim.subscribe().wait_for(|newest| newest.as_ref().is_some_and(has_epoch)).await);
     }
 }
@@ -49,19 +32,33 @@ pub(crate) async fn await_claim(node: &Node, epoch: Epoch) {
 /// Never returns.
 pub(super) async fn keep_current(node: &Arc<Node>) {
     let (mut states, mut opened) = (node.consensus.state(), node.store.open.subscribe());
-    let (mut listing_due, mut departure) = (node.clock.now(), None);
+    let (mut listing_due, mut listed_term, mut departure, mut visited) = (node.clock.now(), 0, None, None);
+    let mut worked_at = node.clock.now();
     loop {
         let site = states.borrow_and_update().site().filter(|site| site.source == SiteSource::Store);
-        if let Some(site) = &site
-            && let Some(store) = node.site_store(site)
-        {
-            let lists = node.clock.now() >= listing_due;
-            let failure = look(node, site, &store, lists).await.err();
-            if lists && failure.is_none() {
-                listing_due = node.clock.now() + LISTING_INTERVAL;
-                departure = find_departure(node, site, &store).await;
+        let open = opened.borrow_and_update().clone();
+        let mut works = false;
+        if let Some((site, open)) = site.as_ref().zip(open) {
+            let lists = node.clock.now() >= listing_due || site.term != listed_term;
+            let failure = look(node, site, lists, &mut visited).await.err();
+            works = failure.is_none();
+            if lists && works {
+                (listing_due, listed_term) = (node.clock.now() + LISTING_INTERVAL, site.term);
+                departure = find_departure(node, site, &open.store).await;
             }
             node.site.problem.send_replace(failure.or(departure.clone()));
+        }
+        if works {
+            worked_at = node.clock.now();
+        }
+        if let Some(site) = site.as_ref().filter(|site| !site.admits_writers() && !site.ignores_store) {
+            let gives_up = site.stage == SiteStage::Promoting
+                && node.clock.now().since(worked_at) > node.clock.patient(PROMOTION_TIMEOUT);
+            node.update_site_report(|report| {
+                report.refused = gives_up.then_some(site.term);
+                report.obstacle =
+                    gives_up.then(|| "the store fails: repair it, or add --accept-data-loss".to_owned());
+            });
         }
         tokio::select! {
             () = sleep(site.as_ref().map_or(LISTING_INTERVAL, super::pause)) => {}
@@ -71,45 +68,73 @@ pub(super) async fn keep_current(node: &Arc<Node>) {
     }
 }
 
-async fn look(node: &Arc<Node>, site: &Site, store: &Store, lists: bool) -> Result<(), String> {
-    let failed = |error: StoreError| format!("can't use the claims of the sites: {}", error_chain(&error));
-    let newest = read_claim(node, store, lists).await.map_err(failed)?;
-    let (state, claim) = (node.state(), newest.as_ref().map(|newest| &newest.claim));
-    if claim.map_or(site.stage == SiteStage::Leading, |claim| site.owns(claim)) {
-        node.update_site_report(|report| report.confirmed = Some(site.term));
-    }
-    let added = match node.serving.epoch() {
-        Some(epoch) if claim.is_some_and(|claim| site.is_overtaken_by(claim)) => {
-            fence(node, epoch, FenceReason::Epoch, "another site was promoted");
-            None
-        }
-        Some(epoch) if epoch == state.epoch && state.is_open() => {
-            let access = own_access(node, newest.as_ref(), epoch).await;
-            let wanted = site.claim_epoch(&state, claim, epoch).zip(access);
-            wanted.filter(|(claim, access)| {
-                newest.as_ref().is_none_or(|old| (&old.claim, &old.access) != (claim, access))
-            })
-        }
-        None if site.stage == SiteStage::Demoting => {
-            let verdict = elect(&state, &node.cluster_view.borrow().node_reports());
-            let sealed = node.reconciler.borrow().sealed;
-            match (verdict, &newest) {
-                (ElectionResult::Elect { position, .. }, Some(newest))
-                    if sealed == Some((state.epoch, Some(position))) && site.owns(&newest.claim) =>
-                {
-                    crate::store::ship_last_log(node, store, position).await?;
-                    site.release(&newest.claim, position).zip(Some(newest.access.clone()))
-                }
-                _ => None,
+async fn look(
+    node: &Arc<Node>,
+    site: &Site,
+    lists: bool,
+    visited: &mut Option<SiteVisit>,
+) -> Result<(), String> {
+    let Some(chain) = Chain::read(node, site, lists).await? else { return Ok(()) };
+    let state = node.state();
+    let may_lead = matches!(node.standing(site), SiteStanding::Confirmed | SiteStanding::Unknown);
+    match node.serving.epoch() {
+        _ if state.site().as_ref() != Some(site) => {}
+        Some(epoch) if may_lead && epoch == state.epoch && state.is_open() => {
+            let access =
+                own_access(node, chain.newest.as_ref().filter(|own| site.owns(&own.claim)), epoch).await;
+            if let Some((claim, access)) = site.claim_epoch(&state, chain.claim(), epoch).zip(access) {
+                return chain.add(node, site, claim, access).await;
             }
         }
-        _ => None,
-    };
-    if let Some((claim, access)) = added {
-        store.add_site_claim(newest.as_ref(), claim, access).await.map_err(failed)?;
-        read_claim(node, store, false).await.map_err(failed)?;
+        _ if chain.unreadable.is_some() => {}
+        None if site.stage == SiteStage::Demoting => release(node, site, &chain).await?,
+        None if site.stage == SiteStage::Following => {
+            visit(node, site, &chain, visited).await?;
+            name_heirs(node, site, &chain).await?;
+        }
+        _ => {}
     }
-    Ok(())
+    chain.unreadable.map_or(Ok(()), Err)
+}
+
+/// If this node's copy could be elected: ships the rest of its log, and releases the term.
+async fn release(node: &Arc<Node>, site: &Site, chain: &Chain) -> Result<(), String> {
+    let (state, view) = (node.state(), node.cluster_view.borrow().clone());
+    let ElectionResult::Elect { position, .. } = elect(&state, &view.node_reports()) else { return Ok(()) };
+    // Any of the furthest copies may have changes that no position shows.
+    let furthest = view
+        .reports
+        .values()
+        .filter(|full| full.report.seal.is_some_and(|seal| seal.position == Some(position)));
+    let mut examined =
+        furthest.filter_map(|full| full.site.as_ref()).filter(|report| report.checked.is_some());
+    let is_due = examined.all(|report| report.reached == Some((site.term, position)))
+        && node.reconciler.borrow().sealed == Some((state.epoch, Some(position)));
+    let Some(newest) = chain.newest.as_ref().filter(|_| is_due) else { return Ok(()) };
+    let Some(release) = site.release(&newest.claim, position) else { return Ok(()) };
+    let stored = node.store.order.borrow().as_ref().and_then(|order| order.stored);
+    crate::store::ship_last_log(node, &chain.store, position).await?;
+    if !is_whole(&chain.store, stored, position).await.map_err(|error| failed(&error))? {
+        let why =
+            "no other site could replay the store's newest log: demote again after the next base backup";
+        node.update_site_report(|report| {
+            (report.refused, report.obstacle) = (Some(site.term), Some(why.to_owned()))
+        });
+        return Ok(());
+    }
+    let mut access = newest.access.clone();
+    access.settings = own_settings(node);
+    chain.add(node, site, release, access).await
+}
+
+/// Whether a reader finds the log up to `end`. That up to `stored` was checked while clients still wrote.
+async fn is_whole(store: &Store, stored: Option<u64>, end: Position) -> Result<bool, StoreError> {
+    let tail = LogTail::open(store).await?;
+    let from = stored.unwrap_or(end.offset).min(end.offset.saturating_sub(1));
+    let (has_log, gaps) =
+        tokio::try_join!(store.has_log(tail.history(), from, end.offset), store.replay_gaps(tail.history()))?;
+    let Some(last) = gaps.iter().map(|gap| gap.end).max() else { return Ok(has_log) };
+    Ok(has_log && store.backups().await?.iter().any(|backup| backup.start >= last))
 }
 
 /// `None`: the database of this primary does not answer.
@@ -122,10 +147,11 @@ async fn own_access(node: &Node, newest: Option<&StoredClaim>, epoch: Epoch) -> 
     access.other_superusers =
         node.rotation.history.lock().await.other_superusers(&secrets.superuser_password);
     (access.superuser, access.app) = (secrets.superuser_password.clone(), secrets.app_password.clone());
+    access.settings = own_settings(node);
     Some(access)
 }
 
-/// Says if the leading site has left the shared log, by a restore in place or with a new consensus group.
+/// Says if the leading site has left the shared log.
 async fn find_departure(node: &Node, site: &Site, store: &Store) -> Option<String> {
     let claim = node.site.claim.borrow().clone()?.claim;
     let all = store.all_series().await.ok().filter(|_| site.is_overtaken_by(&claim))?;

@@ -1,28 +1,38 @@
 //! Takes the steps of a cluster that follows a source, or has a second site. `trine_protocol::Site` has the
 //! rules, and `reconciler/source.rs` the work on a copy that follows the store.
 
+mod chain;
 mod claims;
+mod settings;
+mod visits;
 mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trine_config::Config;
 use trine_platform::RelayThreads;
 use trine_protocol::{
-    Change, ClusterState, NodeSpecification, Record, Site, SiteSource, SiteStage, SiteStep, SpecificationEdit,
+    Change, ClusterState, NodeSpecification, Record, Site, SiteSource, SiteStage, SiteStanding, SiteStep,
+    SpecificationEdit,
 };
 use trine_store::StoredClaim;
 
-pub(crate) use claims::{await_claim, read_claim};
+pub(crate) use chain::Chain;
+pub(crate) use claims::await_claim;
+pub(crate) use settings::differing_settings;
+pub(crate) use visits::visit;
 pub use worker::SOURCE_FILE;
 
-use crate::node::Node;
+use crate::lease::fence;
+use crate::node::{FenceReason, Node};
 
 /// The pause between two looks, and the same while clients wait.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a demotion waits for the answers of the other sites. A person may switch this one off afterwards.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The record in a node's specification, if it is about the cluster of `config`.
 #[must_use]
@@ -35,6 +45,7 @@ pub fn site_in(specification: &NodeSpecification, config: &Config) -> Option<Sit
 pub(crate) fn site_change(state: &ClusterState, site: Option<&Site>) -> Change {
     let summary = match site {
         Some(Site { failure: Some(why), stage: SiteStage::Following, .. }) => format!("not promoted: {why}"),
+        Some(Site { failure: Some(why), stage: SiteStage::Leading, .. }) => format!("not demoted: {why}"),
         Some(site) if site.is_forced && site.stage == SiteStage::Promoting => {
             format!("{}, and a person accepts data loss", site.text())
         }
@@ -60,6 +71,7 @@ pub(crate) async fn run_site(node: Arc<Node>, threads: RelayThreads) {
         let tasks = async move {
             tokio::select! {
                 () = take_steps(&node) => {}
+            () = guard_term(&node) => {}
                 () = claims::keep_current(&node) => {}
                 () = worker::supervise(&node) => {}
             }
@@ -79,6 +91,27 @@ fn pause(site: &Site) -> Duration {
     if matches!(site.stage, SiteStage::Promoting | SiteStage::Demoting) { SHORT_INTERVAL } else { INTERVAL }
 }
 
+/// Stops this node's primary when the term is over, or may be. Waits for no store, and never returns.
+async fn guard_term(node: &Arc<Node>) {
+    let (mut claims, mut reports) = (node.site.claim.subscribe(), node.site.report.subscribe());
+    loop {
+        if let Some((epoch, site)) = node.serving.epoch().zip(node.state().site()) {
+            match node.standing(&site) {
+                SiteStanding::Ended => fence(node, epoch, FenceReason::Epoch, "another site was promoted"),
+                SiteStanding::Doubted => {
+                    fence(node, epoch, FenceReason::Epoch, "the newest claim of the sites can't be read")
+                }
+                _ => {}
+            }
+        }
+        tokio::select! {
+            () = sleep(INTERVAL / 4) => {}
+            Ok(()) = claims.changed() => {}
+            Ok(()) = reports.changed() => {}
+        }
+    }
+}
+
 /// Takes the steps while this node leads consensus. Returns when the cluster has no record any more.
 async fn take_steps(node: &Node) {
     let (mut states, mut claims) = (node.consensus.state(), node.site.claim.subscribe());
@@ -86,7 +119,12 @@ async fn take_steps(node: &Node) {
         let (state, claim) = (states.borrow_and_update().clone(), claims.borrow_and_update().clone());
         let Some(site) = state.site() else { return };
         let is_leader = node.consensus.leader().borrow().as_ref() == Some(node.me());
-        if is_leader && let Err(why) = take_step(node, &state, &site, claim.as_ref()).await {
+        // The leader may be the node that does not reach the store.
+        let is_overtaken =
+            site.admits_writers() && claim.as_ref().is_some_and(|c| site.is_overtaken_by(&c.claim));
+        if (is_leader || is_overtaken)
+            && let Err(why) = take_step(node, &state, &site, claim.as_ref()).await
+        {
             tracing::warn!(why, "can't take the next step for the source");
             sleep(INTERVAL).await;
         }
@@ -109,20 +147,40 @@ async fn take_step(
     if let Some(newest) =
         newest.filter(|newest| site.is_overtaken_by(&newest.claim) || site.stage == SiteStage::Promoting)
         && matches!(site.stage, SiteStage::Following | SiteStage::Promoting)
-        && !crate::operator::adopt_passwords(node, state, &newest.access).await?
+        && !site.ignores_store
     {
-        return Ok(());
+        if let Some(change) = settings::adopt_retention(node, state, &newest.access.settings) {
+            node.propose(change).await;
+            return Ok(());
+        }
+        if !crate::operator::adopt_passwords(node, state, &newest.access).await? {
+            return Ok(());
+        }
     }
     let step =
         site.step(state, newest.map(|newest| &newest.claim), &node.cluster_view.borrow().site_reports());
-    match (step, newest.zip(node.site_store(site))) {
-        (Some(SiteStep::Claim(claim)), Some((newest, store))) => {
-            let added = store.add_site_claim(Some(newest), claim, newest.access.clone()).await;
-            added.and(read_claim(node, &store, false).await).map_err(|e| trine_platform::error_chain(&e))?;
+    match step {
+        Some(SiteStep::Claim(claim)) => {
+            let (chain, now) = Chain::read_newest(node, site).await?;
+            if Some(&now) == newest {
+                chain.add(node, site, claim, now.access).await?;
+            }
         }
-        (Some(SiteStep::Record(new)), _) => drop(node.propose(site_change(state, Some(&new))).await),
-        (Some(SiteStep::End), _) => drop(node.propose(site_change(state, None)).await),
+        Some(SiteStep::Record(new)) => {
+            if (site.stage, new.stage) == (SiteStage::Demoting, SiteStage::Following) {
+                let _ = timeout(ANSWER_TIMEOUT, await_heirs(node, site)).await;
+            }
+            node.propose(site_change(state, Some(&new))).await;
+        }
+        Some(SiteStep::End) => drop(node.propose(site_change(state, None)).await),
         _ => {}
+    }
+    Ok(())
+}
+
+async fn await_heirs(node: &Node, site: &Site) -> Result<(), String> {
+    while !visits::name_heirs(node, site, &Chain::read_newest(node, site).await?.0).await? {
+        sleep(SHORT_INTERVAL).await;
     }
     Ok(())
 }

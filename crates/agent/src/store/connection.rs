@@ -163,11 +163,11 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
     let (record, used) =
         (cx.node.config().dir.join(USED_STORE_FILE), format!("{} {series}\n", cx.started_with.url));
     let node = cx.node.clone();
-    let was_used =
-        blocking(cx, OWN_FILES, move || used_series(&node.config())).await.as_deref() == Some(series);
-    if was_used {
+    let last = blocking(cx, OWN_FILES, move || used_series(&node.config())).await;
+    let (was_used, shared) = (last.as_deref() == Some(series), cx.node.site().and_then(|site| site.shared));
+    if let Some(last) = last.as_ref().filter(|_| was_used || last == shared) {
         // The store may only be unmounted. A new series in its place would take log that the real one needs.
-        Store::open(bucket.clone(), series, keys.clone()).await?;
+        Store::open(bucket.clone(), last, keys.clone()).await?;
     }
     let config = cx.node.config();
     let volume = config.volume.as_ref();
@@ -189,5 +189,10 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
         };
         blocking(cx, OWN_FILES, write).await?;
     }
+    let (url, series) = (cx.started_with.url.clone(), series.to_owned());
+    cx.node
+        .site
+        .storage
+        .send_replace(blocking(cx, &url.to_string(), move || url.storage_names(&series)).await);
     Ok((store.with_blocking(cx.node.host.blocking()), features))
 }

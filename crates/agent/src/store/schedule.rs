@@ -204,6 +204,13 @@ async fn expire(cx: &Context) {
     // One node with a shorter retention must not delete what the other nodes are told to keep.
     let is_agreed = state.order.borrow().as_ref().is_some_and(|order| !order.settings_differ);
     let Some(open) = open.filter(|_| is_agreed) else { return };
+    if cx.node.site().is_some_and(|site| site.lacks_retention)
+        && !cx.node.config().specified().contains_key("store.retention_days")
+    {
+        let problem = "old backups are not deleted, because the other site has not said how long they stay: \
+            check store.keep_*, then run `trine set store.retention_days=DAYS`";
+        return state.set_problem(StoreTask::Expiry, Some(problem.to_owned()));
+    }
     let expired = async {
         let now_ms = cx.node.clock.wall_ms();
         open.store.check_clock(now_ms).await?;

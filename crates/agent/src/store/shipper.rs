@@ -144,7 +144,18 @@ pub(super) async fn carry_out(
         cx.node.store.shipped.send_replace(Some(progress.borrow().clone()));
     };
     let shipment = Shipment { store, order, progress, on_part: &|| report(&|progress| progress.parts += 1) };
-    let read = |from: u64| read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).boxed();
+    let read = |from: u64| {
+        async move {
+            let log = read_log(cx, order, from..order.end.min(from + MAX_PIECE_BYTES as u64)).await?;
+            // The note comes first, so that nobody who finds this log takes it for whole.
+            if let Some(unfit) = cx.source.unfit_log().filter(|unfit| unfit.end > from) {
+                let noted = store.note_replay_gap(order.log.epoch, unfit).await;
+                noted.map_err(|error| ShipOutcome::Failed(error_chain(&error)))?;
+            }
+            Ok(log)
+        }
+        .boxed()
+    };
     shipment.run(from, at_once, &read, &|to| report(&|progress| progress.stored = Some(to))).await
 }
 

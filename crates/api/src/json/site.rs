@@ -26,10 +26,13 @@ pub struct SiteStatus {
     pub kept_bytes: Option<u64>,
     /// What keeps `trine promote` from working now.
     pub obstacle: Option<String>,
-    /// Why the latest promotion was given up.
+    /// Why the latest promotion or demotion was given up.
     pub failure: Option<String>,
     /// Whether nothing of a cancelled move is left on the source.
     pub is_clean: bool,
+    /// Whether the site has left the log that the sites share, so that none follows it.
+    #[serde(default)]
+    pub has_departed: bool,
 }
 
 impl From<&Site> for SiteStatus {
@@ -46,6 +49,7 @@ impl From<&Site> for SiteStatus {
             obstacle: None,
             failure: site.failure.clone(),
             is_clean: false,
+            has_departed: site.shared.is_some(),
         }
     }
 }
@@ -80,11 +84,14 @@ pub struct SiteRequest {
     /// Only checks the request.
     #[serde(default)]
     pub dry_run: bool,
+    /// With `accept_data_loss`: promotes the copies as they are, and leaves the log that the sites share.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_store: bool,
 }
 
 impl From<SiteAction> for SiteRequest {
     fn from(action: SiteAction) -> Self {
-        Self { action, accept_data_loss: false, dry_run: false }
+        Self { action, accept_data_loss: false, dry_run: false, ignore_store: false }
     }
 }
 
@@ -94,10 +101,13 @@ impl From<SiteAction> for SiteRequest {
 pub struct SiteAnswer {
     /// What the request does, for people.
     pub effect: String,
+    /// In a dry run: whether the store can't be used, so that the effect is that of `ignore_store`.
+    #[serde(default)]
+    pub ignores_store: bool,
 }
 
 impl From<String> for SiteAnswer {
     fn from(effect: String) -> Self {
-        Self { effect }
+        Self { effect, ignores_store: false }
     }
 }

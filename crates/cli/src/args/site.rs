@@ -23,6 +23,12 @@ pub(crate) struct PromoteArgs {
     /// The source is lost: promote without its last changes
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
+    /// Lead with the copies as they are, without the store. The other site must then be created anew
+    #[arg(long, requires = "accept_data_loss")]
+    pub(crate) ignore_store: bool,
+    /// If only one node is left: take writes without a standby, until one is back
+    #[arg(long, requires = "accept_data_loss")]
+    pub(crate) write_alone: bool,
     /// Do not ask for a confirmation
     #[arg(long, short, requires = "accept_data_loss")]
     pub(crate) yes: bool,

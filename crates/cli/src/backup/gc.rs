@@ -7,6 +7,7 @@ use trine_store::{BackupFate, ExpiryPlan, Manifest, RetentionPeriod};
 use super::open::{configured_store, open_url};
 use crate::args::GcArgs;
 use crate::failure::{CliResult, Failure};
+use crate::place::Place;
 use crate::{local_time, print};
 
 const FULL_HINT: &str = "if the store is full, use --now, with a lower store.retention_days if necessary";
@@ -19,7 +20,11 @@ pub(super) async fn gc(args: &GcArgs) -> CliResult {
     if !args.dry_run {
         store.check_clock(BootClock.wall_ms()).await?;
     }
-    let (policy, now_ms) = (&config.retention, BootClock.wall_ms());
+    // The backups are those of the leading site, too.
+    let own = Place::here(args.config.as_deref(), args.dir.as_deref())?.config()?.cluster_id;
+    let leader = store.newest_site_claim(None).await?.filter(|newest| !newest.claim.is_of(&own));
+    let policy = &leader.map_or(config.retention, |leader| leader.access.retention_with(config.retention));
+    let now_ms = BootClock.wall_ms();
     let urgent = || ExpiryPlan::urgent(&store, policy, now_ms);
     let plan = if args.now { urgent().await? } else { ExpiryPlan::new(&store, policy, now_ms).await? };
     let (mut objects, mut bytes, joined) = (plan.deleted_objects(), plan.deleted_bytes, plan.joined_pieces());

@@ -11,7 +11,9 @@ mod worker;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trine_api::{Client, ClientError, ErrorCode, FullStatus, SiteAction, SiteRequest, SiteStatus, Status};
+use trine_api::{
+    Client, ClientError, ErrorCode, FullStatus, SiteAction, SiteAnswer, SiteRequest, SiteStatus, Status,
+};
 use trine_protocol::{SiteSource, SiteStage};
 
 pub(crate) use self::source::Source;
@@ -20,6 +22,7 @@ use crate::args::{FollowArgs, PromoteArgs, SiteArgs};
 use crate::confirm::confirm;
 use crate::failure::{CliResult, Failure};
 use crate::print::Colors;
+use crate::requests::is_survivor;
 use crate::{connect, local_time, print};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,17 +30,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
     let (client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
     let mut request = SiteRequest::from(SiteAction::Promote);
-    request.accept_data_loss = args.accept_data_loss;
+    (request.accept_data_loss, request.ignore_store) = (args.accept_data_loss, args.ignore_store);
     if args.accept_data_loss && !options.dry_run {
         request.dry_run = true;
-        let effect = ask(&client, &request, options).await?;
+        let SiteAnswer { effect, ignores_store, .. } = ask(&client, &request, options).await?;
+        request.ignore_store |= ignores_store;
         if args.yes { print::note(effect) } else { confirm(&client.status().await?, &effect)? }
     }
     // After streaming, the primary has yet to make the user of the printed URIs.
     let is_done = |full: &FullStatus| {
         full.status.writable && full.site.as_ref().is_none_or(|site| site.source != SiteSource::Streaming)
     };
-    carry_out(&client, request, options, is_done, "the cluster takes writes").await
+    let is_open = |full: &FullStatus| is_done(full) || args.accept_data_loss && is_survivor(&full.status);
+    let (effect, was_done) = change(&client, request, options, is_open).await?;
+    if !args.accept_data_loss || options.dry_run || !is_survivor(&client.status().await?) {
+        return show(options, &effect, was_done, "the cluster takes writes");
+    }
+    if !args.write_alone {
+        return show(
+            options,
+            &effect,
+            false,
+            "the last node answers reads. For writes, repeat this with --write-alone",
+        );
+    }
+    let (accepted, limit) = (client.write_alone().await?, Duration::from_secs(options.timeout));
+    crate::wait::until_done(&client, &accepted, &|status| status.writable, None, limit).await?;
+    show(options, &effect, false, "the cluster takes writes, on one node")
 }
 
 pub(crate) async fn demote(args: &SiteArgs) -> CliResult {
@@ -52,7 +71,14 @@ pub(crate) async fn follow(args: &FollowArgs) -> CliResult {
     let (client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
     if args.allow {
         let done = "other sites may follow: create one with `trine init --follow`";
-        carry_out(&client, SiteAction::Allow.into(), options, |full| full.site.is_some(), done).await
+        carry_out(
+            &client,
+            SiteAction::Allow.into(),
+            options,
+            |full| full.site.as_ref().is_some_and(|site| !site.has_departed),
+            done,
+        )
+        .await
     } else if args.cancel {
         let is_done = |full: &FullStatus| full.site.as_ref().is_none_or(|site| site.is_clean);
         carry_out(&client, SiteAction::Cancel.into(), options, is_done, "the nodes no longer use the source")
@@ -68,20 +94,23 @@ fn stage(full: &FullStatus) -> Option<SiteStage> {
     full.site.as_ref().map(|site| site.stage)
 }
 
-/// Repeats a request while something is in its way. Returns its effect.
-async fn ask(client: &Client, request: &SiteRequest, args: &SiteArgs) -> CliResult<String> {
+/// Repeats a request while something is in its way.
+async fn ask(client: &Client, request: &SiteRequest, args: &SiteArgs) -> CliResult<SiteAnswer> {
     let (began, mut said) = (Instant::now(), String::new());
     loop {
         match client.change_site(request).await {
             Err(ClientError::Refused(r))
-                if r.code == ErrorCode::Unsafe && !args.dry_run && began.elapsed().as_secs() < args.wait =>
+                if r.code == ErrorCode::NotYet && began.elapsed().as_secs() < args.timeout
+                    || r.code == ErrorCode::Unsafe
+                        && !args.dry_run
+                        && began.elapsed().as_secs() < args.wait =>
             {
                 if said != r.message {
                     print::note(print::inline(&format!("waiting: {}", r.message)));
                     said = r.message;
                 }
             }
-            answer => return Ok(answer?.effect),
+            answer => return Ok(answer?),
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -89,26 +118,41 @@ async fn ask(client: &Client, request: &SiteRequest, args: &SiteArgs) -> CliResu
 
 async fn carry_out(
     client: &Client,
-    mut request: SiteRequest,
+    request: SiteRequest,
     args: &SiteArgs,
     is_done: impl Fn(&FullStatus) -> bool,
     done: &str,
 ) -> CliResult {
+    let (effect, was_done) = change(client, request, args, is_done).await?;
+    show(args, &effect, was_done, done)
+}
+
+/// Returns the effect of the request when it is done, and whether it was done before.
+async fn change(
+    client: &Client,
+    mut request: SiteRequest,
+    args: &SiteArgs,
+    is_done: impl Fn(&FullStatus) -> bool,
+) -> CliResult<(String, bool)> {
     request.dry_run = args.dry_run;
     let was_done = client.full_status().await.is_ok_and(|full| is_done(&full));
-    let effect = ask(client, &request, args).await?;
+    let effect = ask(client, &request, args).await?.effect;
     let (began, mut failed_at) = (Instant::now(), None);
     loop {
         // The nodes' APIs may not answer for a moment.
         let full = client.full_status().await.ok();
         if args.dry_run || full.as_ref().is_some_and(&is_done) {
-            break;
+            return Ok((effect, was_done));
         }
-        let site = full.and_then(|full| full.site).filter(|_| request.action == SiteAction::Promote);
-        match site.filter(|site| site.stage == SiteStage::Following).and_then(|site| site.failure) {
+        let (before, hint) = match request.action {
+            SiteAction::Promote => (Some(SiteStage::Following), "the cluster still follows"),
+            SiteAction::Demote => (Some(SiteStage::Leading), "this site leads again"),
+            _ => (None, ""),
+        };
+        match full.and_then(|full| full.site.filter(|site| Some(site.stage) == before)?.failure) {
             // A node that has not heard of this attempt yet still shows the failure of the last one.
             Some(why) if failed_at.get_or_insert_with(Instant::now).elapsed() > 10 * POLL_INTERVAL => {
-                return Err(Failure::not_safe(why).hint("the cluster still follows"));
+                return Err(Failure::not_safe(why).hint(hint));
             }
             Some(_) => {}
             None => failed_at = None,
@@ -120,6 +164,10 @@ async fn carry_out(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "each command ends with it")]
+fn show(args: &SiteArgs, effect: &str, was_done: bool, done: &str) -> CliResult {
     if args.target.json {
         print::json(&serde_json::json!({ "effect": effect, "done": !args.dry_run }));
     } else {

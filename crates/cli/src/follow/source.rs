@@ -68,6 +68,11 @@ impl Source {
         let all = backup::open_all(&url, &key_file, args.source.source_cluster.as_deref()).await?;
         let (store, newest) = shared_series(all).await?;
         let old = store.descriptor();
+        if !newest.claim.is_in(&url.storage_names(&old.series)) {
+            crate::print::note(
+                "! this is a copy of the store, so the new site can be promoted only by force",
+            );
+        }
         let own = settings::overrides(args.config.as_deref(), &args.set)?;
         let describes_database = own.contains_key("database") || own.contains_key("preset");
         let mut set = if describes_database { Vec::new() } else { backup::with_preset(old, &[])? };

@@ -15,6 +15,8 @@ use crate::EngineError;
 /// While a copy is replaced that must be kept, this file has its inode and its next name. The name of its
 /// present folder does not tell it from the new copy.
 const KEEP_NOTE: &str = "keep-old-copy";
+/// The file with the name from [`keep_when_replaced`].
+const KEEP_WISH: &str = "keep-next-copy";
 
 /// Replaces the old copy with the complete new copy, and removes the old copy or moves it to `keep_old_as`.
 /// After a crash at any point, either one of the copies is in place, or [`finish_replacement`] puts one in
@@ -48,8 +50,21 @@ pub fn install_copy(dir: &Path, data: &Path, fresh: &Path, old: &Path) -> Result
     sync_dir(dir)
 }
 
+/// Lets the next replacement in `dir` keep the old copy as `name`, wherever the new one comes from. `None`
+/// takes this back.
+pub fn keep_when_replaced(dir: &Path, name: Option<&str>) -> Result<(), EngineError> {
+    let wish = dir.join(KEEP_WISH);
+    let Some(name) = name else { return remove_file(&wish) };
+    safe_fs::write(&wish, name.as_bytes(), 0o600, None, true).map_err(EngineError::io("write", &wish))
+}
+
 /// Before the copy `data` is replaced: notes durably that it is to be kept as `keep_as`, a folder in `dir`.
 pub fn plan_keeping(dir: &Path, data: &Path, keep_as: Option<&Path>) -> Result<(), EngineError> {
+    let wished = match safe_fs::read(&dir.join(KEEP_WISH)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+        read => Some(dir.join(&*String::from_utf8_lossy(&read.map_err(EngineError::io("read", dir))?))),
+    };
+    let keep_as = keep_as.or(wished.as_deref().filter(|path| !path.exists()));
     let Some(name) = keep_as.and_then(Path::file_name) else { return Ok(()) };
     let Some(inode) = inode_of(data)? else { return Ok(()) };
     let note = dir.join(KEEP_NOTE);

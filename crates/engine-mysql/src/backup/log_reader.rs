@@ -34,13 +34,13 @@ pub(super) struct LogRequest {
 #[derive(Debug)]
 pub(super) struct FoundLog {
     pub(super) log: LogRead,
-    /// Whether the log has events that a restore refuses.
-    pub(super) has_foreign_events: bool,
+    /// The last transaction that comes with events that a restore refuses.
+    pub(super) last_with_foreign_events: Option<u64>,
 }
 
 impl From<LogRead> for FoundLog {
     fn from(log: LogRead) -> Self {
-        Self { log, has_foreign_events: false }
+        Self { log, last_with_foreign_events: None }
     }
 }
 
@@ -143,8 +143,8 @@ impl BinlogReader {
         let mark = |last, at, next| Bookmark { path: path.to_owned(), last, at, next };
         self.bookmarks = vec![mark(request.from, first.bytes.start, Some(first))];
         self.bookmarks.extend(extents.last().map(|last| mark(last.number, last.bytes.end, None)));
-        let has_foreign_events = extents.iter().any(|extent| extent.has_foreign_events);
-        Ok(Some(FoundLog { log: load(&file, &extents)?, has_foreign_events }))
+        let last_with_foreign_events = extents.iter().rfind(|e| e.has_foreign_events).map(|e| e.number);
+        Ok(Some(FoundLog { log: load(&file, &extents)?, last_with_foreign_events }))
     }
 }
 
@@ -179,6 +179,19 @@ pub(super) fn file_after(files: &[PathBuf], format: &LogFormat, from: u64) -> io
         }
     }
     Ok(None)
+}
+
+/// MariaDB: whether events of another domain follow `end`, the last transaction in `folder`. This blocks.
+pub(super) fn has_events_after(folder: &Path, end: u64) -> io::Result<bool> {
+    let (files, format) = (binlogs_in(folder)?, LogFormat::MariaDb);
+    for path in files.iter().skip(file_after(&files, &format, end.saturating_sub(1))?.unwrap_or(0)) {
+        let Some(mut file) = LogFile::open(path, &format)? else { continue };
+        while file.next_transaction(end)?.is_some() {}
+        if file.ends_with_foreign_events {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the file was purged, or is damaged.

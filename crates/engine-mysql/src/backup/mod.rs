@@ -32,6 +32,7 @@ mod snapshot;
 mod testing;
 mod trim;
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -73,6 +74,8 @@ pub(super) struct MysqlBackups {
     volatile: AsyncMutex<Option<VolatileTables>>,
     /// See [`BackupSource::last_replay_barrier`]. 0: never.
     replay_barrier_ms: AtomicU64,
+    /// See [`BackupSource::unfit_log`].
+    unfit_log: Mutex<Option<Range<u64>>>,
 }
 
 impl Mysql {
@@ -98,6 +101,7 @@ impl MysqlBackups {
             scratch_lock: Arc::default(),
             volatile: AsyncMutex::default(),
             replay_barrier_ms: AtomicU64::new(0),
+            unfit_log: Mutex::default(),
         }
     }
 
@@ -208,14 +212,37 @@ impl BackupSource for MysqlBackups {
         let found = read.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))?;
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
-        if found.has_foreign_events {
+        if let Some(last) = found.last_with_foreign_events {
             tracing::warn!(
                 "the binary log has events that belong to no transaction of the cluster, such as those of \
                  another gtid_domain_id: later times need a new base backup"
             );
             self.replay_barrier_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
+            *self.unfit_log.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(last.saturating_sub(1)..last);
         }
         Ok(found.log)
+    }
+
+    fn unfit_log(&self) -> Option<Range<u64>> {
+        self.unfit_log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    async fn has_changes_after(&self, end: u64) -> Result<bool, EngineError> {
+        if self.mysql.config.dialect != Dialect::MariaDb {
+            return Ok(false);
+        }
+        let (process, mut session) = self.session().await?;
+        let domains: String =
+            session.value("report where its log ends", "select @@global.gtid_binlog_pos").await?;
+        self.return_session(process, session);
+        // Clients wait, so a log of the cluster's domain alone is not read.
+        if domains.split(',').all(|gtid| gtid.starts_with("0-")) {
+            return Ok(false);
+        }
+        let logs = self.mysql.paths.logs();
+        let found = blocking(move || log_reader::has_events_after(&logs, end)).await;
+        found.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))
     }
 
     async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError> {

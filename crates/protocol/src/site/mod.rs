@@ -9,12 +9,18 @@
 //! - An epoch is in a claim before its log is in the store, and each term begins above these epochs. So the
 //!   sites share one log, in which no number is used twice.
 //! - A term's first primary has the log up to the position at which the source has ended.
+//! - While a site leads, it makes copies as any cluster does, and only [some old ones](Site::counts) count.
 
+mod departure;
+mod standing;
 mod steps;
+
+use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use standing::SiteStanding;
 pub use steps::SiteStep;
 
 use crate::{ClusterState, Epoch, Position, Record};
@@ -71,7 +77,7 @@ pub struct Site {
     pub generation: u64,
     /// The kind of source.
     pub source: SiteSource,
-    /// For a store: the series that the sites share.
+    /// For a store: the series with the log. `None`: the one that a cluster without sites would have.
     pub series: Option<String>,
     /// The stage.
     pub stage: SiteStage,
@@ -87,8 +93,36 @@ pub struct Site {
     pub ended_terms: u64,
     /// The last epoch that it had claimed in the latest of them. Another site may use the later numbers.
     pub claimed: Epoch,
-    /// Why the latest promotion was given up.
+    /// Why the latest promotion or demotion was given up.
     pub failure: Option<String>,
+    /// Whether the first claim may not be in the store yet.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_new: bool,
+    /// Each epoch of the present term is higher than this one, and no earlier epoch is.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub began: Option<Epoch>,
+    /// After a departure from the shared log: the series that still has the claims.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shared: Option<String>,
+    /// In a promotion that departs: the series that gets the log afterwards.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub next_series: Option<String>,
+    /// Whether this promotion uses the copies as they are.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignores_store: bool,
+    /// A person has overruled the claims up to this number, which can't be read.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overruled: u64,
+    /// If a departure has chosen a copy that was not checked: after how many terms it last was.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lineage: Option<u64>,
+    /// Whether the site has taken over from a version that does not say how long backups stay.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lacks_retention: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Record for Site {
@@ -113,6 +147,12 @@ pub struct SiteClaim {
     pub epoch: Epoch,
     /// Where the holder's log has ended, if it has released the term. The store has the log up to there.
     pub end: Option<Position>,
+    /// The names of the storage into which the holder has written this. Empty: it runs an older version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub storage: Vec<String>,
+    /// In a release: the ids of the clusters whose answers to it the holder has read in its own storage.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub heirs: BTreeSet<String>,
 }
 
 /// What a node knows of the source.
@@ -138,10 +178,16 @@ pub struct SiteReport {
     pub obstacle: Option<String>,
     /// The term for which the copy has got all of the source's changes, and its position then.
     pub reached: Option<(u64, Position)>,
-    /// The term whose promotion the obstacle ends.
+    /// The term whose promotion or demotion the obstacle ends.
     pub refused: Option<u64>,
     /// Whether nothing of the move is left on the source.
     pub is_clean: bool,
+    /// After how many ended terms the copy was last checked. `None`: the node runs an older version.
+    pub checked: Option<u64>,
+    /// A term, and the number of the newest claim that a node has found to be this cluster's in it.
+    pub owned: Option<(u64, u64)>,
+    /// The present term, and the number of the newest claim, if this node can't read it.
+    pub unreadable: Option<(u64, u64)>,
 }
 
 impl Site {
@@ -161,6 +207,14 @@ impl Site {
             ended_terms: 0,
             claimed: Epoch::ZERO,
             failure: None,
+            is_new: false,
+            began: None,
+            shared: None,
+            next_series: None,
+            ignores_store: false,
+            overruled: 0,
+            lineage: None,
+            lacks_retention: false,
         }
     }
 
@@ -168,7 +222,15 @@ impl Site {
     #[must_use]
     pub fn first(state: &ClusterState, series: String) -> Self {
         let new = Self::following(state.cluster_id.clone(), SiteSource::Store, Some(series));
-        Self { generation: state.generation, stage: SiteStage::Leading, ..new }
+        // The nodes remember terms and checks from before a departure.
+        let new = state.site().map_or(new.clone(), |old| Self {
+            series: new.series,
+            term: old.term + 1,
+            shared: None,
+            overruled: 0,
+            ..old
+        });
+        Self { generation: state.generation, stage: SiteStage::Leading, is_new: true, ..new }
     }
 
     /// The same record in another stage.
@@ -192,13 +254,13 @@ impl Site {
     /// Whether `claim` says that this cluster's term lasts.
     #[must_use]
     pub fn owns(&self, claim: &SiteClaim) -> bool {
-        claim.term == self.term && claim.holder == self.cluster_id && claim.end.is_none()
+        claim.term == self.term && claim.is_of(&self.cluster_id) && claim.end.is_none()
     }
 
     /// Whether `claim` says that another site has come after this cluster's term.
     #[must_use]
     pub fn is_overtaken_by(&self, claim: &SiteClaim) -> bool {
-        claim.term >= self.term && claim.holder != self.cluster_id
+        claim.term >= self.term && !claim.is_of(&self.cluster_id)
     }
 
     /// Whether a copy may have an epoch whose number means something else in the shared log. `checked` is the
@@ -208,6 +270,15 @@ impl Site {
         checked < self.ended_terms && (checked + 1 < self.ended_terms || newest > self.claimed)
     }
 
+    /// Whether a copy takes part in the elections and the replication of a site that leads. The arguments are
+    /// those of [`has_foreign_epochs`](Self::has_foreign_epochs). Any other copy is as good as missing.
+    #[must_use]
+    pub fn counts(&self, checked: u64, newest: Epoch) -> bool {
+        !self.has_foreign_epochs(checked, newest)
+            || self.began.is_some_and(|began| newest > began)
+            || self.lineage == Some(checked)
+    }
+
     /// What the cluster does, for people.
     #[must_use]
     pub fn text(&self) -> &'static str {
@@ -215,6 +286,9 @@ impl Site {
             (SiteStage::Following, SiteSource::Store) => "this site follows another, and takes no writes",
             (SiteStage::Following, _) => "the cluster follows a server, and takes no writes",
             (SiteStage::Promoting, _) => "the cluster is being promoted",
+            (SiteStage::Leading, _) if self.shared.is_some() => {
+                "this site leads with a log of its own: for a second site, run `trine follow --allow`"
+            }
             (SiteStage::Leading, SiteSource::Store) => "this site leads, and others may follow it",
             (SiteStage::Leading, _) => "the cluster is promoted, and cleans up after the move",
             (SiteStage::Demoting, _) => "this site is being demoted",
@@ -232,7 +306,8 @@ impl ClusterState {
     /// Returns the record of the source. `None`: the cluster has no source, and no other site.
     #[must_use]
     pub fn site(&self) -> Option<Site> {
-        // A reformed group may use the number of an epoch again, so it leaves the shared log.
+        // A reformed group may use the number of an epoch again, so it leaves the shared log. An older
+        // version does not record this.
         let has_left = |site: &Site| site.stage == SiteStage::Leading && site.generation != self.generation;
         Site::of(self).filter(|site| site.cluster_id == self.cluster_id && !has_left(site))
     }

@@ -1,6 +1,9 @@
 //! The steps between the stages. Each is a compare-and-set, in consensus or in the store, and follows from
 //! these two alone. So any node can go on after a crash.
 
+use std::collections::BTreeSet;
+
+use super::departure::SKIPPED_EPOCHS;
 use super::{Site, SiteClaim, SiteReport, SiteSource, SiteStage};
 use crate::{ClusterState, Epoch, Position};
 
@@ -26,21 +29,43 @@ impl Site {
         reports: &[&SiteReport],
     ) -> Option<SiteStep> {
         use SiteStage::{Demoting, Following, Leading, Promoting, Replaced};
-        let give_up = |failure| Some(SiteStep::Record(Self { failure, ..self.in_stage(Following) }));
+        let give_up =
+            |failure| Some(SiteStep::Record(Self { failure, next_series: None, ..self.in_stage(Following) }));
+        let refusal = reports.iter().find(|report| report.refused == Some(self.term));
         if self.source != SiteSource::Store {
-            return match (self.stage, reports.iter().find(|report| report.refused == Some(self.term))) {
+            return match (self.stage, refusal) {
                 (Promoting, Some(report)) => give_up(report.obstacle.clone()),
                 (Promoting, None) => self.lead_if_complete(state, Epoch::ZERO, reports),
                 (Leading, _) => reports.iter().any(|report| report.is_clean).then_some(SiteStep::End),
                 _ => None,
             };
         }
+        if self.ignores_store {
+            return self.lead_alone(state, reports);
+        }
+        let refusals = reports.iter().filter(|report| report.refused == Some(self.term)).count();
+        if self.stage == Promoting
+            && refusals + self.copies_needed(state) > state.members.len()
+            && newest.is_none_or(|claim| claim.term < self.term)
+        {
+            // Otherwise it would overtake, hours later, a site that a person has opened without the store.
+            let (term, failure) =
+                (self.term.saturating_sub(1), refusal.and_then(|report| report.obstacle.clone()));
+            return Some(SiteStep::Record(Self { term, failure, ..self.in_stage(Following) }));
+        }
         let claim = newest?;
-        let is_next = claim.term == self.term + 1;
+        let is_next = claim.term == self.term + 1 && self.shared.is_none();
+        let in_term = |term| Some(SiteStep::Record(Self { term, is_new: false, ..self.clone() }));
         let ended = |stage, claimed| {
             Some(SiteStep::Record(Self {
                 ended_terms: self.ended_terms + 1,
                 claimed,
+                series: self.claims_series().cloned(),
+                shared: None,
+                lineage: None,
+                began: None,
+                is_new: false,
+                failure: None,
                 ..self.in_stage(stage)
             }))
         };
@@ -51,9 +76,35 @@ impl Site {
                 ended(stage, if is_next { claim.after } else { Epoch::ZERO })
             }
             Demoting if is_next => {
-                Some(SiteStep::Record(Self { term: claim.term, ..self.in_stage(Leading) }))
+                let why = refusal.and_then(|report| report.obstacle.clone());
+                let failure = Some(why.unwrap_or_else(|| "the demotion was called off".to_owned()));
+                Some(SiteStep::Record(Self { term: claim.term, failure, ..self.in_stage(Leading) }))
             }
-            Promoting if claim.term < self.term => Some(SiteStep::Claim(self.take_over(state, claim))),
+            Demoting if refusal.is_some() && self.owns(claim) => {
+                Some(SiteStep::Claim(self.take_over(state, claim)))
+            }
+            Leading if self.is_new && self.owns(claim) => in_term(self.term),
+            // A survivor has missed what its cluster did last.
+            Leading if self.shared.is_some() && claim.term >= self.term && !self.owns(claim) => {
+                in_term(claim.term + 1)
+            }
+            // The claim of a promotion that was given up has arrived after all.
+            Following
+                if self.failure.is_some() && claim.term > self.term && claim.is_of(&self.cluster_id) =>
+            {
+                Some(SiteStep::Record(Self { term: claim.term, failure: None, ..self.in_stage(Promoting) }))
+            }
+            // A promotion without the store must come after this term, also when all nodes have restarted.
+            Following | Replaced if claim.term > self.term => in_term(claim.term),
+            Promoting if claim.term < self.term => {
+                // Until the copies have proved that the store's log is whole, the demoted site can lead
+                // again. An older version reports its copy only after the claim.
+                let is_due = self.is_forced
+                    || reports.iter().any(|report| report.checked.is_none())
+                    || self.lead_if_complete(state, claim.epoch, reports).is_some();
+                (is_due && (self.is_forced || claim.end.is_some()))
+                    .then(|| SiteStep::Claim(self.take_over(state, claim)))
+            }
             Promoting if self.owns(claim) => self.lead_if_complete(state, claim.epoch, reports),
             Promoting => give_up(Some(format!("{} was promoted first", claim.cluster))),
             _ => None,
@@ -79,22 +130,40 @@ impl Site {
         // The standbys of a server that has crashed end at different places, and nothing makes them equal.
         let may_differ = self.is_forced && self.source == SiteSource::Streaming;
         let copies = positions.iter().filter(|position| may_differ || **position == end).count();
-        let leading =
-            Self { generation: state.generation, end: Some(end), epoch, ..self.in_stage(SiteStage::Leading) };
-        (copies >= self.copies_needed(state)).then_some(SiteStep::Record(leading))
+        (copies >= self.copies_needed(state)).then(|| SiteStep::Record(self.lead(state, epoch, Some(end))))
+    }
+
+    /// The record with which a promotion ends. `epoch` is the last one of the earlier terms.
+    pub(super) fn lead(&self, state: &ClusterState, epoch: Epoch, end: Option<Position>) -> Self {
+        let (site, epoch) = match self.next_series.clone() {
+            None => (self.clone(), epoch),
+            series => (self.departed(series), Epoch(epoch.0 + SKIPPED_EPOCHS)),
+        };
+        let (generation, began) = (state.generation, Some(state.epoch.max(epoch)));
+        Self {
+            generation,
+            end,
+            epoch,
+            began,
+            next_series: None,
+            ignores_store: false,
+            ..site.in_stage(SiteStage::Leading)
+        }
     }
 
     /// The first claim of the next term. In a demotion, this calls it off, unless the release is faster.
     #[must_use]
     pub fn take_over(&self, state: &ClusterState, newest: &SiteClaim) -> SiteClaim {
         SiteClaim {
-            term: newest.term + 1,
+            term: self.term.max(newest.term + 1),
             holder: self.cluster_id.clone(),
             cluster: state.cluster.clone(),
             is_forced: newest.end.is_none(),
             after: newest.epoch,
             epoch: newest.epoch,
             end: None,
+            storage: Vec::new(),
+            heirs: BTreeSet::new(),
         }
     }
 
@@ -109,8 +178,23 @@ impl Site {
         let Some(newest) = newest else {
             let (holder, cluster) = (self.cluster_id.clone(), state.cluster.clone());
             let (term, after) = (self.term, Epoch::ZERO);
-            return Some(SiteClaim { term, holder, cluster, is_forced: false, after, epoch, end: None });
+            let (is_forced, storage, heirs) = (self.shared.is_some(), Vec::new(), BTreeSet::new());
+            return Some(SiteClaim {
+                term,
+                holder,
+                cluster,
+                is_forced,
+                after,
+                epoch,
+                end: None,
+                storage,
+                heirs,
+            });
         };
+        // The claim of this term is missing after a departure, and in a store that was put back from a copy.
+        if newest.term < self.term {
+            return Some(SiteClaim { epoch: epoch.max(newest.epoch), ..self.take_over(state, newest) });
+        }
         self.owns(newest).then(|| SiteClaim { epoch: epoch.max(newest.epoch), ..newest.clone() })
     }
 
@@ -124,19 +208,32 @@ impl Site {
     /// The record with which a demotion begins. Consensus refuses it in any other epoch.
     #[must_use]
     pub fn demote(&self, state: &ClusterState) -> Self {
-        Self { epoch: state.epoch, ..self.in_stage(SiteStage::Demoting) }
+        Self { epoch: state.epoch, failure: None, ..self.in_stage(SiteStage::Demoting) }
     }
 
-    /// The record with which a promotion begins. `None`: another site still has its term.
+    /// The record with which a promotion begins. `None`: no release lets this site take the next term.
     #[must_use]
     pub fn promote(&self, newest: Option<&SiteClaim>, is_forced: bool) -> Option<Self> {
         let (term, end) = match newest {
             _ if self.stage == SiteStage::Promoting => (self.term, self.end),
-            Some(claim) if claim.end.is_none() && !is_forced => return None,
-            Some(claim) => (claim.term + 1, claim.end),
+            Some(claim) if !claim.passes_to(&self.cluster_id) && !is_forced => return None,
+            Some(claim) if claim.term < self.term && !is_forced => return None,
+            Some(claim) => (claim.term.max(self.term) + 1, claim.end),
             None => (self.term + 1, None),
         };
+        // A repeated command does not take the force back.
+        let is_forced = is_forced || self.stage == SiteStage::Promoting && self.is_forced;
         let end = end.filter(|_| !is_forced);
-        Some(Self { term, is_forced, end, failure: None, ..self.in_stage(SiteStage::Promoting) })
+        let of_other = newest.filter(|claim| !claim.is_of(&self.cluster_id));
+        let lacks_retention = of_other.map_or(self.lacks_retention, |claim| claim.storage.is_empty());
+        Some(Self {
+            term,
+            is_forced,
+            next_series: self.next_series.clone().filter(|_| is_forced),
+            lacks_retention,
+            end,
+            failure: None,
+            ..self.in_stage(SiteStage::Promoting)
+        })
     }
 }

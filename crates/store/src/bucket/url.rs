@@ -124,6 +124,22 @@ impl StoreUrl {
         }
     }
 
+    /// Names of the storage of a series. Machines that share it have one in common, whichever endpoint or
+    /// mount point they use. This blocks.
+    #[must_use]
+    pub fn storage_names(&self, series: &str) -> Vec<String> {
+        match &self.location {
+            Location::Directory(path) => {
+                let file = path.join(series).join(crate::descriptor::DESCRIPTOR).metadata();
+                let inode = file.map(|file| format!("inode {}", std::os::unix::fs::MetadataExt::ino(&file)));
+                [path.components().as_path().display().to_string()].into_iter().chain(inode).collect()
+            }
+            Location::S3(at) | Location::Azure(at) | Location::Gcs(at) => {
+                vec![format!("{}/{}", at.bucket, at.prefix)]
+            }
+        }
+    }
+
     /// Creates a client for the storage. Sends no request, but looks at a directory, so it may block.
     ///
     /// # Errors

@@ -171,11 +171,17 @@ impl<'a> SiteRun<'a> {
                 self.site(0).begin(Fault::AllOff(TargetNode::Primary, 0), FOR_EVER);
             }
             let writers = |run: &Self| run.sites.each_ref().map(|site| (site.writes(), site.is_healthy()));
-            let (before, steady) = (writers(self), if self.is_forced { 3000 } else { 1500 });
-            if !self.wait(steady, |run| writers(run) != before)? && !self.sites.iter().all(SimSite::writes) {
-                self.sites.iter().try_for_each(|site| site.folders.write_keys(&self.keys))?;
+            let before = writers(self);
+            if !self.wait(1000, |run| writers(run) != before)? && !self.sites.iter().all(SimSite::writes) {
+                let one_yields = self.sites.iter().any(SimSite::yields);
+                if one_yields || self.now > began + MAX_OVERLAP {
+                    self.sites.iter().try_for_each(|site| site.folders.write_keys(&self.keys))?;
+                }
                 let is_idle = self.sites.iter().all(SimSite::is_idle);
-                if let Some(leader) = self.sites.iter().position(SimSite::is_healthy).filter(|_| is_idle) {
+                let leads = |site: &SimSite<'_>| {
+                    site.is_healthy() && site.record().is_some_and(|record| !record.holds_elections())
+                };
+                if let Some(leader) = self.sites.iter().position(leads).filter(|_| is_idle && one_yields) {
                     return Ok(leader);
                 }
                 if is_idle && !self.sites.iter().any(SimSite::writes) {
@@ -201,15 +207,16 @@ impl<'a> SiteRun<'a> {
     /// Compares the leader's log with what the clients saw, and with the other site. Returns it.
     fn check_rows(&mut self, leader: usize) -> Checked<Vec<Entry>> {
         let (settled, before) = (self.now * MS, self.site(leader).primary_log());
-        self.site(1 - leader).command(SiteEvent::Follow, PATIENCE);
+        let has_departed = self.site(leader).record().is_some_and(|site| site.shared.is_some());
+        let is_apart = self.is_forced && (self.plan.follows_copy || has_departed);
+        if self.site(1 - leader).record().is_some() {
+            self.site(1 - leader).command(SiteEvent::Follow, 30_000);
+        }
         self.require("clients write, and the other site follows", RECOVERY_TIMEOUT, |run| {
-            let is_apart = run.is_forced
-                && (run.plan.follows_copy
-                    || run.bucket.lock().objects.keys().any(|name| !name.starts_with("a/")));
             let follows =
                 run.site(1 - leader).copies().iter().filter(|log| log.starts_with(&before)).count() == 3;
             let serves = lock_history(&run.history).served.values().any(|asked| *asked > settled);
-            (follows || is_apart) && serves && run.site(leader).is_healthy()
+            (follows || is_apart) && run.site(1 - leader).is_idle() && serves && run.site(leader).is_healthy()
         })?;
         let log = self.site(leader).primary_log();
         let value =

@@ -88,6 +88,7 @@ impl Person {
             _ => SiteAction::Promote,
         });
         request.accept_data_loss = matches!(command, SiteEvent::Force | SiteEvent::ForceWithoutStore);
+        request.ignore_store = command == SiteEvent::ForceWithoutStore;
         Ok(client.change_site(&request).await?.effect)
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use trine_config::SPECIFICATION_FILE;
 use trine_engine_core::CopyState;
 use trine_platform::Disk as _;
-use trine_protocol::{NodeSpecification, Record, Site, SiteSource};
+use trine_protocol::{NodeSpecification, Record, Site, SiteSource, SiteStage};
 
 use super::person::Person;
 use crate::cluster::checks;
@@ -52,6 +52,25 @@ impl<'a> SimSite<'a> {
             machine.disk.write(SPECIFICATION_FILE, &serde_json::to_vec(&first)?)?;
         }
         Ok(())
+    }
+
+    /// The newest record that a machine with power has.
+    pub(super) fn record(&self) -> Option<Site> {
+        let read = |m: &Machine| {
+            serde_json::from_slice::<NodeSpecification>(&m.disk.read(SPECIFICATION_FILE).ok()??).ok()
+        };
+        let newest = lock(&self.cluster.world)
+            .machines
+            .iter()
+            .filter(|m| m.on)
+            .filter_map(read)
+            .max_by_key(|own| own.version)?;
+        serde_json::from_str(newest.records.get(Site::KEY)?).ok()
+    }
+
+    /// Whether the site neither leads nor is about to.
+    pub(super) fn yields(&self) -> bool {
+        self.record().is_none_or(|site| matches!(site.stage, SiteStage::Following | SiteStage::Replaced))
     }
 
     pub(super) fn command(&self, command: SiteEvent, patience_ms: u64) {

@@ -63,6 +63,7 @@ mod semisync_repairs;
 mod service;
 mod sessions;
 mod settings;
+mod site_failures;
 mod sizes;
 mod slow_apply;
 mod slow_nodes;

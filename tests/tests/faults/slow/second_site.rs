@@ -8,28 +8,35 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::health_poller::{HEALTH_PORT, get};
+use trine_tests::machine_lock::lock_machine;
 use trine_tests::scenario::Writer;
 use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
 use trine_tests::wait::{now_ns, seconds_between};
 use trine_tests::writer::{WriterOptions, rows_sql};
-use trine_tests::{Cluster, Options, checks, scenario, wait_until};
+use trine_tests::{Cluster, Options, checks, wait_until};
 
-const SOON: Duration = Duration::from_secs(90);
-const ALL: [&str; 3] = ["n1", "n2", "n3"];
+pub(super) const SOON: Duration = Duration::from_secs(90);
+pub(super) const ALL: [&str; 3] = ["n1", "n2", "n3"];
 
-fn writer(site: &Cluster, first_id: i64) -> Result<Writer> {
+pub(super) fn writer(site: &Cluster, first_id: i64) -> Result<Writer> {
     let options = WriterOptions { dsn: site.writers()?, pace_ms: 60, first_id, ..WriterOptions::default() };
     let writer = Writer::start(site.client_namespace(), options)?;
     writer.wait_acked(5).map(|()| writer)
 }
 
-fn with_two_sites(
+/// Unlike the cluster of a scenario, a site need not lead at the end.
+pub(super) fn first_site(name: &str, options: &Options, body: impl FnOnce(&Cluster) -> Result<()>) {
+    let _lock = lock_machine().unwrap();
+    Cluster::up(name, options).and_then(|site| site.watched(body)).unwrap();
+}
+
+pub(super) fn with_two_sites(
     database: TestDatabase,
     body: impl FnOnce(&Cluster, &Cluster, Writer, &TestStore) -> Result<()>,
 ) {
     let (store, plain) = (TestStore::create("sites").unwrap(), Options::network().with(database));
-    scenario("site-a", &store.options(plain.clone().set("store.interval_ms=200")), |s| {
-        let (first, writer) = (&s.cluster, writer(&s.cluster, 0)?);
+    first_site("site-a", &store.options(plain.clone().set("store.interval_ms=200")), |first| {
+        let writer = writer(first, 0)?;
         wait_restorable(first)?;
         first.trine_ok(&["follow", "--allow"])?;
         Cluster::create("site-b", &plain)?.watched(|second| {
@@ -38,13 +45,12 @@ fn with_two_sites(
             ensure!(first.writers()? == second.writers()?, "the passwords differ");
             let refusal = second.trine(&["promote", "--wait", "0s"])?;
             ensure!(refusal.status.code() == Some(3), "{refusal:?}");
-            body(first, second, writer, &store)?;
-            verify_deep(first).map(drop)
+            body(first, second, writer, &store)
         })
     });
 }
 
-fn switch(from: &Cluster, to: &Cluster) -> Result<()> {
+pub(super) fn switch(from: &Cluster, to: &Cluster) -> Result<()> {
     to.wait_site("is_well", true)?;
     from.wait_healthy()?;
     std::thread::scope(|threads| {
@@ -93,7 +99,10 @@ fn there_and_back(database: TestDatabase) {
         ensure!(last < next, "both sites have taken writes");
         println!("the switch has paused the writes for {:.1} s", seconds_between(last, next));
         ensure!((new_copies(first)?, new_copies(second)?) == (0, 3), "a switch has needed a new copy");
-        checks::nothing_lost(first, &reports)
+        first.wait_healthy()?;
+        verify_deep(first)?;
+        checks::nothing_lost(first, &reports)?;
+        checks::copies_consistent(first, &[])
     });
 }
 
@@ -144,7 +153,10 @@ mod soak {
                 sites[1].wait_healthy()?;
                 sites.reverse();
             }
-            checks::nothing_lost(first, &[writers[0].stop()?, writers[1].stop()?])
+            first.wait_healthy()?;
+            verify_deep(first)?;
+            checks::nothing_lost(first, &[writers[0].stop()?, writers[1].stop()?])?;
+            checks::copies_consistent(first, &[])
         });
     }
 
@@ -175,7 +187,10 @@ mod soak {
             let kept = first.nodes().iter().flat_map(|node| fs::read_dir(node.home()).unwrap().flatten());
             let kept = kept.filter(|entry| entry.file_name().to_string_lossy().starts_with("before-follow"));
             ensure!(kept.count() >= 2, "the lost commits are in no copy any more");
-            checks::nothing_lost(first, &[there.stop()?])
+            first.wait_healthy()?;
+            verify_deep(first)?;
+            checks::nothing_lost(first, &[there.stop()?])?;
+            checks::copies_consistent(first, &[])
         });
     }
 

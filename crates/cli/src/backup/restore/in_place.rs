@@ -3,6 +3,7 @@
 use serde_json::json;
 use trine_agent::IncarnationSwitch;
 use trine_config::StoreConfig;
+use trine_protocol::{NodeSpecification, Record, Site, SiteSource, SiteStage};
 use trine_restore::{CHECK_FACTOR, Nodes, RestoreError, RestoreJob, may_lead};
 use trine_store::Descriptor;
 
@@ -40,6 +41,7 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
         return join(args, &nodes, local.as_ref(), incarnation).await;
     }
     let (job, newest) = plan(args, &nodes).await?;
+    let turn = check_turn(&nodes.seed, &job.store).await?;
     if args.dry_run {
         display::preview(job, args.json).await;
         return Ok(());
@@ -49,6 +51,10 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
         return Err(unconfirmed(format!(
             "{name} would stop, and go on without all commits after this state"
         )));
+    }
+    if let Some((key, Some(record))) = turn.map(|site| site.entry()) {
+        let first = NodeSpecification { records: [(key, record)].into(), ..Default::default() };
+        trine_agent::hand_down(&nodes.seed.dir, &first)?;
     }
     replace(args, &nodes, local.as_ref(), job, newest).await
 }
@@ -88,6 +94,7 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
         .add_hint("to restore again, choose the history with --cluster FOLDER/"));
     }
     let store = open_url(&url, &key_file, Some(&cluster)).await?;
+
     let events = match (&args.events_in, &args.cluster) {
         (Some(folder), _) => vec![folder.clone()],
         // The nodes' events may be those of another series.
@@ -108,6 +115,29 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     // The cluster must not go back further than the person expects.
     reach::check_time(&job.target, job.end_ms(), true)?;
     Ok((job, newest))
+}
+
+/// A restore makes a primary, so it is only for the site that leads. Returns the record of this site, if the
+/// node has lost it with its state.
+async fn check_turn(seed: &trine_config::Config, store: &trine_store::Store) -> CliResult<Option<Site>> {
+    let own = trine_agent::loaded_specification(&seed.dir)?;
+    let site = own.as_ref().and_then(|own| trine_agent::site_in(own, seed));
+    let series = &store.descriptor().series;
+    let is_shared = match &site {
+        Some(site) => site.series.as_ref() == Some(series),
+        None => seed.incarnation_of(series).is_some(),
+    };
+    let newest = if is_shared { store.newest_site_claim(None).await? } else { None };
+    let follows = site.is_some_and(|site| site.claims_series().is_some() && !site.admits_writers());
+    if follows || newest.as_ref().is_some_and(|c| !c.claim.is_of(&seed.cluster_id) || c.claim.end.is_some()) {
+        return Err(Failure::not_safe("this site does not lead, so two sites could take writes")
+            .hint("nothing was changed; promote this site first, or restore into a new cluster"));
+    }
+    Ok(newest.filter(|_| own.is_none()).map(|newest| {
+        let mut site = Site::following(seed.incarnation_id(), SiteSource::Store, Some(series.clone()));
+        site.term = newest.claim.term;
+        site.in_stage(SiteStage::Leading)
+    }))
 }
 
 /// Replaces the data of the nodes. `newest` is the highest known incarnation.

@@ -1,0 +1,57 @@
+//! The settings of the sites. They share the backups, so a follower takes over a longer retention. Other
+//! differences are only shown.
+
+use std::collections::BTreeSet;
+
+use trine_config::{PARAMETERS, is_settable};
+use trine_engine_core::Finding;
+use trine_protocol::{Change, ClusterState, SpecificationEdit, Values};
+use trine_store::SiteAccess;
+
+use super::chain::Chain;
+use crate::node::Node;
+
+pub(super) fn own_settings(node: &Node) -> Values {
+    let mut values = node.config().every_value();
+    values.retain(|key, _| (is_settable(key) || key.starts_with(PARAMETERS)) && !key.ends_with("_mb_s"));
+    // This node may not have loaded them yet.
+    let wanted = node.state().specification.values.clone();
+    values.extend(wanted.into_iter().filter(|(key, _)| SiteAccess::RETENTION.contains(&key.as_str())));
+    values
+}
+
+/// The change after which this site keeps all that the leading one keeps. `None`: it does already.
+pub(super) fn adopt_retention(node: &Node, state: &ClusterState, leader: &Values) -> Option<Change> {
+    let (own, number) = (own_settings(node), |of: &Values, key: &str| of.get(key)?.parse::<u64>().ok());
+    let longer = SiteAccess::RETENTION.into_iter().filter(|key| number(leader, key) > number(&own, key));
+    let edit = SpecificationEdit {
+        after: state.specification.revision,
+        summary: "the retention of the leading site".to_owned(),
+        values: longer.map(|key| (key.to_owned(), leader.get(key).cloned())).collect(),
+        ..SpecificationEdit::default()
+    };
+    (!edit.values.is_empty()).then_some(Change::Revise(edit))
+}
+
+/// For `trine doctor`. It names no values, because a parameter may be a secret.
+pub(crate) async fn differing_settings(node: &Node) -> Option<Finding> {
+    let site = node.state().site().filter(|site| site.series.is_some() && site.shared.is_none())?;
+    let (chain, newest) = Chain::read_newest(node, &site).await.ok()?;
+    let mut others = vec![(newest.claim.cluster.clone(), newest.access.settings)];
+    if newest.claim.is_of(&site.cluster_id) {
+        let visits = chain.store.site_visits().await.ok()?.into_values().filter_map(|(_, visit)| visit);
+        others =
+            visits.filter(|visit| visit.term == newest.claim.term).map(|v| (v.cluster, v.settings)).collect();
+    }
+    let (own, mut places) = (own_settings(node), BTreeSet::new());
+    for (name, theirs) in others.iter().filter(|(_, theirs)| !theirs.is_empty()) {
+        let keys = own.keys().chain(theirs.keys()).filter(|key| own.get(*key) != theirs.get(*key));
+        places.extend(keys.map(|key| format!("{key} on {name}")));
+    }
+    Finding::warning(
+        "settings differ between the sites",
+        places.into_iter().collect(),
+        "Each site leads with its own settings, so a switch changes them.",
+        "give both sites the same values with `trine set`.",
+    )
+}

@@ -1,0 +1,202 @@
+//! Two sites lose their store, their region or their nodes. `sim/tests/it/sites.rs` has the races.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use trine_tests::cluster::TestDatabase;
+use trine_tests::mariadb::NodeSession;
+use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
+use trine_tests::{Cluster, Options, checks, wait_until};
+
+use super::second_site::{ALL, SOON, first_site, switch, with_two_sites, writer};
+
+const FORCE: [&str; 5] = ["promote", "--accept-data-loss", "--yes", "--wait", "60s"];
+
+fn refused(site: &Cluster, command: &[&str], words: &str) -> Result<()> {
+    let output = site.trine(command)?;
+    ensure!(
+        output.status.code() == Some(3) && String::from_utf8_lossy(&output.stderr).contains(words),
+        "{output:?}"
+    );
+    Ok(())
+}
+
+#[test]
+fn force_opens_a_site_whose_store_is_lost_in_a_switch() {
+    with_two_sites(TestDatabase::Postgres, |first, second, here, store| {
+        first.trine_ok(&["demote", "--wait", "60s"])?;
+        let outage = StoreOutage::begin(store, store.objects())?;
+        refused(first, &["failover", "--accept-data-loss", "--ignore-store", "--yes"], "promote")?;
+        first.trine_ok(&FORCE)?;
+        first.wait_site("has_departed", true)?;
+        here.wait_acked(20)?;
+        drop(outage);
+        wait_until("the claim", SOON, || {
+            refused(second, &["promote", "--dry-run"], "still leads").map(|()| true)
+        })?;
+        wait_restorable(first)?;
+        verify_deep(first)?;
+        first.trine_ok(&["follow", "--allow"])?;
+        first.trine_ok(&["demote", "--wait", "60s"])?;
+        first.trine_ok(&["promote", "--wait", "60s"])?;
+        checks::nothing_lost(first, &[here.stop()?])
+    });
+}
+
+/// The bucket is in the region of the first site, and is replicated into that of the second.
+#[test]
+fn a_site_on_a_copy_of_the_store_survives_the_region_and_needs_force() {
+    let (store, copy) = (TestStore::create("region-a").unwrap(), TestStore::create("region-b").unwrap());
+    first_site("region-a", &store.options(Options::network()), |first| {
+        let here = writer(first, 0)?;
+        let replicate = || first.trine_ok(&["store", "copy", "--to", &copy.url]);
+        first.trine_ok(&["follow", "--allow"])?;
+        wait_restorable(first)?;
+        wait_until("the first claim", SOON, || Ok(!store.objects_with("sites/")?.is_empty()))?;
+        replicate()?;
+        Cluster::create("region-b", &Options::network())?.watched(|second| {
+            second.follow(
+                &Options::network(),
+                &[&copy.url, "--key-file", &store.key_file().to_string_lossy()],
+            )?;
+            second.wait_site("is_well", true)?;
+            first.trine_ok(&["demote", "--wait", "60s"])?;
+            replicate()?;
+            refused(second, &["promote"], "copy")?;
+            first.kill_nodes(&ALL)?;
+            let outage = StoreOutage::begin(&store, store.objects())?;
+            second.trine_ok(&FORCE)?;
+            checks::nothing_lost(second, &[here.stop()?, writer(second, 1 << 32)?.stop()?])?;
+            wait_restorable(second)?;
+            drop(outage);
+            ensure!(format!("{:?}", replicate()).contains("promoted"), "the logs were mixed");
+            Ok(())
+        })
+    });
+}
+
+#[test]
+fn a_promoted_site_keeps_the_retention_and_doctor_names_other_differences() {
+    with_two_sites(TestDatabase::Postgres, |first, second, _, _| {
+        first.trine_ok(&[
+            "set",
+            "store.retention_days=35",
+            "store.keep_monthly=12",
+            "engine.parameters.work_mem=9MB",
+        ])?;
+        switch(first, second)?;
+        for site in [first, second] {
+            wait_until("the finding", SOON, || {
+                let found = String::from_utf8(site.trine(&["doctor", "--json"])?.stdout)?;
+                Ok(found.contains("engine.parameters.work_mem on")
+                    && !found.contains("store.keep_monthly on"))
+            })?;
+        }
+        let own = fs::read_to_string(second.node("n1").dir.join("state/specification.json"))?;
+        let values = &serde_json::from_str::<serde_json::Value>(&own)?["values"];
+        ensure!(values["store.retention_days"] == "35" && values["store.keep_monthly"] == "12", "{values}");
+        Ok(())
+    });
+}
+
+#[test]
+fn rows_of_another_gtid_domain_reach_the_other_site() {
+    with_two_sites(TestDatabase::Mariadb, |first, second, here, _| {
+        let report = here.stop()?;
+        let run = |site: &Cluster, all: &[&str]| {
+            let session = NodeSession::of(site, &site.primary()?)?;
+            all.iter().try_for_each(|statement| session.rows(statement).map(drop))
+        };
+        let wait_rows = |site: &Cluster, count: &str| {
+            ALL.iter().try_for_each(|node| {
+                wait_until("the rows", SOON * 2, || {
+                    Ok(NodeSession::of(site, node)?.value("select count(*) from app.d")? == count)
+                })
+            })
+        };
+        run(
+            first,
+            &["create table app.d (i int primary key)", "set gtid_domain_id = 7", "insert app.d values (1)"],
+        )?;
+        refused(first, &["demote", "--wait", "60s"], "gtid_domain_id")?;
+        wait_rows(second, "1")?;
+        switch(first, second)?;
+        run(
+            second,
+            &[
+                "set gtid_domain_id = 7",
+                "insert app.d values (2)",
+                "set gtid_domain_id = 0",
+                "insert app.d values (3)",
+            ],
+        )?;
+        wait_rows(first, "3")?;
+        switch(second, first)?;
+        checks::nothing_lost(first, &[report])
+    });
+}
+
+#[test]
+fn only_the_leading_site_is_restored_in_place_and_a_promotion_still_stops_it() {
+    with_two_sites(TestDatabase::Postgres, |first, second, here, _| {
+        here.stop()?;
+        let restore = |site: &Cluster| {
+            let arguments = ["restore", "--in-place", "--yes", "test", "--to", "latest", "--config"];
+            site.command().args(arguments).arg(site.config("n1")).output()
+        };
+        first.kill_nodes(&ALL)?;
+        second.kill_nodes(&ALL)?;
+        let (refusal, done) = (restore(second)?, restore(first)?);
+        ensure!(
+            String::from_utf8_lossy(&refusal.stderr).contains("does not lead") && done.status.success(),
+            "{refusal:?} {done:?}"
+        );
+        ALL.iter().try_for_each(|node| first.start_node(node).and_then(|()| second.start_node(node)))?;
+        first.forget_epoch();
+        first.wait_healthy()?;
+        second.trine_ok(&FORCE)?;
+        first.wait_site("stage", "replaced").map(drop)
+    });
+}
+
+/// Only n1 of a replaced site is left. The other nodes return with copies of which nothing is known.
+fn last_node(database: TestDatabase) {
+    with_two_sites(database, |first, second, here, store| {
+        let before = here.stop()?;
+        checks::nothing_lost(first, std::slice::from_ref(&before))?;
+        second.trine_ok(&FORCE)?;
+        first.wait_site("stage", "replaced")?;
+        second.kill_nodes(&ALL)?;
+        first.kill_nodes(&["n2", "n3"])?;
+        let outage = StoreOutage::begin(store, store.objects())?;
+        first.trine_ok(&[&FORCE[..], &["--write-alone"]].concat())?;
+        let after = writer(first, 1 << 32)?.stop()?;
+        // As if n3 had followed the other site meanwhile.
+        fs::write(first.node("n3").dir.join("state/site-checked"), "1")?;
+        first.start_node("n2").and_then(|()| first.start_node("n3"))?;
+        let kept = |node| {
+            let entries = fs::read_dir(first.node(node).home()).unwrap().flatten();
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("before-follow")).count()
+        };
+        wait_until("a copy without the store", SOON * 2, || Ok(kept("n3") > 0))?;
+        drop(outage);
+        first.wait_healthy()?;
+        ensure!(ALL.map(kept) == [0, 0, 1]);
+        checks::nothing_lost(first, &[before, after])
+    });
+}
+
+#[test]
+fn the_last_node_of_postgres_opens() {
+    last_node(TestDatabase::Postgres);
+}
+
+#[test]
+fn the_last_node_of_mariadb_opens() {
+    last_node(TestDatabase::Mariadb);
+}
+
+#[test]
+fn the_last_node_of_a_volume_opens() {
+    last_node(TestDatabase::Volume("postgres"));
+}
