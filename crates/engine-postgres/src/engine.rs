@@ -73,6 +73,7 @@ impl PostgresEngine {
         let settings = DatabaseSettings { parameters: config.parameters.clone(), hba: config.hba.clone() };
         let inner = Postgres {
             credentials: SharedCredentials::new(&config.superuser_password, &config.app_password),
+            logins: LoginCheck::of(paths.socket(config.port)),
             config,
             account,
             paths,
@@ -105,7 +106,6 @@ impl PostgresEngine {
             barriers: Barriers::default(),
             gate: PrimaryGate::default(),
             logical: LogicalState::default(),
-            logins: LoginCheck::default(),
             role_lock: AsyncMutex::default(),
             closed: Mutex::default(),
             subscription_lock: AsyncMutex::default(),

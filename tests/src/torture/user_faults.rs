@@ -30,7 +30,8 @@ const TABLE: &str = "torture_read";
 pub const LOG_ROLE: &str = "torture_log";
 
 /// The path of the socket of a node's database.
-fn socket(cluster: &Cluster, node: &str) -> PathBuf {
+#[must_use]
+pub fn socket(cluster: &Cluster, node: &str) -> PathBuf {
     let name = match cluster.test_database() {
         TestDatabase::Postgres => format!(".s.PGSQL.{DATABASE_PORT}"),
         _ => "mysqld.sock".to_owned(),

@@ -1,16 +1,19 @@
-//! Finds a database that answers its open sessions, and takes no new one.
+//! Finds a database that runs, and takes no new session.
 //!
 //! The agent logs in with its own account. What load, a connection limit or a password can cause does not
 //! count, so no client can make a sound database look broken.
 
 use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
+use tokio_postgres::error::SqlState;
 use trine_platform::{BootClock, Clock as _};
 
-use crate::guard::GuardClient;
+use super::work_watch::Work;
+use crate::guard::{GuardClient, blocking};
 use crate::{EngineError, Inspection, ProcessState, Role};
 
 /// The pause between two logins that succeed. Each costs PostgreSQL a process.
@@ -27,6 +30,8 @@ const RESTART_ALARM: Duration = Duration::from_secs(10);
 const MAX_INSPECTION_GAP: Duration = Duration::from_millis(1500);
 /// With more tasks than this for each processor, the machine's load explains a slow login.
 const MAX_TASKS: usize = 16;
+/// How long a database on which the agent has no session may do no work.
+const MAX_IDLE: Duration = Duration::from_secs(60);
 
 /// The logins of one node's agent.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +39,7 @@ pub struct LoginCheck(Arc<Mutex<Logins>>);
 
 #[derive(Debug, Default)]
 struct Logins {
+    socket: Option<PathBuf>,
     database: u32,
     is_running: bool,
     began: Option<Instant>,
@@ -45,14 +51,76 @@ struct Logins {
     /// When which process was ended, and the alarm about it. It outlasts the process, because the result of
     /// one inspection may come too late for the agent.
     restart: Option<(Instant, u32, String)>,
+    shut_out: ShutOut,
+    /// Whether no database has answered since the last restart. Another one would not mend a refusal either.
+    is_restart_futile: bool,
+}
+
+/// What is known of a database on which the agent has no session. It may start or stop, for any time. It may
+/// also have been up for long: under an earlier agent, or until the agent's session broke.
+#[derive(Debug, Default)]
+struct ShutOut {
+    /// The failures in a row that neither a start nor a stop explains.
+    faults: u32,
+    work: Work,
+    idle: Duration,
+    /// Why the database must be restarted.
+    verdict: Option<String>,
+}
+
+impl Logins {
+    fn turn_to(&mut self, database: u32) {
+        if self.database != database {
+            let Self { socket, restart, is_restart_futile, .. } = std::mem::take(self);
+            let began = Some(Instant::now());
+            *self = Self { socket, database, began, restart, is_restart_futile, ..Self::default() };
+        }
+    }
+
+    /// Returns the alarm.
+    fn note_restart(&mut self, why: &str) -> String {
+        let alarm = format!("its database is restarted, because {why}");
+        (self.restart, self.is_restart_futile) = (Some((Instant::now(), self.database, alarm.clone())), true);
+        alarm
+    }
+
+    /// Records a login without an open session. `listens`: the kernel says that the socket is open.
+    fn record_shut_out(&mut self, error: Option<EngineError>, listens: bool, work: Work, took: Duration) {
+        let before = std::mem::take(&mut self.shut_out);
+        self.is_running = false;
+        let Some(error) = error else { return };
+        let is_fault = match (&error, io_kind(&error)) {
+            (_, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) => listens,
+            (EngineError::Timeout(_), _) | (_, Some(_)) => false,
+            (EngineError::Sql { source, .. }, _) if source.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {
+                false
+            }
+            _ if is_server_fault(&error) && !self.is_restart_futile => true,
+            _ => return,
+        };
+        let faults = if is_fault { before.faults + 1 } else { 0 };
+        let idle = if work.gets_on(&before.work) { Duration::ZERO } else { before.idle + took.max(INTERVAL) };
+        let is_idle = idle >= BootClock.patient(MAX_IDLE);
+        let verdict = (is_idle || faults > MAX_FAILURES).then(|| {
+            let and = if is_idle { " and makes no progress" } else { "" };
+            format!("it takes no new session{and}: {}", error.chain())
+        });
+        self.shut_out = ShutOut { faults, work, idle, verdict };
+    }
 }
 
 impl LoginCheck {
+    /// Creates the check of a database that listens on `socket`.
+    #[must_use]
+    pub fn of(socket: PathBuf) -> Self {
+        Self(Arc::new(Mutex::new(Logins { socket: Some(socket), ..Logins::default() })))
+    }
+
     fn logins(&self) -> MutexGuard<'_, Logins> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Completes an inspection that the database has answered: it counts as hung if logins keep failing.
+    /// Completes an inspection: the database counts as hung if logins keep failing.
     /// Starts `login` if one is due, and does not wait for it.
     pub fn complete(
         &self,
@@ -75,17 +143,46 @@ impl LoginCheck {
         if seen.alarm.is_none() && seen.role != Some(Role::Primary) {
             seen.alarm = restart.map(|(.., alarm)| alarm);
         }
-        let Some(database) = seen.database_pid.filter(|_| seen.role.is_some()) else { return false };
+        let Some(database) = seen.database_pid else { return false };
+        if seen.role.is_none() {
+            let Some(why) = self.poll_shut_out(database, login) else { return false };
+            seen.alarm = Some(self.logins().note_restart(&why));
+            return true;
+        }
         let Some((lasted, why)) = self.poll(database, is_machine_loaded, login) else { return false };
         let why = format!("it takes no new session: {why}");
         let restarts = seen.role == Some(Role::Standby) && lasted >= RESTART_AFTER;
         if restarts {
-            let alarm = format!("its database is restarted, because {why}");
-            self.logins().restart = Some((Instant::now(), database, alarm.clone()));
-            seen.alarm = Some(alarm);
+            seen.alarm = Some(self.logins().note_restart(&why));
         }
         (seen.process, seen.silent, seen.unwell) = (ProcessState::Hung, lasted, Some(why));
         restarts
+    }
+
+    /// Returns why a database that has not answered the inspection must be restarted.
+    fn poll_shut_out(
+        &self,
+        database: u32,
+        login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
+    ) -> Option<String> {
+        let (mut logins, now) = (self.logins(), Instant::now());
+        logins.turn_to(database);
+        if !logins.is_running && logins.began.is_none_or(|at| now - at >= INTERVAL) {
+            (logins.is_running, logins.began) = (true, Some(now));
+            let (this, socket) = (self.clone(), logins.socket.clone());
+            tokio::spawn(async move {
+                let error = failure_of(login).await;
+                // A pause of the whole machine is no time in which the database could have worked.
+                let took = now.elapsed().min(BootClock.patient(LOGIN_TIMEOUT));
+                let listens = blocking(move || socket.is_some_and(|socket| is_bound(&socket))).await;
+                let work = Work::of(error.is_some().then_some(database)).await;
+                let mut logins = this.logins();
+                if logins.database == database {
+                    logins.record_shut_out(error, listens, work, took);
+                }
+            });
+        }
+        logins.shut_out.verdict.take()
     }
 
     /// Returns for how long logins have kept failing, and why.
@@ -96,21 +193,15 @@ impl LoginCheck {
         login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
     ) -> Option<(Duration, String)> {
         let (mut logins, now) = (self.logins(), Instant::now());
-        if logins.database != database {
-            *logins =
-                Logins { database, began: Some(now), restart: logins.restart.take(), ..Logins::default() };
-        }
+        logins.turn_to(database);
+        (logins.shut_out, logins.is_restart_futile) = (ShutOut::default(), false);
         let is_late = logins.inspected.replace(now).is_some_and(|at| now - at > MAX_INSPECTION_GAP);
         if logins.is_running {
             logins.is_loaded |= is_late || is_loaded();
         } else if logins.failures.is_some() || logins.began.is_none_or(|at| now - at >= INTERVAL) {
             (logins.is_running, logins.began, logins.is_loaded) = (true, Some(now), false);
             let this = self.clone();
-            tokio::spawn(async move {
-                let late = Err(EngineError::Timeout("accept the agent's connection"));
-                let outcome = timeout(BootClock.patient(LOGIN_TIMEOUT), login).await.unwrap_or(late);
-                this.record(database, now, outcome.err());
-            });
+            tokio::spawn(async move { this.record(database, now, failure_of(login).await) });
         }
         let (count, since, why) = logins.failures.clone()?;
         (count >= MAX_FAILURES).then(|| (now - since, why))
@@ -136,6 +227,19 @@ impl LoginCheck {
         });
         logins.is_running = false;
     }
+}
+
+async fn failure_of(login: impl Future<Output = Result<(), EngineError>>) -> Option<EngineError> {
+    let late = Err(EngineError::Timeout("accept the agent's connection"));
+    timeout(BootClock.patient(LOGIN_TIMEOUT), login).await.unwrap_or(late).err()
+}
+
+/// Whether a process listens on `socket`. The kernel keeps the name when the file is deleted.
+fn is_bound(socket: &Path) -> bool {
+    const LISTENS: &str = "00010000";
+    let (all, name) = (std::fs::read("/proc/net/unix").unwrap_or_default(), format!(" {}", socket.display()));
+    let is_it = |line: &str| line.ends_with(&name) && line.split(' ').nth(3) == Some(LISTENS);
+    String::from_utf8_lossy(&all).lines().any(is_it)
 }
 
 /// Whether PostgreSQL has refused a login for a reason that is not a client's: an error of the system, of the
@@ -190,6 +294,19 @@ mod tests {
         assert_eq!(hung_after(None, || true, 501).await, None);
         assert_eq!(hung_after(None, || false, 1900).await, None);
         assert_eq!(hung_after(Some(ErrorKind::WouldBlock), || false, 501).await, None);
+    }
+
+    #[test]
+    fn a_missing_socket_is_a_start_until_the_database_listens_or_idles() {
+        let restarts_at = |listens| {
+            let mut logins = Logins::default();
+            (1..100).find(|_| {
+                let error = EngineError::io("connect to", "socket")(ErrorKind::NotFound.into());
+                logins.record_shut_out(Some(error), listens, Work::default(), Duration::ZERO);
+                logins.shut_out.verdict.is_some()
+            })
+        };
+        assert_eq!([true, false].map(restarts_at), [Some(3), Some(30)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Signal, kill_process};
 use tokio::process::Child;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::log_excerpt::deciding_lines;
 use super::work_watch::{stalled, while_working};
@@ -14,15 +14,18 @@ use crate::guard::process_tree::pid;
 use crate::guard::{DatabaseExit, GuardClient, tail};
 use crate::{EngineError, ProcessState, common::safe_fs};
 
-/// How often a starting database is asked whether it is up.
+/// How often a starting database is asked whether it is up. The pause grows with the wait, or the refused
+/// logins would look like the work of a start that gets on.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the start or the stop of a private run may make no progress.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much of the log of a failed start is read, in bytes.
 const MAX_LOG_BYTES: u64 = 16 << 10;
 
 /// Waits until the guard's database accepts a session, and returns the session. `None`: the database has
-/// stopped. Ends with the error of `open` if `is_refusal` says that waiting does not help.
+/// stopped. Ends with the error of `open` if `is_refusal` says that waiting does not help. The
+/// [`LoginCheck`](super::login_check::LoginCheck) ends a database that does not get there.
 pub async fn first_session<S, F>(
     guard: &GuardClient,
     open: impl Fn() -> F,
@@ -31,7 +34,7 @@ pub async fn first_session<S, F>(
 where
     F: Future<Output = Result<S, EngineError>>,
 {
-    let mut state = guard.state();
+    let (mut state, began) = (guard.state(), Instant::now());
     loop {
         if *state.borrow_and_update() == ProcessState::Stopped {
             return Ok(None);
@@ -47,7 +50,7 @@ where
         }
         tokio::select! {
             _ = state.changed() => {}
-            () = sleep(POLL_INTERVAL) => {}
+            () = sleep((began.elapsed() / 100).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)) => {}
         }
     }
 }

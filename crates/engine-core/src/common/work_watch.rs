@@ -1,7 +1,7 @@
 //! Tells a database that is busy with its files from one that hangs. The time that a stop or a recovery takes
 //! grows with the memory and the data, so no fixed limit fits it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
@@ -16,15 +16,29 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MIN_BYTES: u64 = 128 << 10;
 
 /// What a process and its descendants have done so far.
-#[derive(Default)]
-struct Work {
+#[derive(Debug, Default)]
+pub(super) struct Work {
     bytes: u64,
     /// The threads that wait for a disk, and how often each has been woken. A flush moves no counter of
     /// bytes, but its thread wakes whenever a part is written.
     waiting: BTreeMap<u32, u64>,
+    /// The threads that run, or wait for a processor.
+    running: BTreeSet<u32>,
+    /// Whether a signal has stopped one of the processes.
+    is_frozen: bool,
 }
 
 impl Work {
+    pub(super) async fn of(process: Option<u32>) -> Self {
+        blocking(move || process.into_iter().fold(Self::default(), Self::add)).await
+    }
+
+    /// Whether a start gets on. It may compute for long, as when it prepares a large cache. What the other
+    /// processes do beside a frozen one does not help.
+    pub(super) fn gets_on(&self, before: &Self) -> bool {
+        !self.is_frozen && (self.is_beyond(before) || !self.running.is_disjoint(&before.running))
+    }
+
     fn add(mut self, process: u32) -> Self {
         let counters = fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default();
         let counters = counters.lines().filter_map(|line| line.split_once(": "));
@@ -34,7 +48,10 @@ impl Work {
         let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
         for thread in threads.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
             let stat = fs::read_to_string(format!("/proc/{process}/task/{thread}/stat")).unwrap_or_default();
-            if stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with('D')) {
+            let state = stat.rsplit_once(") ").and_then(|(_, state)| state.chars().next());
+            self.running.extend((state == Some('R')).then_some(thread));
+            self.is_frozen |= state == Some('T');
+            if state == Some('D') {
                 self.waiting.extend(process_tree::context_switches(thread).map(|woken| (thread, woken)));
             }
         }
@@ -55,8 +72,7 @@ pub async fn stalled(process: impl Fn() -> Option<u32>, limit: Duration) {
     let (mut before, mut idle) = (None, Duration::ZERO);
     while idle < BootClock.patient(limit) {
         sleep(INTERVAL).await;
-        let process = process();
-        let now = blocking(move || process.into_iter().fold(Work::default(), Work::add)).await;
+        let now = Work::of(process()).await;
         let has_worked = before.as_ref().is_some_and(|before| now.is_beyond(before));
         (before, idle) = (Some(now), if has_worked { Duration::ZERO } else { idle + INTERVAL });
     }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::scenario::wait_event;
-use trine_tests::torture::user_faults::refuse_logins;
+use trine_tests::torture::user_faults::{refuse_logins, socket};
 use trine_tests::{Cluster, Options, scenario};
 
 const SOON: Duration = Duration::from_secs(40);
@@ -45,6 +45,55 @@ fn mends_itself(name: &str, database: TestDatabase, cause: &str, left: &[&str]) 
 #[test]
 fn postgres_mends_itself() {
     mends_itself("logins", TestDatabase::Postgres, "shared memory", &["data/postmaster.pid"]);
+}
+
+/// A standby's database gets a fault while its agent is away. The next agent restarts it, and keeps the copy.
+fn is_judged_by_the_next_agent(
+    cluster: &Cluster,
+    cause: &str,
+    fault: impl FnOnce(&str) -> Result<()>,
+) -> Result<()> {
+    let before = cluster.wait_healthy()?;
+    let standby = &before.standbys()[0];
+    let (agent, known) = (cluster.agent(standby)?, cluster.events()?.len());
+    cluster.signal(agent, Signal::STOP)?;
+    fault(standby)?;
+    cluster.signal(agent, Signal::KILL)?;
+    cluster.start_node(standby)?;
+    wait_event(cluster, &[&format!("{standby}: its database is restarted"), cause], SOON * 4)?;
+    ensure!(cluster.wait_healthy()?.epoch == before.epoch, "a failover");
+    ensure!(!cluster.events()?.iter().skip(known).any(|e| e.to_string().contains("fresh copy")), "a rebuild");
+    Ok(())
+}
+
+#[test]
+fn postgres_is_judged_by_the_next_agent() {
+    scenario("next-agent", &Options::local(), |s| {
+        let (cluster, _writer) = (&s.cluster, s.light_writer()?);
+        is_judged_by_the_next_agent(cluster, "No such file", |node| {
+            Ok(fs::remove_file(socket(cluster, node))?)
+        })?;
+        is_judged_by_the_next_agent(cluster, "shared memory", |node| refuse_logins(cluster, node))
+    });
+}
+
+#[test]
+fn mariadb_and_mysql_are_judged_by_the_next_agent() {
+    for database in [TestDatabase::Mariadb, TestDatabase::Mysql] {
+        scenario("m-next-agent", &Options::local().with(database), |s| {
+            is_judged_by_the_next_agent(&s.cluster, "no new session: ", |node| {
+                refuse_logins(&s.cluster, node)
+            })
+        });
+    }
+}
+
+#[test]
+fn a_frozen_database_is_judged_by_the_next_agent() {
+    scenario("next-agent-frozen", &Options::local(), |s| {
+        let freeze = |node: &str| s.cluster.signal(s.cluster.postmaster(node)?, Signal::STOP);
+        is_judged_by_the_next_agent(&s.cluster, "makes no progress", freeze)
+    });
 }
 
 mod soak {
