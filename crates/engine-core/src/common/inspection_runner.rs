@@ -83,6 +83,12 @@ impl<S> InspectionRunner<S> {
         sender.send_replace(Some(seen));
     }
 
+    /// Records the copy that a new agent finds. If the first inspection is late, as with a database that
+    /// hangs, the copy would otherwise count as missing, and be replaced.
+    pub fn begin_with(&self, copy: CopyState) {
+        self.state().last = Some(Inspection::of(copy, ProcessState::Stopped));
+    }
+
     /// The result of the last inspection.
     pub fn last(&self) -> Option<Inspection> {
         self.state().last.clone()

@@ -61,6 +61,7 @@ impl Mysql {
         self.log_checked.store(self.log_length(), Ordering::Relaxed);
         let found = self.guard.attach(self.paths.process_folders()).await?;
         finish_replacement(&self.paths.home, self.paths.copy_log(), &self.paths.fresh, &self.paths.old)?;
+        self.inspections.begin_with(self.copy_state());
         if found {
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
             self.take_over().await;

@@ -38,6 +38,7 @@ impl Postgres {
         }
         self.finish_clone()?;
         remove_tree(&self.paths.private())?;
+        self.inspections.begin_with(self.copy_state());
         Ok(*self.guard.state().borrow())
     }
 
