@@ -200,6 +200,13 @@ impl LocalNode {
         })
     }
 
+    /// Whether `status` shows the agent that runs now. The last report of one that has ended stays for a
+    /// while.
+    pub(crate) fn is_shown_in(&self, status: &trine_api::Status) -> bool {
+        let is_present = |pid| self.agent().is_some_and(|agent| agent.pid == pid);
+        status.node(&self.name).is_none_or(|shown| shown.agent_pid.is_some_and(is_present))
+    }
+
     /// Like [`agent`](Self::agent), but waits for the end of an agent that was killed. Blocks.
     pub(crate) fn running_agent(&self) -> CliResult<Option<Process>> {
         let deadline = Instant::now() + END_TIMEOUT;

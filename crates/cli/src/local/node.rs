@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trine_agent::disks::NodeDisk;
-use trine_api::Client;
+use trine_api::{Accepted, Client, Status};
 use trine_config::{CONFIG_FILE, SPECIFICATION_FILE};
 use trine_platform::DiskRole;
 use trine_protocol::NodeSpecification;
@@ -42,7 +42,9 @@ pub(crate) async fn start_node(args: &StartNodeArgs) -> CliResult {
     start(&cluster, node).await?;
     if args.wait {
         let client = cluster.client()?;
-        wait::until_running(&client, &node.name, Duration::from_secs(args.timeout)).await?;
+        let runs = |status: &Status| wait::runs(status, &node.name) && node.is_shown_in(status);
+        let timeout = Duration::from_secs(args.timeout);
+        wait::until_done(&client, &Accepted::default(), &runs, Some(&node.name), timeout).await?;
     }
     Ok(())
 }

@@ -344,12 +344,13 @@ async fn wait_healthy(
 ) -> CliResult<Status> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let mut last = None;
+    let is_present = |status: &Status| cluster.nodes.iter().all(|node| node.is_shown_in(status));
     loop {
         if let Some(failure) = started.iter_mut().find_map(StartedAgent::ended) {
             return Err(failure);
         }
         match client.status().await {
-            Ok(status) if status.health == Health::Healthy => return Ok(status),
+            Ok(status) if status.health == Health::Healthy && is_present(&status) => return Ok(status),
             // The clone serves what it has. Its parent's store may be down for long.
             Ok(status) if status.health == Health::Degraded && is_clone_without_data(cluster) => {
                 print::note("the clone can't fetch its missing data: see `trine status`");
