@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
-use trine_platform::{BoxStream, Clock, HostPort, Resolver};
+use trine_platform::{BoxStream, Clock};
 use trine_protocol::NodeName;
 
 use crate::certificate::{CertificateError, issued_ms, peer_name};
@@ -66,14 +66,13 @@ pub(crate) struct PeerConnection {
 
 impl PeerConnection {
     pub(crate) async fn connect(
-        resolver: &Resolver,
+        stream: BoxStream,
         identity: &Identity,
         node: &NodeName,
-        address: &HostPort,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ConnectError> {
         let received = Arc::new(Reads::new());
-        let stream = CountingStream { inner: resolver.connect(address).await?, received: received.clone() };
+        let stream = CountingStream { inner: stream, received: received.clone() };
         let tls = handshake(stream, identity.rpc.clone(), identity, node).await?;
         if tls.get_ref().1.alpn_protocol() != Some(identity.rpc_protocol()) {
             return Err(ConnectError::protocol(&[identity.rpc_protocol()]));

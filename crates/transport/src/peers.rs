@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -25,6 +26,10 @@ use crate::{ALPN_GREETING, GREETING, Identity, MAX_PREFACE};
 /// attempt takes milliseconds. If one of its packets is lost, TCP sends the packet again only after a second.
 /// A new attempt is much faster.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How often that limit doubles for a node whose kernel accepts, and whose handshakes are late. Such a node
+/// may be busy, and can't say so without a connection.
+const MAX_DOUBLINGS: u32 = 3;
 
 /// The time limit for a stream's connection and preface. A client's session depends on the stream, so this
 /// may take longer than the renewal of a lease.
@@ -54,6 +59,8 @@ struct Peer {
     name: NodeName,
     address: HostPort,
     state: Mutex<State>,
+    /// The attempts in a row that ran out of time in their handshake.
+    late_handshakes: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -114,8 +121,11 @@ impl Peers {
             .into_iter()
             .map(|(name, address)| {
                 let kept = old.get(&name).filter(|p| p.address == address).cloned();
-                let state = Mutex::new(State::Down);
-                (name.clone(), kept.unwrap_or_else(|| Arc::new(Peer { name, address, state })))
+                let (state, late_handshakes) = (Mutex::new(State::Down), AtomicU32::new(0));
+                (
+                    name.clone(),
+                    kept.unwrap_or_else(|| Arc::new(Peer { name, address, state, late_handshakes })),
+                )
             })
             .collect();
     }
@@ -349,10 +359,7 @@ impl Peer {
         let runtime = peers.runtime.clone().unwrap_or_else(Handle::current);
         let clock = peers.clock.clone();
         runtime.spawn(async move {
-            let limit = clock.patient(CONNECT_TIMEOUT);
-            let connect = PeerConnection::connect(&resolver, &identity, &peer.name, &peer.address, clock);
-            let outcome = timeout(limit, connect).await.unwrap_or(Err(ConnectError::Deadline(limit)));
-            let outcome = outcome.map_err(Arc::new);
+            let outcome = peer.connect(&resolver, &identity, clock).await.map_err(Arc::new);
             *peer.state() = match &outcome {
                 Ok(connection) => State::Up(connection.clone()),
                 Err(_) => State::Down,
@@ -360,6 +367,25 @@ impl Peer {
             report.send_replace(Some(outcome));
         });
         Current::Attempt(attempt, true)
+    }
+
+    async fn connect(
+        &self,
+        resolver: &Resolver,
+        identity: &Identity,
+        clock: Arc<dyn Clock>,
+    ) -> Result<PeerConnection, ConnectError> {
+        let (began, limit) = (Instant::now(), clock.patient(CONNECT_TIMEOUT));
+        let late = self.late_handshakes.swap(0, Relaxed).min(MAX_DOUBLINGS);
+        let stream = timeout(limit, resolver.connect(&self.address))
+            .await
+            .map_err(|_| ConnectError::Deadline(limit))??;
+        let limit = limit.max(CONNECT_TIMEOUT * (1 << late));
+        let connect = PeerConnection::connect(stream, identity, &self.name, clock);
+        timeout_at(began + limit, connect).await.unwrap_or_else(|_| {
+            self.late_handshakes.store(late + 1, Relaxed);
+            Err(ConnectError::Deadline(limit))
+        })
     }
 
     /// Stops using this connection for new calls. It closes when the last call in progress is over.

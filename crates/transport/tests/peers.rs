@@ -653,3 +653,15 @@ async fn another_version_of_the_protocol_is_refused_by_name() {
     assert!(text.starts_with("the peer does not support trine-rpc/2: "), "{text}");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_node_whose_handshakes_are_late_gets_more_time() {
+    let ca = Authority::create("c1").unwrap();
+    let mut busy = TcpNetwork.listen(on(1)).await.unwrap();
+    let peers = peers_with_patience(1, identity(&ca, "n2"), &[("n1", busy.local_addr().unwrap())]);
+    for limit in ["300ms", "600ms"] {
+        let error = peers.call::<_, i64>(&name("n1"), "add", &[1], LONG).await.unwrap_err();
+        assert!(format!("{error:?}").contains(&format!("Deadline({limit})")), "{error:?}");
+        busy.accept().await.unwrap();
+    }
+}
