@@ -385,7 +385,7 @@ async fn start_on(
     task("kept", Box::pin(run_kept_data_cleanup(node.clone(), disk.clone())));
     task("reconciler", Box::pin(run_reconciler(node.clone(), Replication::of(engine.clone()))));
     task("looking", Box::pin(run_inspector(node.clone())));
-    task("reaching", Box::pin(run_reachability_checks(node.clone())));
+    task("reaching", Box::pin(run_reachability_checks(node.clone(), network.clone())));
     task("reporting", Box::pin(run_reporter(node.clone())));
     task("controller", Box::pin(run_controller(node.clone())));
     task("sizing", Box::pin(crate::sizing::run_sizing(node.clone(), configuring.clone(), disk.clone())));

@@ -296,8 +296,13 @@ impl Controller {
         }
         let reports = StallReports { nodes: fresh, services: &self.services };
         let mut able = fresh.clone();
-        able.retain(|node, _| led.caretaker || reports.obstacle(node).is_none());
-        let successor = urgent_successor(state, &able, led.caretaker)?;
+        // No request stands for this move, so nothing calls it off: the primary tries the paths beforehand.
+        let tried =
+            self.services.get(&led.primary).and_then(|s| s.successors.as_ref()).filter(|_| !led.caretaker);
+        able.retain(|node, _| reports.obstacle(node).is_none() && tried.is_none_or(|all| all.contains(node)));
+        let do_clients_wait = led.caretaker || (led.successor.is_some() && state.request.is_none());
+        let successor = urgent_successor(state, &able, led.caretaker)
+            .or_else(|| urgent_successor(state, fresh, led.caretaker).filter(|_| do_clients_wait))?;
         if led.successor.is_none() {
             return Some(Change::StartSwitchover { epoch: state.epoch, target: successor });
         }

@@ -120,9 +120,16 @@ pub fn longest_lease(settings: &ClusterSettings) -> Duration {
 pub struct LeaseChoice {
     /// The recent delays that no later one has reached, so the worst is first.
     delays: VecDeque<(Moment, Duration)>,
+    strain: Patience,
 }
 
 impl LeaseChoice {
+    /// Sets the primary's strain, by which the margin grows. If load delays the renewals at all, the next
+    /// delay may be many times as long. Renewals with real-time priority stay in time, and their lease short.
+    pub fn set_strain(&mut self, strain: u32) {
+        self.strain = Patience::times(strain);
+    }
+
     /// Records by how much the lease was renewed later than a heartbeat after the renewal before.
     pub fn record(&mut self, now: Moment, late: Duration) {
         self.delays.retain(|(at, before)| *before > late && now.since(*at) < LATENESS_MEMORY);
@@ -132,7 +139,8 @@ impl LeaseChoice {
     /// Returns the length to ask for. It doubles, because the voters write each new length to their disks.
     #[must_use]
     pub fn length(&self, settings: &ClusterSettings, least: Patience) -> Duration {
-        let needed = self.delays.front().map_or(Duration::ZERO, |(_, late)| *late * LEASE_MARGIN);
+        let needed =
+            self.delays.front().map_or(Duration::ZERO, |(_, late)| self.strain.limit(*late) * LEASE_MARGIN);
         let usual = Duration::from_millis(settings.lease_ms);
         let mut lengths = (0..u32::BITS).map(|n| least.limit(usual).saturating_mul(1 << n));
         lengths.find(|length| *length >= needed).unwrap_or(Duration::MAX).min(longest_lease(settings))

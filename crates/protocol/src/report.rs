@@ -60,6 +60,9 @@ pub struct NodeReport {
 pub struct ServiceReport {
     /// The members to whose agents this node has been unable to lead a client for a while.
     pub no_sessions: BTreeSet<NodeName>,
+    /// Those of them whose machines accept no connection on the peer port. A kernel does that for the
+    /// busiest agent, so load is no excuse.
+    pub blocked: BTreeSet<NodeName>,
     /// The members to which this node has been unable to connect for their log for a while.
     pub no_log: BTreeSet<NodeName>,
     /// Why this node's own database can't serve, although it runs.
@@ -80,6 +83,9 @@ pub struct ServiceReport {
     /// An epoch for which the node has cut replication, and a position beyond which it has acknowledged
     /// nothing. Its seal has no position yet, because it still replays.
     pub received: Option<(Epoch, Position)>,
+    /// The members to which new connections have just worked. Only a primary that is short of room tries
+    /// this. `None`: the node's version does not.
+    pub successors: Option<BTreeSet<NodeName>>,
 }
 
 /// The state of a node's copy of the data.

@@ -20,7 +20,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const UNEXPLAINED_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The least time between two epochs that begin for a stall. In a network where every primary loses its
-/// standbys again and again, more epochs do not help.
+/// standbys again and again, more epochs do not help. It does not hold once the first fault is over.
 const MIN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The same if nothing explains the second stall: its cause may have moved along with the primary.
@@ -39,6 +39,8 @@ enum Stall<'a> {
     Fault(&'a str),
     /// These voters, a majority, can't lead their clients to the primary.
     NoSessions(Vec<&'a NodeName>),
+    /// The same, and not even the primary's kernel answers them.
+    Blocked(Vec<&'a NodeName>),
     /// Commits wait, and the standbys do not reach the primary.
     NoLog,
     /// Commits wait, although the network and the standbys seem well.
@@ -54,10 +56,14 @@ pub(crate) struct StallDetector {
     still: Option<(Epoch, Moment)>,
     /// Since when a majority can't open sessions.
     shut_out: Option<(Epoch, Moment)>,
+    /// Since when a majority finds the peer port blocked.
+    blocked: Option<(Epoch, Moment)>,
     /// The most that was acknowledged, received and replayed in this epoch.
     furthest: (Epoch, [u64; 3]),
     /// The last epoch that ended for a stall, and when its end was proposed.
     ended: Option<(Epoch, Moment)>,
+    /// Whether all nodes and paths have worked since then.
+    has_healed: bool,
 }
 
 impl StallDetector {
@@ -72,26 +78,30 @@ impl StallDetector {
         let primary = &led.primary;
         let stalls = self.stalls(state, led, reports, now);
         let last = self.ended.filter(|(epoch, _)| *epoch != state.epoch).map(|(_, at)| now.since(at));
+        self.has_healed |= last.is_some() && reports.is_all_well(state, led);
+        let interval = if self.has_healed { Duration::ZERO } else { MIN_INTERVAL };
         // A silent primary looks like a stall too. It keeps the time that a long lease gives it.
         let patience = Duration::from_millis(state.settings.suspect_ms).saturating_add(STALL_TIMEOUT / 2);
         let load = Patience::under_load(primary, reports.services);
         let (stall, lasted, (successor, witnesses)) = stalls.into_iter().find_map(|(stall, lasted)| {
             let (timeout, interval) = match stall {
                 // The node has waited before it said so.
-                Stall::Fault(_) => (Duration::ZERO, MIN_INTERVAL),
-                Stall::NoSessions(_) | Stall::NoLog => (STALL_TIMEOUT.max(patience), MIN_INTERVAL),
-                Stall::Unexplained => (UNEXPLAINED_TIMEOUT.max(patience), UNEXPLAINED_INTERVAL),
+                Stall::Fault(_) => (Duration::ZERO, interval),
+                // Load does not cause this, so it does not follow the primary either.
+                Stall::Blocked(_) => (STALL_TIMEOUT.max(patience), Duration::ZERO),
+                Stall::NoSessions(_) | Stall::NoLog => (load.limit(STALL_TIMEOUT.max(patience)), interval),
+                Stall::Unexplained => (load.limit(UNEXPLAINED_TIMEOUT.max(patience)), UNEXPLAINED_INTERVAL),
             };
-            let is_due = lasted >= load.limit(timeout) && last.is_none_or(|ago| ago >= interval);
+            let is_due = lasted >= timeout && last.is_none_or(|ago| ago >= interval);
             let better = is_due.then(|| successor(state, led, reports, &stall))??;
             Some((stall, lasted, better))
         })?;
-        self.ended = Some((state.epoch, now));
+        (self.ended, self.has_healed) = (Some((state.epoch, now)), false);
         let secs = lasted.as_secs_f64();
         let reach = format!("{} can reach {successor}", join(witnesses.iter().copied()));
         let because = match stall {
             Stall::Fault(why) => format!("{primary} reports: {why}; {reach}"),
-            Stall::NoSessions(voters) => {
+            Stall::NoSessions(voters) | Stall::Blocked(voters) => {
                 format!("{} could open no session on {primary} for {secs:.1} s; {reach}", join(voters))
             }
             Stall::NoLog => {
@@ -145,11 +155,15 @@ impl StallDetector {
         let is_shut_out = |n: &&NodeName| reports.service(n).is_some_and(|s| s.no_sessions.contains(primary));
         let voters: Vec<&NodeName> = state.voters().filter(is_shut_out).collect();
         let shut_out = since(&mut self.shut_out, is_judged && voters.len() >= state.majority());
+        let is_blocked = |n: &&NodeName| reports.service(n).is_some_and(|s| s.blocked.contains(primary));
+        let unanswered: Vec<&NodeName> = state.voters().filter(is_blocked).collect();
+        let blocked = since(&mut self.blocked, is_judged && unanswered.len() >= state.majority());
         let fault = reports.service(primary).and_then(|s| s.fault.as_deref()).filter(|_| is_judged);
         let all = [
             fault.map(|why| (Stall::Fault(why), Duration::ZERO)),
             waiting.map(|lasted| (Stall::NoLog, lasted)),
             shut_out.map(|lasted| (Stall::NoSessions(voters), lasted)),
+            blocked.map(|lasted| (Stall::Blocked(unanswered), lasted)),
             still.map(|lasted| (Stall::Unexplained, lasted)),
         ];
         all.into_iter().flatten().collect()
@@ -189,6 +203,15 @@ impl<'a> StallReports<'a> {
             Some(fault) => Some(format!("{node} reports: {fault}")),
             None => (!from.is_empty()).then(|| format!("{from} can't reach {node}: see `trine status`")),
         }
+    }
+
+    fn is_all_well(self, state: &ClusterState, led: &Leadership) -> bool {
+        let works = |n: &NodeName| {
+            self.nodes.get(n).is_some_and(|r| *n == led.primary || is_streaming(r, state.epoch))
+                && self.service(n).is_some()
+                && self.obstacle(n).is_none()
+        };
+        led.opened && state.voters().all(works)
     }
 
     /// The offset up to which the primary has enough acknowledgements.
@@ -249,7 +272,7 @@ fn successor<'a>(
         return None;
     }
     let mut needed = led.target().acks.max(state.settings.acks);
-    if let Stall::NoSessions(_) = stall {
+    if let Stall::NoSessions(_) | Stall::Blocked(_) = stall {
         needed = needed.max(state.majority() - 1);
     }
     let is_fit = |n: &NodeName, r: &NodeReport| {

@@ -29,6 +29,9 @@ pub enum FirewallManner {
     DropNew,
     /// Full packets vanish, as with a wrong MTU.
     DropLarge,
+    /// No packet is lost, but the node is overloaded: its kernel accepts connections at once, and each answer
+    /// takes more than a second.
+    Busy,
 }
 
 /// A fault of one node's network.

@@ -188,6 +188,7 @@ impl World {
     fn log_filter(&self, standby: usize, up: usize) -> Option<FirewallManner> {
         let (rule, ports) = (self.firewall?, trine_agent::Ports::default());
         rule.applied_to(standby, up, if self.product.is_semisync() { ports.peer } else { ports.database })
+            .filter(|manner| *manner != FirewallManner::Busy)
     }
 
     /// Returns how long a packet takes, in nanoseconds.

@@ -1,7 +1,7 @@
 //! Simulated clusters on a network that half works. While the fault lasts, each client must write again.
 
 use trine_sim::cluster::ClosedPorts::{Database, Peer, PeerAndDatabase, Writer};
-use trine_sim::cluster::FirewallManner::{Drop, DropLarge, DropNew, Reject};
+use trine_sim::cluster::FirewallManner::{Busy, Drop, DropLarge, DropNew, Reject};
 use trine_sim::cluster::Product::{MariaDb, MySql, Postgres};
 use trine_sim::cluster::{
     ClosedPorts, Fault, FirewallManner, FirewallRule, Plan, Product, RunConditions, RunOutcome, Step,
@@ -83,6 +83,35 @@ fn a_primary_that_only_calls_out_is_replaced() {
         (Postgres, Role::PrimaryAndLeader, IN, PeerAndDatabase, Drop),
         (MariaDb, Role::Primary, IN, Peer, DropNew),
     ]);
+}
+
+/// The primary's peer port has this fault, and the primary measures a heavy load from `strained_at` on.
+fn run_under_load(product: Product, role: Role, manner: FirewallManner, strained_at: u64) -> RunOutcome {
+    let (node, mut conditions) = (usize::from(role == Role::Primary), RunConditions::default());
+    conditions.firewall = Some((FirewallRule::new(node, IN, Peer, manner), 5000, 20_000));
+    conditions.strains.push((strained_at, node, 16));
+    conditions.max_pause_ms = (manner != Busy).then_some(10_000);
+    let outcome = run(&plan(1, product, &[SWITCHOVER][..node]), &conditions);
+    assert!(outcome.failures.is_empty(), "{role:?}: {:?}\n{}", outcome.failures, outcome.story);
+    outcome
+}
+
+/// When the primary has measured its load, consensus no longer reaches it, so it reports to nobody.
+#[test]
+fn a_busy_primary_stays() {
+    for (product, role, epoch) in [(Postgres, Role::Primary, 3), (MariaDb, Role::PrimaryAndLeader, 2)] {
+        let outcome = run_under_load(product, role, Busy, 7000);
+        assert_eq!(outcome.epoch, epoch, "{}", outcome.story);
+        assert!(outcome.story.matches("the time limits change factor=16").count() >= 3, "{}", outcome.story);
+    }
+}
+
+#[test]
+fn load_does_not_excuse_a_closed_port() {
+    for (product, role) in [(Postgres, Role::Primary), (MariaDb, Role::PrimaryAndLeader)] {
+        let story = run_under_load(product, role, Drop, 2000).story;
+        assert!(story.contains("could open no session"), "{story}");
+    }
 }
 
 /// The lease of such a machine seems to run on after the pause. No write depends on that.

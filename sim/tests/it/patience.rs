@@ -25,9 +25,11 @@ fn the_strain_of_a_standby_stays_there_and_that_of_the_primary_spreads() {
 
 /// This limit comes from the node's clock, so the clocks of the simulated nodes are separate.
 #[test]
-fn only_a_node_s_own_patience_delays_its_verdict_that_it_is_cut_off() {
+fn only_a_node_s_own_patience_delays_the_end_of_its_sessions() {
     let gives_up = [1, 2].map(|strained| {
-        run(Some(strained), Fault::AgentsCut(TargetNode::Node(2)), 8000).story.contains("is_cut_off=true")
+        let story = run(Some(strained), Fault::AgentsCut(TargetNode::Node(2)), 8000).story;
+        assert!(story.contains("is_cut_off=true"), "no load explains ports that accept nothing");
+        story.contains("to=no database (n3 is cut off")
     });
     assert_eq!(gives_up, [true, false]);
 }

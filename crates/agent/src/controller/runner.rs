@@ -43,7 +43,7 @@ pub(crate) async fn run_controller(node: Arc<Node>) {
                 controller.set_group(consensus.voters.into_iter().chain(consensus.learners).collect());
             }
             controller.set_applying(node.reports.applying());
-            controller.set_services(node.reports.services());
+            controller.set_services(node.strain.complete(node.reports.services()));
             let reports = node.reports.received();
             // While all is well, the node's own reports are the only timer that the controller needs.
             pause = if is_all_well(&node, &reports) { MAX_REPORT_GAP } else { STEP_INTERVAL };

@@ -21,6 +21,10 @@ use crate::node::{FenceReason, Node};
 pub(crate) struct RenewRequest {
     pub(crate) epoch: Epoch,
     pub(crate) lease: Duration,
+    /// The primary's strain. Under load, it may know no controller to report to, but a majority gets its
+    /// renewals for as long as it leads.
+    #[serde(default)]
+    pub(crate) strain: u32,
 }
 
 /// The maximum number of renewals under way to one voter. It keeps requests to a slow voter from piling up.
@@ -106,6 +110,7 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                         machine or paused process)");
                 }
                 let services = node.services();
+                choice.set_strain(services.get(node.me()).map_or(1, |own| own.strain));
                 let wanted = choice.length(&state.settings, Patience::after_failovers(&services));
                 if wanted > longest {
                     announce_growth(node, wanted, std::mem::replace(&mut longest, wanted) == usual);
@@ -213,7 +218,8 @@ async fn request_renewal(
         }
         return (voter, sent, grant.ok());
     }
-    let answer = node.peers.call(&voter, "lease/renew", &RenewRequest { epoch, lease }, lease / 2).await;
+    let request = RenewRequest { epoch, lease, strain: node.strain.report(sent).strain };
+    let answer = node.peers.call(&voter, "lease/renew", &request, lease / 2).await;
     if let Err(error) = &answer {
         tracing::debug!(%voter, %error, "no answer to a lease renewal");
     }

@@ -60,7 +60,7 @@ use crate::restart::RestartReason;
 
 pub(crate) use availability::{Availability, ProbeFailures};
 pub(crate) use catalog_cache::StoreContent;
-pub(crate) use cluster_view::{ClusterView, FullReport};
+pub(crate) use cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
 pub(crate) use comparisons::Comparisons;
 pub(crate) use disk_state::{DiskState, KnownDisks};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
@@ -360,7 +360,8 @@ impl Node {
 
     /// Stores a node's report for the controller, and returns the reports of all nodes.
     pub(crate) fn record_report(&self, from: NodeName, full_report: FullReport) -> ClusterView {
-        self.reports.record(from, full_report, Duration::from_millis(self.state().settings.suspect_ms))
+        let suspect = Duration::from_millis(self.state().settings.suspect_ms);
+        self.reports.record(from, full_report, suspect, &self.paths.verdicts().blocked)
     }
 
     /// Inspects the database now, and notifies the tasks and the controller of changes.

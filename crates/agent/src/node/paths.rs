@@ -17,6 +17,9 @@ const LOST_AFTER: Duration = Duration::from_millis(1500);
 /// The pause between two pings of a node.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// An attempt that takes this long puts the peer port in doubt.
+const OVERDUE_AFTER: Duration = Duration::from_millis(250);
+
 /// A way to another node. A firewall can close each alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PathKind {
@@ -24,6 +27,8 @@ pub(crate) enum PathKind {
     Calls,
     /// A new connection to the agent, as a forwarded session needs.
     Sessions,
+    /// Only the beginning of such a connection, which the other machine's kernel answers under any load.
+    Port,
     /// A new connection for the log.
     Log,
 }
@@ -54,6 +59,8 @@ impl Failures {
 struct Peer {
     /// The result of the latest attempt on each path. `None`: it succeeded.
     results: BTreeMap<PathKind, Option<Failures>>,
+    /// When the attempts that are under way began.
+    begun: BTreeMap<PathKind, Moment>,
     /// When the node last pinged this one.
     heard: Option<Moment>,
 }
@@ -68,6 +75,8 @@ pub(crate) struct PathVerdicts {
     /// The closed paths, with the errors.
     pub(crate) no_sessions: BTreeMap<NodeName, String>,
     pub(crate) no_log: BTreeMap<NodeName, String>,
+    /// The nodes whose peer ports accept no connection.
+    pub(crate) blocked: BTreeSet<NodeName>,
     /// The nodes that answer nothing.
     lost: BTreeSet<NodeName>,
     /// The nodes that consensus must do without, so that it gets a leader to whom the others can report.
@@ -85,12 +94,26 @@ pub(crate) struct PathTable {
     verdicts: watch::Sender<PathVerdicts>,
     /// The lost nodes that do not call this node either. Each forwarded session waits for this.
     silent: watch::Sender<BTreeSet<NodeName>>,
+    /// See [`trine_protocol::ServiceReport::successors`].
+    pub(crate) successors: watch::Sender<BTreeSet<NodeName>>,
 }
 
 impl PathTable {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let (peers, announced, verdicts, silent) = Default::default();
-        Self { clock, peers, announced, verdicts, silent }
+        let (peers, announced, verdicts, silent, successors) = Default::default();
+        Self { clock, peers, announced, verdicts, silent, successors }
+    }
+
+    pub(crate) fn begin(&self, to: &NodeName, kind: PathKind) {
+        self.peers().entry(to.clone()).or_default().begun.insert(kind, self.clock.now());
+    }
+
+    /// The nodes whose agents have failed to answer, or are late. With patience, a failure takes long.
+    pub(crate) fn overdue(&self) -> BTreeSet<NodeName> {
+        let (now, mut nodes) = (self.clock.now(), self.verdicts().doubted);
+        let is_late = |peer: &Peer| peer.begun.values().any(|at| now.since(*at) >= OVERDUE_AFTER);
+        nodes.extend(self.peers().iter().filter(|(_, peer)| is_late(peer)).map(|(name, _)| name.clone()));
+        nodes
     }
 
     /// Records an attempt. `suspect_ms` is the cluster's patience with a silent primary.
@@ -103,9 +126,15 @@ impl PathTable {
         suspect_ms: u64,
     ) {
         let mut peers = self.peers();
-        let result = peers.entry(to.clone()).or_default().results.entry(kind).or_default();
+        let peer = peers.entry(to.clone()).or_default();
+        peer.begun.remove(&kind);
+        if kind == PathKind::Sessions && error.is_none() {
+            peer.results.remove(&PathKind::Port);
+        }
+        let result = peer.results.entry(kind).or_default();
         let limit = match kind {
             PathKind::Calls => self.clock.patient(LOST_AFTER).max(Duration::from_millis(suspect_ms)),
+            PathKind::Port => LOST_AFTER.max(Duration::from_millis(suspect_ms)),
             PathKind::Sessions | PathKind::Log => self.clock.patient(CLOSED_AFTER),
         };
         *result = error.map(|error| Failures::after(result.take(), now, error, limit));
@@ -185,10 +214,13 @@ impl PathTable {
             let [calls, sessions, log] = [PathKind::Calls, PathKind::Sessions, PathKind::Log].map(failures);
             let add = |set: &mut BTreeSet<NodeName>, is_so: bool| set.extend(is_so.then(|| name.clone()));
             add(&mut new.reached, log.is_none() && peer.results.contains_key(&PathKind::Log));
-            add(&mut new.doubted, calls.or(sessions).is_some());
+            let port = failures(PathKind::Port);
+            let blocked = port.and_then(Failures::lasting_error);
+            add(&mut new.blocked, blocked.is_some());
+            add(&mut new.doubted, calls.or(sessions).or(port).is_some());
             // A node that is only busy takes long for a new connection, but answers calls.
             let closed = sessions.and_then(|s| s.lasting_error().or_else(|| calls.map(|_| s.error.clone())));
-            new.no_sessions.extend(closed.map(|error| (name.clone(), error)));
+            new.no_sessions.extend(closed.or(blocked).map(|error| (name.clone(), error)));
             new.no_log.extend(log.and_then(Failures::lasting_error).map(|error| (name.clone(), error)));
             let lost = sessions.and(calls).and_then(|calls| Some((calls.latest, calls.outlasted?)));
             add(&mut new.lost, lost.is_some());

@@ -30,8 +30,14 @@ impl ReportStore {
     }
 
     /// Stores a node's report, and returns the reports of all nodes. `suspect` is the silence from which a
-    /// voter suspects the primary.
-    pub(crate) fn record(&self, from: NodeName, full_report: FullReport, suspect: Duration) -> ClusterView {
+    /// voter suspects the primary. The report of a `blocked` node gets no patience: its agent may have ended.
+    pub(crate) fn record(
+        &self,
+        from: NodeName,
+        full_report: FullReport,
+        suspect: Duration,
+        blocked: &BTreeSet<NodeName>,
+    ) -> ClusterView {
         let now = self.clock.now();
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let is_repeated = from != self.me
@@ -39,8 +45,10 @@ impl ReportStore {
                 now.since(*at) < MAX_REPORT_GAP && says_the_same(&last.report, &full_report.report, suspect)
             });
         reports.insert(from, (full_report, now));
-        let recent =
-            reports.iter().filter(|(_, (_, at))| now.since(*at) < self.clock.patient(MAX_REPORT_AGE));
+        let max_age = |n: &NodeName| {
+            if blocked.contains(n) { MAX_REPORT_AGE } else { self.clock.patient(MAX_REPORT_AGE) }
+        };
+        let recent = reports.iter().filter(|(n, (_, at))| now.since(*at) < max_age(n));
         let cluster_view = ClusterView {
             from: Some(self.me.clone()),
             reports: recent.map(|(n, (a, _))| (n.clone(), a.clone())).collect(),

@@ -46,6 +46,8 @@ struct Measured {
     worked: Moment,
     /// When this node was fenced, and whether strain explains it.
     fences: Vec<(Moment, bool)>,
+    /// The strain that came with the latest renewal of a lease, if there was any.
+    of_primary: Option<(NodeName, Moment, u32)>,
 }
 
 impl Strain {
@@ -98,6 +100,22 @@ impl Strain {
         }
     }
 
+    pub(crate) fn record_renewal(&self, from: &NodeName, strain: u32) {
+        self.measured().of_primary = (strain > 1).then(|| (from.clone(), self.clock.now(), strain));
+    }
+
+    /// Adds what the primary's renewals say to the reports, among which its own may be old or missing.
+    pub(crate) fn complete(
+        &self,
+        mut services: BTreeMap<NodeName, ServiceReport>,
+    ) -> BTreeMap<NodeName, ServiceReport> {
+        let told = self.measured().of_primary.clone();
+        if let Some((primary, _, strain)) = told.filter(|(_, at, _)| self.clock.now().since(*at) < MEMORY) {
+            services.entry(primary).or_default().strain = strain;
+        }
+        services
+    }
+
     pub(crate) fn record_fence(&self, now: Moment) {
         let mut measured = self.measured();
         let is_strained = measured.factor(now) > 1;
@@ -129,7 +147,7 @@ impl Node {
         let own = (self.me().clone(), self.strain.report(self.clock.now()));
         let view = self.cluster_view.borrow();
         let others = view.reports.iter().filter_map(|(name, r)| Some((name.clone(), r.service.clone()?)));
-        others.chain([own]).collect()
+        self.strain.complete(others.chain([own]).collect())
     }
 
     pub(crate) fn patience(&self) -> Patience {

@@ -10,11 +10,11 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use trine_platform::{BoxStream, error_chain};
+use trine_platform::{BoxStream, Network, error_chain};
 use trine_protocol::{ClusterState, DatabaseState, Moment, NodeName};
 
 use super::reporter::database_state;
-use crate::node::{Node, PathKind};
+use crate::node::{MAX_REPORT_AGE, Node, PathKind};
 
 /// The pauses between two checks: of a path in doubt, by a standby, and by the primary. Each check costs
 /// a handshake, and PostgreSQL starts a process for it.
@@ -48,15 +48,62 @@ pub(crate) struct Outlook {
     doubted: BTreeSet<NodeName>,
     /// Whether the node hears from a controller.
     is_controlled: bool,
+    /// The nodes whose peer ports accept no connection.
+    #[serde(default)]
+    blocked: BTreeSet<NodeName>,
 }
 
 pub(crate) fn own_outlook(node: &Node) -> Outlook {
     let is_controlled = node.cluster_view.borrow().is_recent(&*node.clock);
-    Outlook { doubted: node.paths.verdicts().doubted, is_controlled }
+    let paths = node.paths.verdicts();
+    Outlook { doubted: paths.doubted, is_controlled, blocked: paths.blocked }
 }
 
-pub(crate) async fn run_reachability_checks(node: Arc<Node>) {
-    tokio::join!(check_paths(&node), compare_outlooks(&node));
+pub(crate) async fn run_reachability_checks(node: Arc<Node>, network: Arc<dyn Network>) {
+    tokio::join!(
+        check_paths(&node),
+        check_ports(&node, &*network),
+        compare_outlooks(&node),
+        try_successors(&node)
+    );
+}
+
+/// Tells a busy agent from one that can't be reached. The limits here do not grow with the load.
+async fn check_ports(node: &Node, network: &dyn Network) {
+    loop {
+        let limit = DOUBT_INTERVAL.max(Duration::from_millis(node.state().settings.lease_ms / 2));
+        let knock = |to: NodeName| async move {
+            // A slow name server says nothing about the port.
+            let Ok(ip) = node.peers.ip_address(&to).await else { return };
+            let opened = timeout(limit, network.connect((ip, node.config().ports.peer).into())).await;
+            let result =
+                opened.map_or_else(|_| Err(io::ErrorKind::TimedOut.into()), |stream| stream.map(drop));
+            record(node, &to, PathKind::Port, result);
+        };
+        tokio::join!(join_all(node.paths.overdue().into_iter().map(knock)), node.ticks.wait(DOUBT_INTERVAL));
+    }
+}
+
+/// While this primary is short of room, tries the nodes to which the controller may move its role.
+async fn try_successors(node: &Node) {
+    let mut low_space = node.disks.low_space.subscribe();
+    loop {
+        let is_short = low_space.borrow_and_update().is_some();
+        let (config, must_leave) = (node.config(), is_short && node.serving.epoch().is_some());
+        let others: Vec<&NodeName> = config.other_members().filter(|_| must_leave).map(|m| &m.name).collect();
+        // A node that answers late must not hold up the move to another one for long.
+        let limit = node.clock.patient(CHECK_TIMEOUT / 2).min(CHECK_TIMEOUT * 2);
+        let results = join_all(others.iter().map(|to| check_paths_now(node, to, limit))).await;
+        let reached = others.into_iter().zip(results).filter(|(_, result)| result.is_ok());
+        node.paths.successors.send_replace(reached.map(|(to, _)| to.clone()).collect());
+        if must_leave {
+            node.report_now.notify_one();
+        }
+        tokio::select! {
+            () = node.ticks.wait(DOUBT_INTERVAL) => {}
+            Ok(()) = low_space.changed(), if !is_short => {}
+        }
+    }
 }
 
 async fn check_paths(node: &Node) {
@@ -91,6 +138,7 @@ async fn check_paths(node: &Node) {
 }
 
 async fn check_sessions(node: &Node, to: &NodeName) {
+    node.paths.begin(to, PathKind::Sessions);
     record(node, to, PathKind::Sessions, in_time(node, probe(node, to)).await);
 }
 
@@ -182,7 +230,11 @@ async fn compare_outlooks(node: &Node) {
             let is_unheard = |p: &&NodeName| state.is_open() && !view.reports.contains_key(*p);
             state.primary().filter(is_unheard).zip(view.from.clone())
         };
-        if primary.is_none() && unheard.is_none() && own_outlook(node).is_controlled {
+        if primary.is_none()
+            && unheard.is_none()
+            && own_outlook(node).is_controlled
+            && silence() < MAX_REPORT_AGE
+        {
             node.paths.conclude(BTreeSet::new(), false);
             (left_out, primary_left_out) = (0, 0);
             continue;
@@ -193,10 +245,16 @@ async fn compare_outlooks(node: &Node) {
             outlooks.values().filter(|outlook| outlook.doubted.contains(name)).count() >= state.majority()
         };
 
+        // Patience is for nodes that may only be busy.
+        let is_blocked = |name: &NodeName| {
+            let votes = outlooks.values().filter(|outlook| outlook.blocked.contains(name)).count();
+            votes >= state.majority() && silence() >= MAX_REPORT_AGE
+        };
+
         // The leader of consensus keeps its role while its own calls get out, even if no report gets in.
         let is_blind = !own_outlook(node).is_controlled;
         let mut shunned: BTreeSet<NodeName> =
-            closed.keys().filter(|name| is_blind && is_shared(name)).cloned().collect();
+            closed.keys().filter(|name| (is_blind && is_shared(name)) || is_blocked(name)).cloned().collect();
         // A leader that only lacks the primary would call a working cluster unavailable.
         let leader = unheard.filter(|(primary, leader)| {
             silence() < MAX_SILENCE && would_hear_more(&outlooks, node.me(), leader, primary)
@@ -214,7 +272,7 @@ async fn compare_outlooks(node: &Node) {
             let wait = FAILOVER_WAIT + Duration::from_millis(state.settings.suspect_ms);
             !is_shared(primary) || now.since(*since) >= wait
         });
-        node.paths.conclude(shunned, is_isolated || lacks_primary);
+        node.paths.conclude(shunned, is_isolated || lacks_primary || is_blocked(node.me()));
     }
 }
 
@@ -238,12 +296,18 @@ async fn ask_voters(node: &Node, state: &ClusterState) -> BTreeMap<NodeName, Out
         if voter == node.me() {
             return Some((voter.clone(), own_outlook(node)));
         }
-        let outlook =
-            match node.peers.call(voter, "node/outlook", &(), node.clock.patient(DOUBT_INTERVAL)).await {
-                Ok(outlook) => outlook,
-                // An older version refuses the call.
-                Err(error) => error.refusal().map(|_| Outlook::default())?,
-            };
+        let blocked = async {
+            let _ = node.paths.changes().wait_for(|paths| paths.blocked.contains(voter)).await;
+            tokio::time::sleep(DOUBT_INTERVAL).await;
+        };
+        let limit = node.clock.patient(DOUBT_INTERVAL);
+        let answer = tokio::select! {
+            biased;
+            answer = node.peers.call(voter, "node/outlook", &(), limit) => answer,
+            () = blocked => return None,
+        };
+        // An older version refuses the call.
+        let outlook = answer.map_or_else(|error| error.refusal().map(|_| Outlook::default()), Some)?;
         Some((voter.clone(), outlook))
     };
     join_all(state.voters().map(ask)).await.into_iter().flatten().collect()
@@ -260,6 +324,7 @@ mod tests {
             let outlook = |doubted: &[&str], is_controlled| Outlook {
                 doubted: doubted.iter().map(|node| name(node)).collect(),
                 is_controlled,
+                ..Outlook::default()
             };
             let outlooks = [(name("n1"), outlook(of_primary, false)), (name("n2"), outlook(of_leader, true))];
             would_hear_more(&outlooks.into(), &name("n3"), &name("n2"), &name("n1"))

@@ -250,6 +250,7 @@ fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
     use trine_protocol::ProblemKind::{Disk, DiskSpace, NotReady, ReplayStuck, Unwell};
     let (paths, mut service) = (node.paths.verdicts(), node.strain.report(node.clock.now()));
     service.no_sessions = paths.no_sessions.into_keys().collect();
+    (service.blocked, service.successors) = (paths.blocked, Some(node.paths.successors.borrow().clone()));
     service.no_log = paths.no_log.into_keys().collect();
     service.fault = node
         .investigation

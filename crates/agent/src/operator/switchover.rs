@@ -196,10 +196,14 @@ pub(crate) async fn wait_drained(node: &Node, epoch: Epoch) -> Result<(), String
 }
 
 /// Checks that the successor which the controller has chosen can be reached. A target that a person names
-/// is checked before the pause, and a caretaker must hand over in any case.
+/// is checked before the pause, unless the primary was too slow for that. So is the successor of a primary
+/// without room. A caretaker must hand over in any case.
 pub(crate) async fn reach_successor(node: &Node) -> Result<(), String> {
     let state = node.state();
-    let is_chosen = matches!(state.request, Some((_, OperatorRequest::Switchover { to: None })));
+    let is_chosen = match &state.request {
+        Some((_, OperatorRequest::Switchover { to })) => to.is_none() || state.is_slow(node.me()),
+        _ => false,
+    };
     match state.leadership().and_then(|led| led.successor.as_ref()) {
         Some(to) if is_chosen && to != node.me() => check_paths_now(node, to, REACH_TIMEOUT).await,
         _ => Ok(()),

@@ -76,8 +76,9 @@ impl Service for NodeService {
             }
             _ if method.starts_with("consensus/") => node.consensus.handle_call(from, method, body).await,
             "lease/renew" => {
-                let RenewRequest { epoch, lease } = parse(&body)?;
+                let RenewRequest { epoch, lease, strain } = parse(&body)?;
                 check_renewal(node, from, epoch, lease).await?;
+                node.strain.record_renewal(from, strain);
                 let grant = node.voter.renew(from, epoch, lease).await;
                 response_body(&grant.map_err(|e| CallRefused::Failed(e.to_string()))?)
             }

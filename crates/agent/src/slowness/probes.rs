@@ -34,6 +34,7 @@ async fn measure_link(node: &Node, to: &NodeName) {
     let first = node.clock.now();
     for _ in 0..=EXTRA_CALLS {
         let began = node.clock.now();
+        node.paths.begin(to, PathKind::Calls);
         let answer: Result<(), _> =
             node.peers.call(to, "node/ping", &(), node.clock.patient(CALL_INTERVAL)).await;
         // An older version refuses the call, which takes as long.

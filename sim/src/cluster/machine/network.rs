@@ -21,6 +21,9 @@ const SMALL_PACKET: usize = 1200;
 /// How often a connection that the firewall holds up tries again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// It is longer than [`RETRY_DELAY`], so that no connection misses its turn.
+const BUSY_SLICE_NS: u64 = 250_000_000;
+
 /// The simulated network as seen from the host that uses it. By default, no firewall applies.
 #[derive(Clone, Default)]
 pub(in crate::cluster) struct SimNetwork(Option<(Shared, usize)>);
@@ -29,6 +32,12 @@ impl SimNetwork {
     /// The network of the node `host`. Any other number stands for the clients.
     pub(in crate::cluster) fn of(world: Shared, host: usize) -> Self {
         Self(Some((world, host)))
+    }
+
+    /// A busy node reads in one of six slices of time, and answers in another.
+    fn has_turn(&self, reads: bool) -> bool {
+        let slice = self.0.as_ref().map_or(0, |(world, _)| lock(world).now / BUSY_SLICE_NS % 6);
+        slice == if reads { 0 } else { 3 }
     }
 
     fn filter(&self, to: SocketAddr) -> Option<FirewallManner> {
@@ -49,7 +58,7 @@ impl Network for SimNetwork {
     async fn connect(&self, to: SocketAddr) -> io::Result<BoxStream> {
         loop {
             match self.filter(to) {
-                None | Some(FirewallManner::DropLarge) => break,
+                None | Some(FirewallManner::DropLarge | FirewallManner::Busy) => break,
                 Some(FirewallManner::Reject) => return Err(io::ErrorKind::ConnectionRefused.into()),
                 Some(FirewallManner::Drop | FirewallManner::DropNew) => sleep(RETRY_DELAY).await,
             }
@@ -79,7 +88,8 @@ impl FilteredStream {
             None | Some(FirewallManner::DropNew) => Poll::Ready(Ok(())),
             Some(FirewallManner::DropLarge) if bytes <= SMALL_PACKET => Poll::Ready(Ok(())),
             Some(FirewallManner::Reject) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-            Some(FirewallManner::Drop | FirewallManner::DropLarge) => {
+            Some(FirewallManner::Busy) if self.network.has_turn(bytes > 0) => Poll::Ready(Ok(())),
+            Some(FirewallManner::Drop | FirewallManner::DropLarge | FirewallManner::Busy) => {
                 self.retry.insert(Box::pin(sleep(RETRY_DELAY))).as_mut().poll(cx).map(Ok)
             }
         }

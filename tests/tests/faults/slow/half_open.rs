@@ -11,6 +11,7 @@ use trine_tests::cluster::TestDatabase;
 use trine_tests::figures::measure;
 use trine_tests::namespace::run;
 use trine_tests::scenario::wait_event;
+use trine_tests::writer::WriterOptions;
 use trine_tests::{
     Cluster, DiskKind, Options, StatusOutput, now_ns, postgres, scenario, wait_for, wait_until,
 };
@@ -77,6 +78,47 @@ fn a_primary_that_only_calls_out_is_replaced_and_sends_its_clients_on() {
         ensure!(error.contains("no available database now") && error.contains("is cut off"), "{error}");
         heal(cluster)?;
         wait_until("the node to serve again", SOON, || Ok(login_error(cluster, &old)?.is_empty()))
+    });
+}
+
+#[test]
+fn each_primary_whose_peer_port_closes_is_replaced() {
+    scenario("peer-closed", &Options::network(), |s| {
+        for _ in 0..3 {
+            // The same controller must see all faults, so the primary must not lead consensus.
+            s.cluster.wait_healthy()?;
+            let status: serde_json::Value =
+                serde_json::from_str(&s.cluster.trine_ok(&["status", "--json"])?)?;
+            if status["leader"] == status["primary"] {
+                s.cluster.trine_ok(&["switchover"])?;
+            }
+            // The clients on the primary's own node would hardly notice.
+            let dsn = s.cluster.writer_at(&[&s.cluster.wait_healthy()?.standbys()[0]])?;
+            let writer = s.writer_with(WriterOptions { dsn, pace_ms: 60, ..WriterOptions::default() })?;
+            let began = now_ns();
+            fails_over(&s.cluster, "could open no session", |node| close(&s.cluster, node, "--dport 6401"))?;
+            writer.wait_acked(20)?;
+            let pause = Duration::from_nanos(writer.stop()?.longest_pause_after_ns(began));
+            measure("pause behind a closed peer port, s", pause.as_secs_f64(), 10.0);
+            heal(&s.cluster)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_command_that_starts_an_agent_does_not_take_the_report_of_the_former_one() {
+    scenario("former-agent", &Options::local(), |s| {
+        let cluster = &s.cluster;
+        for start in [&["local", "start-node", "n3", "--wait"][..], &["local", "up"]].repeat(2) {
+            cluster.wait_healthy()?;
+            cluster.kill_node("n3")?;
+            cluster.trine_ok(start)?;
+            let status = cluster.status()?;
+            let shown = status.node("n3").context("no n3")?;
+            ensure!(shown.agent_pid == Some(cluster.agent("n3")?) && shown.state == "running", "{shown:#?}");
+        }
+        Ok(())
     });
 }
 

@@ -52,6 +52,12 @@ fn heavy_queries_cause_no_failover() {
     stays_up("overload", TestDatabase::Postgres, HEAVY, 10);
 }
 
+#[test]
+fn queries_that_outlast_all_time_limits_cause_no_failover() {
+    let long = "select count(*) from (select generate_series(1, 2000000)) x";
+    stays_up("long-overload", TestDatabase::Postgres, long, 10);
+}
+
 mod soak {
     use trine_tests::DiskKind;
 

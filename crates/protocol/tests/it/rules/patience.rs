@@ -69,6 +69,17 @@ fn the_lease_grows_while_renewals_are_late() {
     assert_eq!(LeaseChoice::default().length(&settings, after_a_failover).as_millis(), 2000);
 }
 
+#[test]
+fn strain_lengthens_only_a_lease_whose_renewals_it_delays() {
+    let lengths = [(1, 75), (10, 75), (16, 3)].map(|(strain, late)| {
+        let mut choice = LeaseChoice::default();
+        choice.record(at(0), Duration::from_millis(late));
+        choice.set_strain(strain);
+        choice.length(&ClusterSettings::default(), Patience::default()).as_secs()
+    });
+    assert_eq!(lengths, [1, 8, 1]);
+}
+
 /// n1 fails again and again, and so many disks are full.
 fn failures(full: usize) -> (Controller, trine_protocol::ClusterState, Vec<Change>) {
     let (mut state, mut controller, mut begun) = (open_cluster(), Controller::default(), Vec::new());

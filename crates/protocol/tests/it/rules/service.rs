@@ -245,3 +245,45 @@ fn an_election_waits_only_for_the_replay_of_a_standby_that_has_received_more() {
     };
     assert_eq!([None, Some(10), Some(11)].map(winner), [None, Some(rule(3, &[2])), None]);
 }
+
+#[test]
+fn a_new_fault_does_not_wait_if_the_last_one_is_over() {
+    let second_failover = |heals: bool| {
+        let shut_out =
+            |s: &mut Scene| [2, 3].into_iter().for_each(|i| s.service(i).no_sessions = names(&[1]));
+        let mut first = scene();
+        first.failover(shut_out).unwrap();
+        first.state.epoch = first.state.epoch.next();
+        let mut second = Scene { controller: first.controller, ms: first.ms, ..Scene::of(first.state) };
+        if heals {
+            second.step();
+        }
+        second.failover(shut_out).unwrap().0
+    };
+    assert_eq!([true, false].map(second_failover), [2000, 29_900]);
+}
+
+#[test]
+fn strain_excuses_a_slow_agent_and_no_blocked_port() {
+    let after = [&[][..], &[2], &[2, 3]].map(|blocked| {
+        let mut scene = scene();
+        scene.service(1).strain = 16;
+        [2, 3].into_iter().for_each(|i| scene.service(i).no_sessions = names(&[1]));
+        blocked.iter().for_each(|i| scene.service(*i).blocked = names(&[1]));
+        scene.failover(|_| ()).unwrap().0
+    });
+    assert_eq!(after, [32_000, 32_000, 2000]);
+}
+
+#[test]
+fn a_primary_without_room_hands_over_only_to_a_node_that_it_has_just_reached() {
+    let targets = [None, Some(names(&[])), Some(names(&[3]))].map(|tried| {
+        let mut scene = scene();
+        (scene.report(1).short_of_room, scene.service(1).successors) = (true, tried);
+        scene.step().into_iter().find_map(|change| match change {
+            Change::StartSwitchover { target, .. } => Some(target),
+            _ => None,
+        })
+    });
+    assert_eq!(targets, [Some(name(2)), None, Some(name(3))]);
+}
