@@ -168,7 +168,9 @@ impl Drop for TestStore {
 /// Runs a query with one value in the database `app`, on the files of a PostgreSQL that does not run.
 pub(crate) fn single_user_value(data: &Path, query: &str) -> Result<String> {
     let mut command = postgres::program("postgres")?;
-    command.args(["--single", "-c", "max_replication_slots=16", "-D"]).arg(data).arg("app");
+    // The agent's settings are not in these files, and a start needs room for all that the copy holds.
+    command.args(["--single", "-c", "max_replication_slots=16", "-c", "max_prepared_transactions=100"]);
+    command.arg("-D").arg(data).arg("app");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     writeln!(child.stdin.take().context("no input")?, "{query}")?;
     let output = child.wait_with_output()?;

@@ -34,6 +34,7 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         primary.rows("create table locked (g int)")?;
         primary.rows("begin; truncate locked; prepare transaction 'open'")?;
         wait_restorable(cluster)?;
+        ensure!(store.restored_value(cluster, "latest", "select gid from pg_prepared_xacts")? == "open");
         let config = cluster.config("n1");
         let deep = ["backup", "verify", "--deep", "--json", "--config", &config.to_string_lossy()];
         let passed = cluster.command().args(deep).output()?;
