@@ -104,7 +104,7 @@ pub trait Dialer: Send + Sync + 'static {
         true
     }
 
-    /// Asks the other nodes: see [`Endpoint::find_cancel_key`](crate::Endpoint::find_cancel_key).
+    /// Asks the other nodes: see [`Endpoint::cancel`](crate::Endpoint::cancel).
     async fn find_cancel_key(&self, _key: &[u8]) -> Option<Vec<u8>> {
         None
     }

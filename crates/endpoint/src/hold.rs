@@ -20,6 +20,8 @@ use crate::{Backend, Conn, Route, Target, WireProtocol};
 
 /// A waiting client is read until it has sent this many bytes, its startup packet included.
 const MAX_BUFFERED: usize = 16 * 1024;
+/// The same for a client that has logged in. Its disconnect shows only behind all of its bytes.
+pub(crate) const MAX_HELD: usize = 1 << 20;
 /// The shortest and the longest wait between two attempts while the route does not change. Each wait is twice
 /// as long as the one before.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(160));
@@ -152,7 +154,7 @@ impl WaitingClient<'_> {
         let dialled = tokio::select! {
             biased;
             () = shared.stop.wait() => return Err(HoldError::Stopped),
-            () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => {
+            () = poll_fn(|cx| poll_disconnect(self.client, self.received, self.arrival, cx)) => {
                 return Err(HoldError::ClientGone);
             }
             _ = routes.changed() => return Ok(DialOutcome::Outdated),
@@ -213,7 +215,9 @@ impl WaitingClient<'_> {
             () = shared.stop.wait() => Err(HoldError::Stopped),
             Some(()) = evicted => Err(HoldError::TooManyLogins),
             turn = entered => turn.map(Some).map_err(|_| HoldError::Stopped),
-            () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => Err(HoldError::ClientGone),
+            () = poll_fn(|cx| poll_disconnect(self.client, self.received, self.arrival, cx)) => {
+                Err(HoldError::ClientGone)
+            }
             changed = routes.changed() => changed.map(|()| None).map_err(|_| HoldError::Stopped),
             () = late => Err(HoldError::TooManyLogins),
         };
@@ -231,7 +235,9 @@ impl WaitingClient<'_> {
         tokio::select! {
             biased;
             () = self.shared.stop.wait() => Err(HoldError::Stopped),
-            () = poll_fn(|cx| poll_disconnect(self.client, self.received, cx)) => Err(HoldError::ClientGone),
+            () = poll_fn(|cx| poll_disconnect(self.client, self.received, self.arrival, cx)) => {
+                Err(HoldError::ClientGone)
+            }
             changed = self.routes.changed() => {
                 changed.map(|()| WaitOutcome::Retry).map_err(|_| HoldError::Stopped)
             }
@@ -261,9 +267,15 @@ fn backoff(failed: u32) -> Duration {
 
 /// Completes when the client has disconnected. Bytes that the client sends in the meantime are added to
 /// `received`.
-fn poll_disconnect(client: &mut Conn, received: &mut Vec<u8>, cx: &mut Context<'_>) -> Poll<()> {
+fn poll_disconnect(
+    client: &mut Conn,
+    received: &mut Vec<u8>,
+    arrival: Arrival,
+    cx: &mut Context<'_>,
+) -> Poll<()> {
     let mut buf = [0; 1024];
-    while received.len() < MAX_BUFFERED {
+    let most = if arrival == Arrival::New { MAX_BUFFERED } else { MAX_HELD };
+    while received.len() < most {
         match client.poll_read_into(cx, &mut buf) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(n)) if n > 0 => received.extend(buf.get(..n).unwrap_or_default()),

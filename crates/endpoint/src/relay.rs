@@ -1,5 +1,6 @@
 //! Forwards bytes between a client and a database, in both directions in one task.
 
+mod held_requests;
 mod move_plan;
 mod mover;
 mod pending_login;

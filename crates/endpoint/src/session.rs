@@ -357,7 +357,8 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
 async fn cancel(shared: &EndpointContext, mut client: Conn, packet: &[u8]) {
     let packet = &with_present_key(shared, packet).await.unwrap_or_else(|| packet.to_vec());
     let route = shared.routes.borrow().clone();
-    for target in &route.targets() {
+    // Without a key, an endpoint has done it. The database would only cancel the queries of a move.
+    for target in route.targets().iter().filter(|_| packet.len() > 8) {
         let sent = async {
             let mut backend = shared.dialer.dial(target, route.epoch).await?;
             backend.conn.write_all(packet).await?;
@@ -383,7 +384,7 @@ async fn cancel(shared: &EndpointContext, mut client: Conn, packet: &[u8]) {
 /// The client of a moved session still has the key of its first database.
 async fn with_present_key(shared: &EndpointContext, packet: &[u8]) -> Option<Vec<u8>> {
     let (code, key) = packet.get(4..)?.split_at_checked(4)?;
-    let key = match shared.sessions.find_cancel_key(key) {
+    let key = match shared.sessions.cancel(key) {
         None if shared.moves_sessions() => shared.dialer.find_cancel_key(key).await?,
         found => found?,
     };

@@ -104,6 +104,15 @@ impl MoveCounts {
     }
 }
 
+/// Whether the endpoint keeps a session's requests from its database, and what others want of them meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hold {
+    Off,
+    On,
+    Cancelled,
+    Killed,
+}
+
 /// What a session that has logged in says about itself.
 pub(crate) struct SessionRecord {
     pub(crate) verdict: SessionVerdict,
@@ -128,6 +137,21 @@ pub(crate) struct SessionRecord {
     pub(crate) settlement: Option<u64>,
     /// PostgreSQL's key for cancel requests, as the client and as the database know it.
     pub(crate) cancel_keys: (Vec<u8>, Vec<u8>),
+    /// The endpoint's own number for the session.
+    pub(crate) number: Option<u32>,
+    pub(crate) hold: watch::Sender<Hold>,
+}
+
+impl SessionRecord {
+    /// Returns `false` if the session's requests go to its database, which must then do this.
+    pub(crate) fn interrupt(&self, how: Hold) -> bool {
+        self.hold.send_if_modified(|hold| {
+            if *hold != Hold::Off {
+                *hold = how.max(*hold);
+            }
+            *hold != Hold::Off
+        })
+    }
 }
 
 #[derive(Default)]
@@ -177,6 +201,13 @@ impl SessionRegistry {
         let records = self.records();
         let leaders = records.open.values().filter(|r| r.leads_dump && r.verdict.client.ip() == client);
         leaders.filter_map(|record| record.target.clone()).collect()
+    }
+
+    /// See [`Endpoint::cancel`](crate::Endpoint::cancel).
+    pub(crate) fn cancel(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let records = self.records();
+        let record = records.open.values().find(|record| !key.is_empty() && record.cancel_keys.0 == key)?;
+        Some(if record.interrupt(Hold::Cancelled) { Vec::new() } else { record.cancel_keys.1.clone() })
     }
 
     /// The database's key of the session whose client has got `key`.

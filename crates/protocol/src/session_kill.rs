@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// A client of MariaDB or MySQL wants to end a session, or its statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KillRequest {
-    /// The number under which the receiver of the request knows the session.
+    /// The number under which the receiver of the request knows the session. No session has the number 0:
+    /// with it, a database only says whether the user may end those of others.
     pub session: u32,
     /// The name with which the client has logged in.
     pub user: String,

@@ -171,7 +171,7 @@ pub(crate) async fn answer_session_call(
             return response_body(&node.connections.hidden_state().await.map_err(failed)?);
         }
         SessionCall::CancelKey(key) => {
-            return response_body(&writer.find_cancel_key(&key).or_else(|| reader.find_cancel_key(&key)));
+            return response_body(&writer.cancel(&key).or_else(|| reader.cancel(&key)));
         }
         SessionCall::Survey(nodes) => {
             return response_body(&survey(node, [writer, reader, instance], &nodes).await);

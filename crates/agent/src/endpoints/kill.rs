@@ -26,9 +26,17 @@ pub(super) async fn forward_kill(
 
 /// Ends a session of this node's reader or writer endpoint.
 pub(crate) async fn kill_reader(node: &Node, request: KillRequest) -> io::Result<KillOutcome> {
-    let found = [node.endpoints.reader.get(), node.endpoints.writer.get()]
-        .into_iter()
-        .find_map(|endpoint| endpoint?.find_session(request.session));
+    let endpoints = [node.endpoints.reader.get(), node.endpoints.writer.get()];
+    let held = endpoints.into_iter().find_map(|endpoint| endpoint.zip(endpoint?.held_user(request.session)));
+    if let Some((endpoint, user)) = held {
+        if user != request.user && !may_kill_all(node, &request).await {
+            return Ok(KillOutcome::Denied);
+        }
+        if endpoint.kill_held(request.session, request.only_query) {
+            return Ok(KillOutcome::Killed);
+        }
+    }
+    let found = endpoints.into_iter().find_map(|endpoint| endpoint?.find_session(request.session));
     let Some((target, session)) = found else { return Ok(KillOutcome::Unknown) };
     let request = KillRequest { session, ..request };
     match target {
@@ -38,6 +46,18 @@ pub(crate) async fn kill_reader(node: &Node, request: KillRequest) -> io::Result
         }
         Target::Replica(name) => timeout(KILL_TIMEOUT, kill_on_replica(node, &name, &request)).await?,
     }
+}
+
+/// Asks the first database that answers, because a waiting session may have none.
+async fn may_kill_all(node: &Node, request: &KillRequest) -> bool {
+    let (question, state) = (KillRequest { session: 0, ..request.clone() }, node.state());
+    for name in state.primary().into_iter().chain(state.members.keys()) {
+        match node.peers.call(name, "engine/kill", &question, KILL_TIMEOUT).await {
+            Ok(KillOutcome::Unknown) | Err(_) => {}
+            Ok(outcome) => return outcome == KillOutcome::Killed,
+        }
+    }
+    false
 }
 
 async fn kill_on_replica(node: &Node, name: &NodeName, request: &KillRequest) -> io::Result<KillOutcome> {

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use trine_protocol::Epoch;
 
 use super::Endpoint;
-use crate::session_registry::{MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict};
+use crate::session_registry::{Hold, MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict};
 use crate::{Target, Unmovable};
 
 /// How long a survey waits for transactions to end, and for the database's answers.
@@ -179,6 +179,28 @@ impl Endpoint {
         let records = self.shared.sessions.records();
         let pending = records.open.values().filter(|record| record.is_parked || record.target.is_none());
         MoveCounts { pending: pending.count() as u64, ..records.counts.clone() }
+    }
+
+    /// Like [`Self::find_cancel_key`], for a cancel request. If the session's requests wait in this endpoint,
+    /// they are cancelled here, and the key is empty.
+    #[must_use]
+    pub fn cancel(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.shared.sessions.cancel(key)
+    }
+
+    /// The user of the session that this endpoint has given `number`, if its requests have to wait here.
+    #[must_use]
+    pub fn held_user(&self, number: u32) -> Option<String> {
+        let records = self.shared.sessions.records();
+        let held = records.open.values().find(|r| r.number == Some(number) && *r.hold.borrow() != Hold::Off);
+        held.map(|record| record.verdict.identity.user.clone())
+    }
+
+    /// Ends such a session, or only its requests. Returns `false` if they no longer wait here.
+    #[must_use]
+    pub fn kill_held(&self, number: u32, only_query: bool) -> bool {
+        let how = if only_query { Hold::Cancelled } else { Hold::Killed };
+        self.shared.sessions.records().open.values().any(|r| r.number == Some(number) && r.interrupt(how))
     }
 
     /// The key by which PostgreSQL now knows the session whose client has got `key`.

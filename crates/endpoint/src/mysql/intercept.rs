@@ -18,7 +18,7 @@ const MAX_INTERCEPTED: usize = 4096;
 const MAX_DDL: usize = crate::relay::BUFFER_SIZE - 4;
 
 /// The content of the first packet in `bytes`. `None`: it is not complete.
-fn content(bytes: &[u8]) -> Option<&[u8]> {
+pub(super) fn content(bytes: &[u8]) -> Option<&[u8]> {
     let (&[a, b, c, _], rest) = bytes.split_first_chunk()?;
     rest.get(..length([a, b, c]))
 }
@@ -60,10 +60,10 @@ impl MySqlTracker {
             })
     }
 
-    /// If `bytes` execute a statement whose types the database lacks since a move: the statement, and as much
-    /// of the command as has arrived.
+    /// If `bytes` execute a statement whose types the database lacks since a move or a `KILL`: the
+    /// statement, and as much of the command as has arrived.
     fn untyped_statement<'a>(&self, bytes: &'a [u8]) -> Option<(&PreparedStatement, &'a [u8])> {
-        let recorder = self.protocol.recorder.as_ref().filter(|recorder| recorder.has_moved)?;
+        let recorder = self.protocol.recorder.as_ref()?;
         let [_, _, _, 0, code::EXECUTE | code::BULK_EXECUTE, ..] = bytes else { return None };
         let start = content(bytes).or(bytes.get(4..)).filter(|_| self.protocol.expects_command())?;
         Some((recorder.statement(start).filter(|statement| statement.backend_lacks_types)?, start))

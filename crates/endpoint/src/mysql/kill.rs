@@ -1,18 +1,82 @@
 //! Takes a `KILL` to the database that has its target.
 //!
 //! The client's own database then runs a statement that only gives the answer. So the answer has the right
-//! form and status flags, and `SHOW ERRORS` knows it.
+//! form and status flags, and `SHOW ERRORS` knows it. Only during a move does the endpoint answer by itself.
 
 use trine_protocol::{KillOutcome, KillRequest};
 
 use super::MySqlTracker;
-use super::command::code::{PREPARE, PROCESS_INFO, PROCESS_KILL};
+use super::command::code::{
+    BULK_EXECUTE, CLOSE, EXECUTE, LONG_DATA, PREPARE, PROCESS_INFO, PROCESS_KILL, QUERY, QUIT,
+};
 use super::command::query_text;
+use super::intercept::content;
+use super::packets::encode;
+use super::reply::{OK, status};
 use super::statement::{NumberUse, with_value};
 use crate::Dialer;
 use crate::session_numbers::node_of;
 
+/// The error 1317, `ER_QUERY_INTERRUPTED`.
+const INTERRUPTED: &[u8] = b"\xff\x25\x05#70100Query execution was interrupted";
+
+/// The complete commands in a client's bytes, each with the offset of its end.
+fn commands(held: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let command = content(held.get(end..)?)?;
+        end += 4 + command.len();
+        Some((command, end))
+    })
+}
+
+/// Returns whether a client's bytes have something for `KILL QUERY` to interrupt.
+pub(crate) fn has_statement(held: &[u8]) -> bool {
+    let mut starts = std::iter::once(0).chain(commands(held).map(|(_, end)| end));
+    starts.any(|at| matches!(held.get(at + 4), Some(&(QUERY | PREPARE | EXECUTE | BULK_EXECUTE | LONG_DATA))))
+}
+
 impl MySqlTracker {
+    /// Takes the commands of an idle session from `held`, and fails them. Returns `false` if the rest of one
+    /// must arrive first.
+    pub(crate) fn interrupt(&mut self, held: &mut Vec<u8>, answer: &mut Vec<u8>) -> bool {
+        if !has_statement(held) {
+            return true;
+        }
+        if commands(held)
+            .last()
+            .is_none_or(|(last, end)| end < held.len() || last.first() == Some(&LONG_DATA))
+        {
+            return false;
+        }
+        for (command, _) in commands(&std::mem::take(held)) {
+            if let ([EXECUTE | BULK_EXECUTE, ..], Some(recorder)) = (command, &mut self.protocol.recorder) {
+                recorder.keep_types(command, self.protocol.capabilities);
+            }
+            match command {
+                [CLOSE | QUIT, ..] => held.extend(encode(0, command)),
+                [LONG_DATA, ..] => {}
+                _ => answer.extend(encode(1, INTERRUPTED)),
+            }
+        }
+        true
+    }
+
+    /// Carries out a `KILL` that waits in `held`, where it would come too late for a statement that waits,
+    /// too. Returns the answer. One that fails stays, and gets its error from the next database.
+    pub(crate) async fn run_held_kill(&self, held: &mut Vec<u8>, dialer: &dyn Dialer) -> Option<Vec<u8>> {
+        let (command, end) = commands(held).find(|(command, _)| command.first() != Some(&CLOSE))?;
+        let (NumberUse::Kill { session, only_query }, _) = self.number_use(command)? else { return None };
+        let node = node_of(session).filter(|_| self.is_at_rest() && self.number != Some(session))?;
+        let (request, start) =
+            (KillRequest { session, user: self.identity().user, only_query }, end - command.len() - 4);
+        dialer.kill(node, request).await.ok().filter(|outcome| *outcome == KillOutcome::Killed)?;
+        held.drain(start..end);
+        let [a, b] =
+            (self.protocol.status & (status::AUTOCOMMIT | status::NO_BACKSLASH_ESCAPES)).to_le_bytes();
+        Some(encode(1, &[OK, 0, 0, a, b, 0, 0]))
+    }
+
     /// What `command` has to do with the numbers of sessions, and the statement at its end.
     pub(super) fn number_use<'a>(&self, command: &'a [u8]) -> Option<(NumberUse, &'a [u8])> {
         let text = match command {

@@ -46,6 +46,7 @@ use std::num::Wrapping;
 use crate::unreadable_session::UnreadableSession;
 pub(crate) use error::{ErrorPlacement, error, is_not_ready};
 pub(crate) use fuzzing::fuzz_move;
+pub(crate) use kill::has_statement;
 pub use passwords_heard::{heard_passwords, keep_passwords};
 pub(crate) use startup::{
     GreetingReply, MySqlStartupError, accept_response, offer, read_packet, send_greeting, start_tls,

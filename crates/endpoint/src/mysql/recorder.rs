@@ -137,6 +137,14 @@ impl Recorder {
         self.holdings.statements.get(&self.key(command)?).filter(|_| !self.means_pending_statement(command))
     }
 
+    /// Keeps the types in a command that no database gets. The client does not send them again.
+    pub(super) fn keep_types(&mut self, command: &[u8], capabilities: Capabilities) {
+        if let Some(statement) = self.key(command).and_then(|key| self.holdings.statements.get_mut(&key)) {
+            let _ = statement.note_types(command, capabilities.query_attributes());
+            statement.backend_lacks_types = statement.types.0 > 0;
+        }
+    }
+
     /// The number that the database must get in the client's next command. No statement has the number 0.
     pub(super) fn backend_number(&self, command: &[u8]) -> Option<u32> {
         (self.has_moved && statement_number(command).is_some() && !self.means_pending_statement(command))

@@ -23,6 +23,7 @@ pub(super) mod status {
     /// A transaction is open. If statements begin transactions implicitly, the flag is set only after the
     /// first statement.
     pub(crate) const IN_TRANS: u16 = 0x0001;
+    pub(crate) const AUTOCOMMIT: u16 = 0x0002;
     /// Another result follows.
     pub(crate) const MORE_RESULTS: u16 = 0x0008;
     /// The rows stay on the server until the client fetches them.

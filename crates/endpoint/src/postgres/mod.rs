@@ -1,5 +1,6 @@
 //! The part of PostgreSQL's protocol that an endpoint needs.
 
+mod cancellation;
 mod client;
 mod header;
 mod message;
@@ -8,6 +9,7 @@ mod replication_filter;
 mod server;
 mod startup;
 
+pub(crate) use cancellation::Cancellation;
 pub(crate) use message::fatal;
 pub(crate) use moving::fuzzing;
 pub(crate) use replication_filter::ReplicationRefusal;

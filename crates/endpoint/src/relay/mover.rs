@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{sleep, timeout};
 
+use super::held_requests::HeldRequests;
 use super::move_plan::{Captured, MovePlan, MoveStep};
 use super::{Event, Relay};
 use crate::hold::{Arrival, HoldError, WaitingClient};
@@ -16,7 +17,7 @@ use crate::keyed_counter::KeyedCount;
 use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
 use crate::session_refusal::SessionRefusal;
-use crate::session_registry::{Orders, RegisteredSession, SessionRecord, SessionVerdict};
+use crate::session_registry::{Hold, Orders, RegisteredSession, SessionRecord, SessionVerdict};
 use crate::session_state::MoveError;
 use crate::shared::EndpointContext;
 use crate::tracker::{DumpStep, Tracker};
@@ -41,6 +42,7 @@ pub(crate) struct Mover<'a, 'r> {
     load: Option<KeyedCount<Target>>,
     record: RegisteredSession<'a>,
     plan: MovePlan,
+    requests: HeldRequests,
     /// Why a restore has failed.
     failure: Option<Unmovable>,
     /// The number of the client's bytes at which a capture had no turn.
@@ -65,6 +67,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         let key = relay.tracker.as_ref().map(Tracker::cancel_key).unwrap_or_default();
         let backend = relay.tracker.as_ref().and_then(Tracker::backend_id);
         let plan = MovePlan::new(&monitor.orders.borrow());
+        let requests = HeldRequests::new();
         let record = shared.sessions.register(SessionRecord {
             verdict: SessionVerdict { client, identity: identity.clone(), obstacle: None },
             target: Some(monitor.target.clone()),
@@ -78,6 +81,8 @@ impl<'a, 'r> Mover<'a, 'r> {
             backends: (backend, backend),
             settlement: None,
             cancel_keys: (key.clone(), key),
+            number: relay.number.as_ref().map(|own| own.number),
+            hold: requests.hold.clone(),
         });
         let mut mover = Self {
             relay,
@@ -87,6 +92,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             load: Some(load),
             record,
             plan,
+            requests,
             failure: None,
             put_off_at: None,
         };
@@ -172,22 +178,46 @@ impl<'a, 'r> Mover<'a, 'r> {
             None if drain && is_overdue && !is_idle && self.relay.awaits_client() => Some(MoveStep::Park),
             step => step,
         };
+        if step.is_some() {
+            self.hold();
+        }
         self.publish(step, &orders);
         if !drain || next.is_some() || step.is_some() {
             self.relay.busy.set(step != Some(MoveStep::Park));
         }
         match step {
             None => self.forward().await,
-            Some(MoveStep::Park) => {
-                self.monitor.changed().await;
-                Ok(())
-            }
+            Some(MoveStep::Park) => Box::pin(self.park()).await,
             Some(MoveStep::Capture) => Box::pin(self.capture(&orders)).await,
             Some(MoveStep::Leave) => Box::pin(self.leave(None)).await,
         }
     }
 
+    fn hold(&self) {
+        if self.requests.change(Hold::Off, Hold::On)
+            && let Some(tracker) = &self.relay.tracker
+        {
+            // The present user decides who may kill the session.
+            self.record.update(|record| record.verdict.identity.user = tracker.identity().user);
+        }
+    }
+
+    async fn park(&mut self) -> Result<(), SessionEnd> {
+        self.requests.is_paused = true;
+        loop {
+            self.requests.attend(self.relay).await?;
+            tokio::select! {
+                biased;
+                () = self.monitor.changed() => return Ok(()),
+                news = self.requests.news(self.relay) => news?,
+            }
+        }
+    }
+
     async fn forward(&mut self) -> Result<(), SessionEnd> {
+        if *self.requests.hold.borrow() != Hold::Off {
+            Box::pin(self.requests.release(self.relay)).await?;
+        }
         match self.relay.forward(self.monitor).await {
             Event::End(ended) => Err(ended),
             Event::Check | Event::Intercept => Ok(()),
@@ -301,6 +331,8 @@ impl<'a, 'r> Mover<'a, 'r> {
 
     /// Gives up the connection to the database, and restores the captured session on a new one.
     async fn restore(&mut self) -> Result<(), SessionEnd> {
+        self.hold();
+        self.requests.is_paused = true;
         let (shared, relay) = (self.shared, &mut *self.relay);
         let listens = self.plan.captured(relay.up.sent) == Some(Captured::Listener);
         if listens && relay.has_late_message() {
@@ -312,14 +344,25 @@ impl<'a, 'r> Mover<'a, 'r> {
         self.record
             .update(|record| (record.target, record.verdict.obstacle, record.is_late) = (None, None, false));
         self.load = None;
-        let _turn = tokio::select! {
-            biased;
-            () = std::future::ready(()), if listens => None,
-            () = shared.stop.wait() => return Err(SessionEnd::Stopped),
-            asked = relay.next_request() => asked.map(|()| None)?,
-            turn = background_turn(shared) => turn,
+        let next = loop {
+            self.requests.attend(self.relay).await?;
+            let is_urgent = listens || !self.relay.held.is_empty();
+            let _turn = tokio::select! {
+                biased;
+                () = std::future::ready(()), if is_urgent => None,
+                () = shared.stop.wait() => return Err(SessionEnd::Stopped),
+                news = self.requests.news(self.relay) => {
+                    news?;
+                    continue;
+                }
+                turn = background_turn(shared) => turn,
+            };
+            tokio::select! {
+                biased;
+                () = self.requests.interrupted() => {}
+                next = self.connect(if listens { Arrival::Listener } else { Arrival::Moved }) => break next?,
+            }
         };
-        let next = self.connect(if listens { Arrival::Listener } else { Arrival::Moved }).await?;
         let (from, to) = (self.monitor.began.epoch, next.began.epoch);
         if listens && !(to == from.next() && shared.dialer.confirm_listener(&next.target, to).await) {
             return Err(self.fail(Unmovable::Notification));
@@ -425,10 +468,7 @@ impl Relay<'_> {
     /// Waits until the client has sent bytes that the database does not have yet.
     async fn next_request(&mut self) -> Result<(), SessionEnd> {
         if self.held.is_empty() {
-            let mut buf = [0; 256];
-            let read = poll_fn(|cx| self.client.poll_read_into(cx, &mut buf)).await;
-            let bytes = read.ok().and_then(|len| buf.get(..len)).filter(|bytes| !bytes.is_empty());
-            self.held.extend(bytes.ok_or(SessionEnd::Client)?);
+            poll_fn(|cx| self.poll_hold(cx)).await?;
         }
         Ok(())
     }

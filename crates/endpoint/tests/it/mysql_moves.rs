@@ -275,6 +275,30 @@ async fn what_can_not_move_ends_the_session(port: &Port, is_mysql: bool) {
     }
 }
 
+async fn a_killed_execution_leaves_its_types(port: &Port) {
+    for is_given_up in [true, false] {
+        let mut session = port.client("app").await;
+        let (statement, number) = (session.prepare("select concat(?, 'y')").await, session.number);
+        port.routes.send_modify(|route| *route = route.clone().draining(true));
+        within(port.endpoint.busy().watch().wait_for(|busy| *busy == 0)).await.unwrap();
+        // A kill that comes before the statement has no effect.
+        let kills = async {
+            while port.endpoint.kill_held(number, true) {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            said = session.execute(statement, 0, true, 1) => assert_eq!(said, "error 1317"),
+            () = kills => panic!("the session is not held"),
+        }
+        port.routes.send_modify(|route| {
+            *route = Route::local(if is_given_up { route.epoch } else { route.epoch.next() })
+        });
+        assert!(session.execute(statement, 0, false, 2).await.ends_with("xxy"));
+    }
+}
+
 async fn the_last_statements_results_stay(port: &Port) {
     let mut session = port.client("app").await;
     session.run("use `appé`; create table u (i int)").await;
@@ -359,6 +383,7 @@ fn sessions_move(server: &MariaDb) {
         logins_are_repeated_only_with_proof(&moving, &fixed, &mut root).await;
         what_can_not_move_ends_the_session(&moving, root.is_mysql).await;
         the_last_statements_results_stay(&moving).await;
+        a_killed_execution_leaves_its_types(&moving).await;
         a_session_keeps_its_defaults_and_its_stale_statements(&moving, &mut root).await;
         if !root.is_mysql {
             mariadb_gives_no_wrong_answer(&moving).await;

@@ -413,6 +413,7 @@ async fn a_moved_session_goes_on() {
     keeps_its_last_value(&site.moving, admin).await;
     is_idle_after_a_lone_flush(&site.moving).await;
     gets_notifications_and_cancels(&site.moving, admin).await;
+    is_cancelled_between_two_databases(&site.moving).await;
     assert_eq!(site.moving.endpoint.moves().ended_total(), 0);
 }
 
@@ -570,4 +571,21 @@ async fn gets_notifications_and_cancels(port: &Port, admin: &mut Client) {
     within(async { while admin.value(&sleeps).await == "0" {} }).await;
     assert_eq!(port.client("app").await.value(&format!("select pg_cancel_backend({first})")).await, "t");
     assert!(show(&client.until_ready().await).contains("C57014"));
+}
+
+async fn is_cancelled_between_two_databases(port: &Port) {
+    let mut client = port.client("app").await;
+    port.pause().await;
+    port.routes.send_modify(|route| *route = Route::local(route.epoch.next()).draining(true));
+    client.send(&synced(&[parse("", "insert into t values ($1)"), execute("", "-1")])).await;
+    within(async {
+        while port.endpoint.counters().snapshot().held == 0 {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    TcpStream::connect(port.on).await.unwrap().write_all(&client.cancel).await.unwrap();
+    assert!(show(&client.until_ready().await).contains("C57014"));
+    port.resume();
+    assert_eq!(client.value("select count(*) from t where i = -1").await, "0");
 }

@@ -1,6 +1,7 @@
 //! Sessions move to another database at a switchover, and before the restart of a standby.
 
 mod application;
+mod cancels;
 mod client;
 mod endings;
 mod top;

@@ -12,6 +12,7 @@ use crate::mysql::packet;
 pub(super) struct Session {
     stream: BufReader<TcpStream>,
     nonce: Vec<u8>,
+    pub(super) number: u32,
     pub(super) is_mysql: bool,
     /// The types of the last result's columns, and whether they are unsigned.
     pub(super) types: Vec<(u8, bool)>,
@@ -23,10 +24,11 @@ impl Session {
         let stream = TcpStream::connect(on).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let mut session =
-            Self { stream: BufReader::new(stream), nonce: vec![], is_mysql: false, types: vec![] };
+            Self { stream: BufReader::new(stream), nonce: vec![], number: 0, is_mysql: false, types: vec![] };
         let (_, greeting) = session.read().await;
         assert_eq!(greeting[0], 10, "{}", show(&greeting));
         let rest = greeting.splitn(2, |byte| *byte == 0).nth(1).unwrap();
+        session.number = u32::from_le_bytes(rest[..4].try_into().unwrap());
         (session.nonce, session.is_mysql) = ([&rest[4..12], &rest[31..43]].concat(), rest[13] & 1 != 0);
         let flags = 1u32 << 3 | 1 << 9 | 1 << 13 | 0b11111 << 15 | 1 << 27;
         let head = [&flags.to_le_bytes()[..], &[0, 0, 0, 4, 45], &[0; 19], &[1 << 4, 0, 0, 0]].concat();

@@ -64,7 +64,7 @@ enum Connection {
 }
 
 /// What the login has given to a client for cancelling its statements.
-enum CancelKey {
+pub(super) enum CancelKey {
     Postgres(Box<CancelToken>),
     Mysql(u32),
 }
@@ -79,8 +79,14 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn open(cluster: &Cluster, node: &str, port: u16) -> Result<Self> {
+        Self::open_as(cluster, "app", node, port)
+    }
+
+    /// The user must have the password of `app`.
+    pub(super) fn open_as(cluster: &Cluster, user: &str, node: &str, port: u16) -> Result<Self> {
         let (node, is_postgres) = (cluster.node(node), is_postgres(cluster));
-        let login = format!("app:{}@{}:{port}/app", SecretsFile::read(&node.dir)?.app_password, node.address);
+        let login =
+            format!("{user}:{}@{}:{port}/app", SecretsFile::read(&node.dir)?.app_password, node.address);
         cluster.client_namespace().enter(move || {
             let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
             let unasked = Arc::new(Received::default());
@@ -158,16 +164,28 @@ impl Session {
         Ok(())
     }
 
-    /// Checks that a single cancel through `node` ends a statement of this session, but not the session.
-    pub(super) fn expect_cancel(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
-        let (key, sleep, words) = match &self.connection {
-            Connection::Postgres(client) => {
-                (CancelKey::Postgres(Box::new(client.cancel_token())), "select pg_sleep(600)", "user request")
-            }
-            Connection::Mysql(conn) => {
-                (CancelKey::Mysql(conn.id()), "select 1 from counter where sleep(600)", "interrupted")
+    pub(super) fn cancel_key(&self) -> CancelKey {
+        match &self.connection {
+            Connection::Postgres(client) => CancelKey::Postgres(Box::new(client.cancel_token())),
+            Connection::Mysql(conn) => CancelKey::Mysql(conn.id()),
+        }
+    }
+
+    /// Sends a statement, and returns whether it is unanswered after half a second.
+    pub(super) fn is_left_waiting(&mut self, sql: &str) -> bool {
+        let answered = async {
+            match &mut self.connection {
+                Connection::Postgres(client) => drop(client.simple_query(sql).await),
+                Connection::Mysql(conn) => drop(mariadb::text_rows(conn, sql).await),
             }
         };
+        self.runtime.block_on(async { timeout(Duration::from_millis(500), answered).await }).is_err()
+    }
+
+    /// Checks that a single cancel through `node` ends a statement of this session, but not the session.
+    pub(super) fn expect_cancel(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
+        let (sleep, words) = sleep_and_cancel_texts(cluster);
+        let key = self.cancel_key();
         let port = self.port;
         let answer = thread::scope(|scope| {
             let sleeper = scope.spawn(|| self.run(sleep));
@@ -177,6 +195,15 @@ impl Session {
         })?;
         ensure!(format!("{answer:?}").contains(words), "after a cancel through {node}:{port}: {answer:?}");
         self.run("select 1").map(drop)
+    }
+}
+
+/// A statement that runs until it is cancelled, and words of its error.
+pub(super) fn sleep_and_cancel_texts(cluster: &Cluster) -> (&'static str, &'static str) {
+    if is_postgres(cluster) {
+        ("select pg_sleep(600)", "user request")
+    } else {
+        ("select 1 from counter where sleep(600)", "interrupted")
     }
 }
 
@@ -197,7 +224,7 @@ async fn connect_postgres(uri: &str, unasked: Arc<Received>) -> Result<tokio_pos
     Ok(client)
 }
 
-fn has_sleeper(cluster: &Cluster) -> Result<bool> {
+pub(super) fn has_sleeper(cluster: &Cluster) -> Result<bool> {
     for node in cluster.nodes() {
         let sleepers = if is_postgres(cluster) {
             cluster
@@ -215,7 +242,7 @@ fn has_sleeper(cluster: &Cluster) -> Result<bool> {
     Ok(false)
 }
 
-fn cancel(cluster: &Cluster, node: &str, port: u16, key: CancelKey) -> Result<()> {
+pub(super) fn cancel(cluster: &Cluster, node: &str, port: u16, key: CancelKey) -> Result<()> {
     match key {
         CancelKey::Postgres(token) => {
             let address = format!("{}:{port}", cluster.node(node).address);
