@@ -166,6 +166,10 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.seal().await }).await
     }
 
+    async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
+        self.run(|this| async move { this.seal_before_replay().await }).await
+    }
+
     async fn promote(
         &self,
         epoch: Epoch,

@@ -139,6 +139,10 @@ pub(super) struct RunningState {
     pub(super) commit_delay: std::time::Duration,
     /// The primary that the database follows, and its epoch.
     pub(super) following: Option<(NodeName, Epoch)>,
+    /// The address that this agent has last set the receiver up with.
+    pub(super) receiver_address: Option<std::net::SocketAddr>,
+    /// Where the received log ended when the receiver changed to its primary ahead of the applier.
+    pub(super) early_at: Option<u64>,
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
     pub(super) ddl: super::contents::after_ddl::DdlState,

@@ -28,6 +28,18 @@ fn seeds_of_mysql() {
     campaign(Product::MySql, common::FIRST_SEEDS);
 }
 
+#[test]
+fn a_failover_does_not_wait_for_the_slower_standby() {
+    for product in BOTH {
+        let lost = step(3000, 12_000, Fault::PowerOff(TargetNode::Node(0)));
+        let slow = outcome(1, product, &[step(100, 14_900, Fault::SlowReplay(TargetNode::Node(1))), lost]);
+        assert_eq!(slow.failures, Vec::<String>::new(), "{product}");
+        assert!(!slow.story.contains("n2 is sealed at"), "{product}: the election has waited");
+        let (some, all) = (slow.acknowledged, outcome(1, product, &[lost]).acknowledged);
+        assert!(4 * some > 3 * all, "{product}: {some} instead of {all} acknowledged");
+    }
+}
+
 /// Another node takes over, and the former primary gets a new copy.
 #[test]
 fn a_primary_whose_log_is_reset_is_replaced() {

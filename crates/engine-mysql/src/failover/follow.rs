@@ -1,13 +1,16 @@
 //! Following a primary.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 use trine_engine_core::history::DivergedLog;
 use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, Upstream};
 
 use crate::dialect::Dialect;
+use crate::log_end;
 use crate::receiver_proxy::ReceiverProxy;
 use crate::replication::ReplicationStatus;
 use crate::session::MysqlSession;
@@ -18,6 +21,8 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// Up to this many missing transactions, it is faster to acknowledge at once than to connect once more.
 const MAX_FLUSHED_TRANSACTIONS: u64 = 100;
+/// An applier that needs longer than this is not waited for: the open barrier may need this standby.
+const APPLIER_WAIT: Duration = Duration::from_millis(50);
 
 impl Mysql {
     pub(crate) async fn follow(
@@ -30,12 +35,14 @@ impl Mysql {
         let mut session = this.session().await?;
         let wanted = Some((upstream.node.clone(), history.epoch));
         if this.running().following != wanted {
-            let end = match this.compare_logs(&mut session, upstream.node.as_str(), history).await? {
-                Ok(end) => end,
-                Err(why) => return Ok(FollowOutcome::Diverged(why)),
+            let (end, early) = match this.end_before_replay(&mut session, history).await? {
+                Some((end, port)) => (end, Some(port)),
+                None => match this.compare_logs(&mut session, upstream.node.as_str(), history).await? {
+                    Ok(end) => (end, None),
+                    Err(why) => return Ok(FollowOutcome::Diverged(why)),
+                },
             };
-            this.running().receiver_has_old_password = false;
-            Self::connect_to(this, &mut session, upstream, history, end).await?;
+            Self::connect_to(this, &mut session, upstream, history, end, early).await?;
             this.running().following = wanted;
         } else if let Some(why) = this.check_following(&mut session).await? {
             this.cut_replication(&mut session).await?;
@@ -86,6 +93,11 @@ impl Mysql {
             self.running().following = None;
             return Ok(None);
         }
+        // The receiver can't go on with the relay log of the former primary, so it needs a new setup.
+        if status.receiver == "No" && self.running().early_at == Some(status.received.number) {
+            self.running().following = None;
+            return Ok(None);
+        }
         // A new password takes a new setup. Commits would wait for that, so a connected receiver stays.
         if status.applies && self.running().receiver_has_old_password {
             self.running().following = None;
@@ -98,6 +110,26 @@ impl Mysql {
             self.start_applier(session, "start its applier again", self.info().start_applier).await?;
         }
         Ok(None)
+    }
+
+    /// If the receiver can go on at the primary of `history` while the applier is still busy: returns the end
+    /// of the received log, and the port that the receiver is set up with. MariaDB would delete its relay log
+    /// for another port.
+    async fn end_before_replay(
+        &self,
+        session: &mut MysqlSession,
+        history: &EpochHistory,
+    ) -> Result<Option<(u64, TcpListener)>, EngineError> {
+        // With an address, this run of the database has followed before, so no log is set aside.
+        let Some(address) = self.running().receiver_address else { return Ok(None) };
+        let Some(end) = self.unapplied_end(session, APPLIER_WAIT).await? else { return Ok(None) };
+        let is_prefix = self.identity()? == Some(history.identity)
+            && history.end_of(log_end::epoch_of(end)).is_some_and(|fork| end <= fork);
+        let has_failed = self.running().early_at == Some(end);
+        if !is_prefix || has_failed || self.running().receiver_has_old_password {
+            return Ok(None);
+        }
+        Ok(TcpListener::bind(address).await.ok().map(|port| (end, port)))
     }
 
     /// Compares this copy's log with the primary's. Returns where this log ends, or why it is not a prefix of
@@ -142,14 +174,26 @@ impl Mysql {
         })
     }
 
+    /// `early` is from [`Self::end_before_replay`]. Without it, the log must be applied up to its `end`.
     async fn connect_to(
         this: &Arc<Self>,
         session: &mut MysqlSession,
         upstream: &Upstream,
         history: &EpochHistory,
         end: u64,
+        early: Option<TcpListener>,
     ) -> Result<(), EngineError> {
-        let mut receiver_proxy = ReceiverProxy::open(this, upstream.node.clone(), history.epoch, end).await?;
+        let (node, is_early) = (upstream.node.clone(), early.is_some());
+        this.running().early_at = is_early.then_some(end);
+        this.running().receiver_address = None;
+        let port = match early {
+            Some(port) => Ok(port),
+            None => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await,
+        };
+        let may_be_cut = is_early && this.config.dialect == Dialect::MariaDb && end < history.end;
+        let applied = this.log_end(session).await?.number;
+        let mut receiver_proxy =
+            ReceiverProxy::open(this, port, node, history.epoch, applied, may_be_cut.then_some(end))?;
         let reply = receiver_proxy.first_reply().await;
         // A standby that lags catches up faster if it does not acknowledge. But on MariaDB it never
         // acknowledges later what it has received in this way. So there it does this only if no commit waits
@@ -160,11 +204,21 @@ impl Mysql {
         let far = history.end.saturating_sub(end) > MAX_FLUSHED_TRANSACTIONS;
         let behind = Some(history.end).filter(|there| (begins && end < *there) || (others && far));
         let acknowledges = reply.is_some_and(|w| w.counts) && behind.is_none();
-        // Everything that was received before is applied.
         this.set_receiver_mode(session, acknowledges).await?;
         this.disable_session_logging(session).await?;
         receiver_proxy.set_acknowledges(acknowledges);
-        this.start_following(session, receiver_proxy.address).await?;
+        if is_early {
+            // If both are stopped, this start would delete the relay log.
+            if !this.replication_status(session).await?.is_some_and(|status| status.applies) {
+                return Err(EngineError::NotConfirmed("that its applier runs".into()));
+            }
+            session.run("follow the new primary", this.info().start_receiver).await?;
+            tracing::info!(applied, received = end, "the receiver goes on ahead of the applier");
+        } else {
+            this.running().receiver_has_old_password = false;
+            this.start_following(session, receiver_proxy.address).await?;
+        }
+        this.running().receiver_address = Some(receiver_proxy.address);
         receiver_proxy.start_reconciling(this, behind.unwrap_or(0));
         *this.receiver_proxy.lock().await = Some(receiver_proxy);
         Ok(())

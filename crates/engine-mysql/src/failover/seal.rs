@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_engine_core::{CopyId, EngineError, EpochHistory, Fork, Sealed};
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, Position};
 
 use super::applier_blockers::{BLOCKED_AFTER, STALLED_AFTER};
 use crate::log_end::{self, LogEnd};
@@ -13,6 +13,8 @@ use crate::state::Mysql;
 
 /// How often the receiver and the applier are looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A standby that applies its log within this time stays a candidate, so that priorities still decide.
+const SHORT_REPLAY: Duration = Duration::from_millis(300);
 
 impl Mysql {
     pub(crate) async fn seal(&self) -> Result<Sealed, EngineError> {
@@ -29,6 +31,32 @@ impl Mysql {
         self.return_session(session);
         let position = log_end::position(last.number);
         Ok(if is_reset { Sealed::with_reset_log(position) } else { Sealed::at(position) })
+    }
+
+    pub(crate) async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        let _lock = self.operation_lock.lock().await;
+        self.must_be_standby("seal the copy")?;
+        self.complete_log().await?;
+        let mut session = self.session().await?;
+        let end = self.unapplied_end(&mut session, SHORT_REPLAY).await?;
+        self.return_session(session);
+        Ok(end.map(log_end::position))
+    }
+
+    /// Cuts replication, and returns the last transaction that was received if the applier needs longer than
+    /// `wait` for it. Also `None` if the copy has a fault, because its numbers then prove nothing.
+    pub(super) async fn unapplied_end(
+        &self,
+        session: &mut MysqlSession,
+        wait: Duration,
+    ) -> Result<Option<u64>, EngineError> {
+        self.cut_replication(session).await?;
+        let applied = match self.apply_for(session, wait).await {
+            Err(EngineError::NeedsRebuild(_)) => return Ok(None),
+            other => other?.number,
+        };
+        let received = self.replication_status(session).await?.unwrap_or_default().received.number;
+        Ok((applied < received && self.divergence(session).await?.is_none()).then_some(received))
     }
 
     /// Cuts replication into this copy. It can't begin again by itself: the receiver connects to a port of
@@ -58,7 +86,13 @@ impl Mysql {
     /// Waits until everything that was received is applied. Returns the end of the log. Replication must be
     /// cut.
     pub(crate) async fn apply_all(&self, session: &mut MysqlSession) -> Result<LogEnd, EngineError> {
-        let (mut last, mut moved, mut looked) = (0, self.clock.now(), self.clock.now());
+        self.apply_for(session, Duration::MAX).await
+    }
+
+    /// Like [`Self::apply_all`], but returns what is applied once `limit` has passed.
+    async fn apply_for(&self, session: &mut MysqlSession, limit: Duration) -> Result<LogEnd, EngineError> {
+        let began = self.clock.now();
+        let (mut last, mut moved, mut looked) = (0, began, began);
         let mut ended_all = false;
         loop {
             let status = self.replication_status(session).await?.unwrap_or_default();
@@ -73,6 +107,9 @@ impl Mysql {
                 return Err(EngineError::NeedsRebuild("somebody has stopped its applier".into()));
             }
             let now = self.clock.now();
+            if now.since(began) >= limit {
+                return Ok(reached);
+            }
             if reached.number > last {
                 (last, moved, looked) = (reached.number, now, now);
             } else if now.since(looked) >= BLOCKED_AFTER {

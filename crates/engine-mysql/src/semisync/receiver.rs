@@ -2,7 +2,6 @@
 //! exchanges messages with the primary's agent, and keeps the receiver as the primary wants it.
 
 use std::io;
-use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -32,19 +31,21 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 const ACK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ReceiverProxy {
-    /// Opens a port for the receiver, and a stream on which the primary says whether this standby's
+    /// Serves the receiver on `port`, and opens a stream on which the primary says whether this standby's
     /// acknowledgements count.
     ///
-    /// `applied`: the last transaction that this standby has applied. It must have applied everything that it
-    /// received before.
-    pub(crate) async fn open(
+    /// `applied`: the last transaction that this standby has applied. `cut_after`: the relay log may end
+    /// with a part of the transaction after this one, from another server.
+    pub(crate) fn open(
         engine: &Arc<Mysql>,
+        port: io::Result<TcpListener>,
         upstream: NodeName,
         epoch: Epoch,
         applied: u64,
+        cut_after: Option<u64>,
     ) -> Result<Self, EngineError> {
         let failed = |source| EngineError::Peer { action: "open a port for", node: upstream.clone(), source };
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
+        let listener = port.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let peers = engine.peers()?;
         let acknowledges = Arc::new(AtomicBool::new(false));
@@ -59,7 +60,7 @@ impl ReceiverProxy {
             epoch,
             acknowledges: Arc::clone(&acknowledges),
         };
-        let forwarder = forward_connections(listener, route);
+        let forwarder = forward_connections(listener, route, cut_after);
         let report = report_progress(peers, upstream, progress.subscribe(), replies);
         Ok(Self {
             address,
@@ -107,7 +108,8 @@ struct ReceiverRoute {
 }
 
 /// Forwards the receiver's connections to the primary's database.
-async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
+async fn forward_connections(listener: TcpListener, route: ReceiverRoute, cut_after: Option<u64>) {
+    let mut is_first = true;
     let mut open = JoinSet::new();
     let why = loop {
         let accepted = tokio::select! {
@@ -123,8 +125,10 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
             }
         };
         let route = route.clone();
+        let must_exceed = cut_after.filter(|_| !is_first);
+        is_first = false;
         open.spawn(async move {
-            if let Err(error) = forward_connection(receiver, &route).await {
+            if let Err(error) = forward_connection(receiver, &route, must_exceed).await {
                 let upstream = &route.upstream;
                 tracing::debug!(%upstream, %error, "the connection to the primary's log has ended");
             }
@@ -138,7 +142,19 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute) {
     engine.guard.kill();
 }
 
-async fn forward_connection(mut receiver: TcpStream, route: &ReceiverRoute) -> io::Result<()> {
+async fn forward_connection(
+    mut receiver: TcpStream,
+    route: &ReceiverRoute,
+    must_exceed: Option<u64>,
+) -> io::Result<()> {
+    // Only on its first connection does MariaDB see that the server is another, and drop the part of a
+    // transaction. Later it might complete the part with that server's events, which can be split otherwise.
+    if let Some((end, engine)) = must_exceed.zip(route.engine.upgrade())
+        && engine.last_received(&route.flush).await.map_err(io::Error::other)? <= end
+    {
+        engine.running().following = None;
+        return Err(io::Error::other("the receiver needs a new setup"));
+    }
     receiver.set_nodelay(true)?;
     let acknowledges = route.acknowledges.load(Ordering::SeqCst);
     let received = match route.engine.upgrade().filter(|_| acknowledges) {

@@ -12,7 +12,7 @@ use trine_engine_core::{
     Inspection, PendingRestart, ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream, Versions,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, Moment, NodeName, SyncSetting};
+use trine_protocol::{Epoch, Moment, NodeName, Position, SyncSetting};
 
 use super::super::handle::{DatabaseHandle, POLL_INTERVAL};
 use super::super::plan::InjectedBug;
@@ -50,6 +50,22 @@ impl SemiSyncEngine {
             (still && db.replayed == db.log.len()).then(|| db.log_number(product, db.log.len()))
         };
         self.handle.wait(run_id, all).await
+    }
+
+    /// Returns the last transaction that was received, if it is still not applied after `wait_ms`. The
+    /// standby must not be receiving.
+    pub(super) async fn unapplied_end(&self, run_id: u64, wait_ms: u64) -> Result<Option<u64>, EngineError> {
+        let wait = std::time::Duration::from_millis(wait_ms);
+        if let Ok(applied) = tokio::time::timeout(wait, self.apply_all(run_id)).await {
+            return applied.map(|_| None);
+        }
+        let received = |w: &mut World, i: usize| {
+            let product = w.product;
+            let db = &w.machine(i).db;
+            let end = db.semi.log_reset_at.is_none().then(|| db.log_number(product, db.log.len()));
+            (!db.faults.hung).then_some(end)
+        };
+        self.handle.wait(run_id, received).await
     }
 
     /// Cuts replication: the standby receives nothing more.
@@ -167,6 +183,13 @@ impl Engine for SemiSyncEngine {
             w.machine(i).db.semi.log_reset_at.is_some()
         });
         Ok(if is_reset { Sealed::with_reset_log(position) } else { Sealed::at(position) })
+    }
+
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        let run_id = self.handle.require_role(Role::Standby, "seal it")?;
+        self.complete_log(run_id, None).await?;
+        self.cut_replication();
+        Ok(self.unapplied_end(run_id, 300).await?.map(log_end::position))
     }
 
     async fn promote(&self, epoch: Epoch, _: &BTreeSet<NodeName>, _: Sealed) -> Result<(), EngineError> {

@@ -29,7 +29,11 @@ impl SemiSyncEngine {
         if self.handle.with(|w, i| w.machine(i).db.semi.upstream()) != Some((up, epoch)) {
             self.complete_log(run_id, Some(history)).await?;
             self.handle.with(|w, i| w.machine(i).db.semi.receiver = None);
-            let end = self.apply_all(run_id).await?;
+            let fork = |end| history.end_of(log_end::position(end).epoch);
+            let end = match self.unapplied_end(run_id, 50).await? {
+                Some(end) if Some(end) <= fork(end) => end,
+                _ => self.apply_all(run_id).await?,
+            };
             let own = self.handle.with(|w, i| {
                 let product = w.product;
                 let db = &w.machine(i).db;

@@ -1,4 +1,4 @@
-//! Failovers that wait for standbys which still apply their log.
+//! Failovers while standbys still apply their log.
 
 use std::time::Duration;
 
@@ -10,7 +10,11 @@ use trine_tests::{Cluster, Options, on_both, scenario, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(90);
 
-on_both!(soak: the_table_is_named_and_the_copy_that_differs_is_passed_over);
+on_both!(
+    soak: the_table_is_named_and_the_copy_that_differs_is_passed_over,
+    a_slow_standby_acknowledges_at_once,
+    a_cut_transaction_is_received_anew
+);
 
 /// Waits until the status advises to wait, and says these words about `node`.
 fn is_called_waiting(cluster: &Cluster, node: &str, words: &str) -> Result<()> {
@@ -69,6 +73,72 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         cluster.start_node(&lost)?;
         release_applier(cluster, &lost)?;
         cluster.wait_status("the end of the alarm", SOON, |s| s.is_healthy() && s.alarms.is_empty()).map(drop)
+    });
+}
+
+/// Holds the applier of a standby until [`release_applier`]. Returns the primary, that standby and the other.
+fn hold_one_applier(cluster: &Cluster) -> Result<[String; 3]> {
+    let (standbys, primary) = (cluster.wait_healthy()?.standbys(), cluster.primary()?);
+    let (session, slow) = (NodeSession::of(cluster, &primary)?, NodeSession::of(cluster, &standbys[0])?);
+    let id = slow.value("select @@server_id")?;
+    for statement in [
+        "create table app.slow (i serial, pad longtext)",
+        &format!(
+            "create function app.held() returns int begin while @@global.server_id = {id} and \
+             @@global.max_connect_errors <> 77 do do sleep(0.1); end while; return 1; end"
+        ),
+        "set session binlog_format = statement",
+        "insert into app.slow values (app.held(), '')",
+    ] {
+        session.rows(statement)?;
+    }
+    let sleeps = "select count(*) from information_schema.processlist where state = 'User sleep'";
+    wait_until("the applier to be held", SOON, || Ok(slow.value(sleeps)? == "1"))?;
+    Ok([primary, standbys[0].clone(), standbys[1].clone()])
+}
+
+fn a_slow_standby_acknowledges_at_once(database: TestDatabase) {
+    scenario_on(database, "one-slow", Options::local(), |s| {
+        let cluster = &s.cluster;
+        s.light_writer()?.stop()?;
+        let ([lost, slow, fast], epoch) = (hold_one_applier(cluster)?, cluster.status()?.epoch);
+        let all = "select count(*) from app.slow";
+        wait_until("the other standby", SOON, || Ok(NodeSession::of(cluster, &fast)?.value(all)? == "1"))?;
+        cluster.kill_node(&lost)?;
+        let next = cluster.wait_new_primary(epoch)?;
+        let writer = s.writer()?;
+        writer.wait_acked(100)?;
+        writer.stop()?;
+        ensure!(NodeSession::of(cluster, &slow)?.value(all)? == "0", "the applier was not held");
+
+        // Only the relay log of the slow standby has the last commits.
+        cluster.kill_nodes(&[&fast, &slow])?;
+        [&lost, &slow].into_iter().try_for_each(|node| cluster.start_node(node))?;
+        release_applier(cluster, &slow)?;
+        ensure!(cluster.wait_new_primary(next.epoch)?.primary == Some(slow));
+        cluster.start_node(&fast)
+    });
+}
+
+fn a_cut_transaction_is_received_anew(database: TestDatabase) {
+    scenario_on(database, "cut-slow", Options::local(), |s| {
+        let cluster = &s.cluster;
+        let ([lost, slow, fast], epoch) = (hold_one_applier(cluster)?, cluster.status()?.epoch);
+        // The sockets on the way take only a part of the transaction.
+        let agent = cluster.agent(&slow)?;
+        cluster.signal(agent, Signal::STOP)?;
+        let rows = ["(repeat('x', 100000))"; 200].join(",");
+        NodeSession::of(cluster, &lost)?.rows(&format!("insert into app.slow (pad) values {rows}"))?;
+        cluster.kill_node(&lost)?;
+        cluster.signal(agent, Signal::CONT)?;
+        cluster.wait_new_primary(epoch)?;
+        NodeSession::of(cluster, &fast)?.rows("insert into app.slow (pad) values ('')")?;
+        release_applier(cluster, &slow)?;
+        let count = || NodeSession::of(cluster, &slow)?.value("select count(*) from app.slow");
+        wait_until("each row once", SOON, || Ok(count()? == "202"))?;
+        let log = cluster.node(&slow).agent_log();
+        ensure!(log.contains("ahead of the applier") && !log.contains("has to be rebuilt"));
+        cluster.start_node(&lost)
     });
 }
 

@@ -322,6 +322,8 @@ impl TransactionScan {
     fn add(&mut self, event: &Event, body: &[u8]) {
         match (event.kind, self.open) {
             (kind::MARIADB_GTID, _) => self.open = parse_gtid(event.server, body),
+            // The connection may have broken right after a GTID.
+            (kind, _) if kind::OF_NO_TRANSACTION.contains(&kind) => {}
             (kind::XID | kind::XA_PREPARE, Some((gtid, _))) | (_, Some((gtid, true))) => self.complete(gtid),
             (kind::QUERY, Some((gtid, false))) if is_transaction_end(body) => self.complete(gtid),
             _ => {}
@@ -397,6 +399,8 @@ mod tests {
             event(kind::QUERY, b"xxxx\0COMMIT1234"),
             gtid_event(8, 0),
             rows,
+            gtid_event(8, SINGLE_EVENT),
+            event(kind::MARIADB_GTID_LIST, &[0; 4]),
         ];
         let log = parts.concat();
         let end_of = |n: usize| parts[..n].concat().len();
