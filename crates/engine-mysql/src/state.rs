@@ -112,6 +112,7 @@ pub(super) struct Mysql {
     pub(super) log_checked: AtomicU64,
     /// Whether the database has met a damaged page in this copy.
     pub(super) is_damaged: std::sync::atomic::AtomicBool,
+    pub(super) suspect_pages: super::observe::pages::SuspectPages,
     /// Whether the cluster has a store, which needs the binary log.
     pub(super) has_store: AtomicBool,
 }
@@ -213,6 +214,7 @@ impl Mysql {
             log_mark: AtomicU64::new(0),
             log_checked: AtomicU64::new(0),
             is_damaged: false.into(),
+            suspect_pages: super::observe::pages::SuspectPages::default(),
             has_store: AtomicBool::new(false),
         })
     }

@@ -480,6 +480,9 @@ impl Shared {
 }
 
 /// The end of a text file, at most `bytes` bytes. Empty when the file can't be read.
+///
+/// A first line that lacks its beginning gets a tab, as the further lines of PostgreSQL's messages have.
+/// Otherwise a client's text in the middle of a line could pass for a line of the database.
 pub async fn tail(path: &Path, bytes: u64) -> String {
     let path = path.to_owned();
     blocking(move || tail_blocking(&path, bytes)).await
@@ -490,8 +493,12 @@ fn tail_blocking(path: &Path, bytes: u64) -> String {
     let read = || -> io::Result<Vec<u8>> {
         let mut f = std::fs::File::open(path)?;
         let length = f.metadata()?.len();
-        f.seek(SeekFrom::Start(length.saturating_sub(bytes)))?;
-        let mut content = Vec::new();
+        let (start, mut before) = (length.saturating_sub(bytes), [b'\n']);
+        if start > 0 {
+            f.seek(SeekFrom::Start(start - 1))?;
+            f.read_exact(&mut before)?;
+        }
+        let mut content = if before == [b'\n'] { Vec::new() } else { vec![b'\t'] };
         f.take(bytes).read_to_end(&mut content)?;
         Ok(content)
     };
@@ -509,5 +516,16 @@ pub async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static)
             // This happens only while the runtime is being shut down: nobody waits any more.
             Err(_) => std::future::pending().await,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_middle_of_a_line_does_not_pass_for_its_beginning() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&log, "a\nb c\n").unwrap();
+        let tails = [2, 4, 9].map(|bytes| super::tail_blocking(log.path(), bytes));
+        assert_eq!(tails, ["\tc\n", "b c\n", "a\nb c\n"]);
     }
 }

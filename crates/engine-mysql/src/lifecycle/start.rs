@@ -205,7 +205,10 @@ impl Mysql {
     /// Waits until a database that runs already is up. Returns `true` if the database has refused this
     /// agent's login. Then the database was ended, because its next start repairs the agent's account.
     async fn restart_if_refused(&self) -> Result<bool, EngineError> {
+        let had_clients = *self.guard.state().borrow() == ProcessState::Running;
         match self.wait_until_up().await {
+            // Clients may have written to the log of this run. Only a new start shows what is wrong.
+            Err(_) if had_clients && self.database_pid().is_err() => Err(EngineError::NotRunning),
             Err(error) if is_login_refused(&error) && !self.running().refuses => {
                 tracing::warn!(error = error.chain(), "the database refuses the agent's login: restarting");
                 self.guard.kill();

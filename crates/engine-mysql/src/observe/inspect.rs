@@ -83,11 +83,11 @@ impl Mysql {
         seen
     }
 
-    /// Notes damage that the database has logged, and ends a database that waits for disk space. When the
+    /// Checks the pages that the log calls bad, and ends a database that waits for disk space. When the
     /// disk is full, the database does not fail but waits, up to a minute longer than the disk is full, and
     /// all commits wait with it. Once it is ended, a node that has space can become the primary. The database
     /// starts again when there is space here.
-    async fn read_new_log(&self) {
+    async fn read_new_log(self: &Arc<Self>) {
         let length = self.log_length();
         let before = self.log_checked.swap(length, Ordering::Relaxed);
         let new = trine_platform::bytes_added(length, before).min(LOG_TAIL_BYTES);
@@ -96,7 +96,7 @@ impl Mysql {
         }
         let text = tail(&self.paths.log, new).await;
         // MySQL ends at a damaged page.
-        self.is_damaged.fetch_or(text.lines().any(names_damaged_page), Ordering::Relaxed);
+        self.check_pages_in(&text);
         if self.database_pid().is_err() {
             return;
         }
@@ -276,30 +276,9 @@ fn waits_for_space(log: &str, folders: &[PathBuf]) -> bool {
     log.contains(DISK_FULL_MESSAGE) && folders.iter().any(is_full)
 }
 
-/// Whether InnoDB itself says in this line that a page has a wrong checksum. Text from clients comes only
-/// after the severity of a warning or a note.
-fn names_damaged_page(line: &str) -> bool {
-    let Some((time, message)) = line.split_once(" [ERROR] ") else { return false };
-    let is_own = time.starts_with(|c: char| c.is_ascii_digit()) && !time.contains('[');
-    let of_mariadb = message.starts_with("InnoDB: Failed to read page") && message.contains("corrupted");
-    let of_mysql =
-        message.split_once(" [InnoDB] ").is_some_and(|(_, m)| m.starts_with("Database page corruption"));
-    is_own && (of_mariadb || of_mysql)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_innodb_names_a_damaged_page() {
-        let line =
-            "2026-01-01T00:00:00Z 9 [ERROR] [MY-011906] [InnoDB] Database page corruption on disk or a";
-        assert!(names_damaged_page(line));
-        assert!(!names_damaged_page(&format!(
-            "2026-01-01 0:00:00 9 [Warning] Access denied for user '{line}'"
-        )));
-    }
 
     #[test]
     fn a_message_about_a_full_disk_needs_a_full_disk() {

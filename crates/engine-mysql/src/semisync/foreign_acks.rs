@@ -87,7 +87,9 @@ impl Mysql {
         // A standby may have left the database since the first count.
         let counts_more = clients.min(self.ack_clients(session).await?) > own;
         let new = trine_platform::bytes_added(self.log_length(), self.log_mark.load(Ordering::Relaxed));
-        let log = tail(&self.paths.log, new.min(LOG_TAIL_BYTES)).await;
+        // A client can forge lines, so they only choose among the replicas once the count proves a fault.
+        let log =
+            if counts_more { tail(&self.paths.log, new.min(LOG_TAIL_BYTES)).await } else { String::new() };
         let named = self.config.dialect.acknowledging_connections(session, &log).await?;
         for LogReader { id, user, host, .. } in to_end(foreign, &named, counts_more) {
             session.run_ignoring(ACTION, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;

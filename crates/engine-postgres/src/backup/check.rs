@@ -108,9 +108,10 @@ async fn check_indexes(sockets: &Path, database: &str) -> Result<Vec<&'static st
             )
         };
         let mut checked = session.client.batch_execute(&check(true)).await;
-        // XX is the class of damaged data.
-        let code = checked.as_ref().err().and_then(|error| error.code());
-        if has_expression && code.is_some_and(|code| !code.code().starts_with("XX")) {
+        // XX is the class of damaged data, but a user's function can raise any code.
+        let error = checked.as_ref().err().and_then(|error| error.as_db_error());
+        if has_expression && error.is_some_and(|e| !e.code().code().starts_with("XX") || e.where_().is_some())
+        {
             checked = session.client.batch_execute(&check(false)).await;
             // A test restore is a process of its own, so the leak is short.
             let text = format!("only the order of the index {name} in {database} (its expression fails)");

@@ -1,6 +1,7 @@
 //! A copy in which the database has met a wrong checksum does not lead, and is made anew.
 
 use std::fs::OpenOptions;
+use std::io::Write as _;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
@@ -45,7 +46,53 @@ fn a_damaged_primary_is_left_gets_no_readers_and_is_rebuilt() {
     });
 }
 
-on_both!(soak: a_damaged_copy_of_innodb_is_rebuilt);
+on_both!(soak: a_damaged_copy_of_innodb_is_rebuilt, text_in_the_log_is_no_damage);
+
+fn text_in_the_log_is_no_damage(database: TestDatabase) {
+    scenario_on(database, "forged", Options::local(), |s| {
+        let (cluster, epoch, primary) = (&s.cluster, s.cluster.wait_healthy()?.epoch, s.cluster.primary()?);
+        let (sql, node) = (NodeSession::of(cluster, &primary)?, cluster.node(&primary));
+        let rows = ["(repeat('x', 250))"; 300].join(",");
+        let name = "app.`x [InnoDB] Database page corruption`";
+        sql.rows("set max_heap_table_size = 16384")?;
+        sql.rows(&format!("create temporary table {name} (pad char(250)) engine = memory"))?;
+        ensure!(sql.rows(&format!("insert into {name} values {rows}")).is_err(), "the table is not full");
+
+        // Whole lines about sound pages of each format.
+        let is_mysql = database == TestDatabase::Mysql;
+        let packed = if is_mysql { "compression = 'zlib'" } else { "page_compressed = 1" };
+        let mut files = vec![("ibdata1".to_owned(), 300)];
+        for (at, format) in ["", "key_block_size = 4", packed, "", "key_block_size = 8"].iter().enumerate() {
+            if is_mysql && at == 3 {
+                sql.rows("set global innodb_checksum_algorithm = innodb")?;
+            }
+            sql.rows(&format!("create table app.t{at} (id serial, pad text) {format}"))?;
+            sql.rows(&format!("insert into app.t{at} (pad) values {rows}"))?;
+            sql.rows(&format!("flush tables app.t{at} for export"))
+                .and_then(|_| sql.rows("unlock tables"))?;
+            files.push((format!("app/t{at}.ibd"), 20));
+        }
+        let mut lines = Vec::new();
+        for (file, pages) in files {
+            let space = u32::from_be_bytes(std::fs::read(node.data().join(&file))?[38..42].try_into()?);
+            lines.extend((0..pages).map(|page| {
+                if is_mysql {
+                    format!(
+                        "1 [ERROR] [0] [InnoDB] Database page corruption \
+                         [space={space}, page number={page}]\n"
+                    )
+                } else {
+                    format!("1 [ERROR] InnoDB: Failed to read page {page} from file './{file}': corrupted\n")
+                }
+            }));
+        }
+        let mut log = OpenOptions::new().append(true).open(node.dir.join("log/database.log"))?;
+        log.write_all(lines.concat().as_bytes())?;
+        wait_until("the check", SOON, || Ok(node.agent_log().contains("the files show no damage")))?;
+        ensure!(cluster.wait_healthy()?.epoch == epoch, "there was a failover");
+        Ok(())
+    });
+}
 
 fn a_damaged_copy_of_innodb_is_rebuilt(database: TestDatabase) {
     scenario_on(database, "damaged", Options::local(), |s| {

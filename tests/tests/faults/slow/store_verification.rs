@@ -31,6 +31,9 @@ fn a_backup_is_verified_by_itself_and_a_damaged_page_is_found() -> Result<()> {
         let file = primary.value("select pg_relation_filepath('t')")?;
         primary.rows("vacuum freeze t")?;
         primary.rows("checkpoint")?;
+        let function = "create or replace function f(int) returns int immutable language plpgsql as";
+        primary.rows(&format!("{function} 'begin return 1; end'; create index on t (f(g))"))?;
+        primary.rows(&format!("{function} 'begin raise data_corrupted; end'"))?;
         primary.rows("create table locked (g int)")?;
         primary.rows("begin; truncate locked; prepare transaction 'open'")?;
         wait_restorable(cluster)?;
