@@ -63,8 +63,11 @@ pub(super) fn configured_store(
 /// What the names of a cluster's series begin with. A second site writes to the series of the first.
 pub(super) fn own_series(config: &Config) -> String {
     let (id, specification) = (config.incarnation_id(), trine_agent::loaded_specification(&config.dir));
-    let shared = specification.ok().flatten().and_then(|own| trine_agent::site_in(&own, config)?.series);
-    shared.filter(|series| !series.starts_with(&id)).map_or(id, |series| series + "/")
+    let Some(own) = specification.ok().flatten() else { return id };
+    // A reform by an older version has left the record as it was.
+    let site = trine_agent::site_in(&own, config)
+        .filter(|site| site.holds_elections() || site.generation == own.version.0);
+    site.and_then(|site| site.series).map_or(id, |series| series + "/")
 }
 
 /// The configuration of the node that the arguments name. `None`: they name only a store.

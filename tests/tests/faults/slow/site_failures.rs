@@ -49,7 +49,7 @@ fn a_site_on_a_copy_of_the_store_survives_the_region_and_needs_force() {
     let (store, copy) = (TestStore::create("region-a").unwrap(), TestStore::create("region-b").unwrap());
     first_site("region-a", &store.options(Options::network()), |first| {
         let here = writer(first, 0)?;
-        let replicate = || first.trine_ok(&["store", "copy", "--to", &copy.url]);
+        let replicate = || store.json(first, &["store", "copy", "--to", &copy.url]);
         first.trine_ok(&["follow", "--allow"])?;
         wait_restorable(first)?;
         wait_until("the first claim", SOON, || Ok(!store.objects_with("sites/")?.is_empty()))?;
