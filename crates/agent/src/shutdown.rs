@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use trine_platform::Blocking;
 use trine_protocol::{Change, RestraintChange};
 
 use crate::endpoints::{close_endpoints, vacate_database};
@@ -91,8 +90,8 @@ async fn announce_absence(node: &Node) {
 /// After a stop of all nodes, only this file says when the last epoch has ended.
 async fn save_marks(node: &Arc<Node>) {
     if node.store.witness.has_marks() {
-        let node = node.clone();
-        let _ = timeout(MARKS_TIMEOUT, Blocking::Threads.run(move || node.store.witness.save())).await;
+        let (node, blocking) = (node.clone(), node.host.blocking());
+        let _ = timeout(MARKS_TIMEOUT, blocking.run(move || node.store.witness.save())).await;
     }
 }
 

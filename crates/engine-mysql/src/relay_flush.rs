@@ -26,12 +26,20 @@ pub(crate) const MAGIC: u8 = 0xef;
 /// Room for the acknowledgements of a thousand commits.
 const READ_SIZE: usize = 32 << 10;
 
-/// Flushes the relay log that a standby receives from one primary.
+/// Flushes the relay log that a standby receives.
 #[derive(Clone, Debug)]
 pub(crate) struct RelayFlush {
     files: Arc<Mutex<RelayFiles>>,
     failure: watch::Sender<Option<String>>,
 }
+
+impl PartialEq for RelayFlush {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.files, &other.files)
+    }
+}
+
+impl Eq for RelayFlush {}
 
 impl RelayFlush {
     /// All that the standby has received before must be applied.

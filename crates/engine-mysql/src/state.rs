@@ -142,6 +142,8 @@ pub(super) struct RunningState {
     pub(super) following: Option<(NodeName, Epoch)>,
     /// The address that this agent has last set the receiver up with.
     pub(super) receiver_address: Option<std::net::SocketAddr>,
+    /// Remembers a failed flush for as long as the relay log is not applied.
+    pub(super) relay_flush: Option<super::relay_flush::RelayFlush>,
     /// Where the received log ended when the receiver changed to its primary ahead of the applier.
     pub(super) early_at: Option<u64>,
     /// Whether the password has changed since the receiver was set up.

@@ -12,7 +12,7 @@ use crate::inventory::{BOUNDARIES, HOLDS, VERIFIED};
 use crate::log::LOG;
 use crate::sites::{SITES, VISITS};
 use crate::store::{PARALLEL_REQUESTS, PROBES};
-use crate::{Bucket, BucketError, BucketFeatures, Descriptor, ObjectInfo, Store, StoreError};
+use crate::{Bucket, BucketError, BucketFeatures, Descriptor, ObjectInfo, Store, StoreError, StoredClaim};
 
 /// The folders whose objects need other objects, in the order in which they are copied. All other folders
 /// come before them. The folders are listed in the opposite order, so the listings have everything that a
@@ -86,6 +86,13 @@ impl<'a> StoreCopy<'a> {
         let Some(last) = names.filter(|name| !name.contains('/')).max() else { return Ok(()) };
         let name = format!("{folder}{last}");
         let theirs = target.read(&name, None).await.map_err(StoreError::bucket("read", &name))?;
+        // A site that has moved to the target goes on in its term.
+        let opened = source.decrypt(&format!("{SITES}/{last}"), &theirs).ok();
+        let turn = |stored: StoredClaim| (stored.claim.term, stored.claim.holder);
+        let there = opened.and_then(|text| serde_json::from_slice(&text).ok()).map(turn);
+        if there.is_some() && there == source.site_chain(None).await?.newest.map(turn) {
+            return Ok(());
+        }
         match source.read_raw(&format!("{SITES}/{last}"), None).await {
             Ok(own) if own == theirs => Ok(()),
             Err(error) if !error.is_missing() => Err(error),

@@ -29,7 +29,9 @@ pub(crate) async fn kill_reader(node: &Node, request: KillRequest) -> io::Result
     let endpoints = [node.endpoints.reader.get(), node.endpoints.writer.get()];
     let held = endpoints.into_iter().find_map(|endpoint| endpoint.zip(endpoint?.held_user(request.session)));
     if let Some((endpoint, user)) = held {
-        if user != request.user && !may_kill_all(node, &request).await {
+        // Names that are no UTF-8 may differ in what was replaced.
+        let is_own = user == request.user && !user.contains(char::REPLACEMENT_CHARACTER);
+        if !is_own && !may_kill_all(node, &request).await {
             return Ok(KillOutcome::Denied);
         }
         if endpoint.kill_held(request.session, request.only_query) {

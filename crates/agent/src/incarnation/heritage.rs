@@ -67,6 +67,18 @@ pub fn fit_specification(config: &Config, specification: &mut NodeSpecification)
     (fitted, removed)
 }
 
+/// Lets a leading site take part in the claims after a restore in place, which gives it this id.
+pub(super) fn keep_term(specification: &mut NodeSpecification, cluster_id: String) {
+    if let Some(record) = specification.records.get_mut(Site::KEY)
+        && let Ok(site) = serde_json::from_str::<Site>(record)
+        && site.claims_series().is_some()
+        && site.generation == specification.version.0
+        && site.admits_writers()
+    {
+        *record = site.restored(cluster_id).entry().1.unwrap_or_default();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,17 +98,5 @@ mod tests {
         let (config, removed) = fit_specification(&TestNode::new("n1").await.node.config(), &mut stored);
         assert!(stored.values.keys().eq(["timing.heartbeat_ms", "timing.lease_ms"]), "{removed:?}");
         assert_eq!((removed.len(), config.timing.lease.as_secs()), (3, 10));
-    }
-}
-
-/// Lets a leading site take part in the claims after a restore in place, which gives it this id.
-pub(super) fn keep_term(specification: &mut NodeSpecification, cluster_id: String) {
-    if let Some(record) = specification.records.get_mut(Site::KEY)
-        && let Ok(site) = serde_json::from_str::<Site>(record)
-        && site.claims_series().is_some()
-        && site.generation == specification.version.0
-        && site.admits_writers()
-    {
-        *record = site.restored(cluster_id).entry().1.unwrap_or_default();
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use trine_engine_core::Inspection;
-use trine_protocol::{Moment, NodeName};
+use trine_protocol::{Moment, NodeName, Position};
 
 use crate::node::Node;
 
@@ -44,7 +44,7 @@ impl FlowControl {
         let state = node.state();
         let can_lead = |name: &NodeName| state.members.get(name).is_some_and(|m| m.voter && m.priority > 0);
         let successors = seen.standbys.iter().filter(|(name, standby)| standby.streaming && can_lead(name));
-        let sample = Sample {
+        let mut sample = Sample {
             at: node.clock.now(),
             end: seen.standbys.values().filter_map(|standby| standby.flushed).max().unwrap_or(0),
             applied: successors.filter_map(|(name, s)| Some((name.clone(), s.replayed?))).collect(),
@@ -56,6 +56,9 @@ impl FlowControl {
                 .collect(),
             transactions: node.engine.transaction_count(),
         };
+        // The numbers of transactions jump with an epoch, and that is no backlog.
+        let (unit, at) = (node.engine.offset_unit(), |offset| Position { epoch: state.epoch, offset });
+        sample.applied.retain(|_, applied| unit.distance(at(*applied), at(sample.end)).is_some());
         let delay = self.update(sample, node.config().sync.max_backlog);
         // An inspection without an answer says nothing of the standbys.
         if seen.role.is_some()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -70,6 +71,8 @@ pub(crate) async fn run_reachability_checks(node: Arc<Node>, network: Arc<dyn Ne
 
 /// Tells a busy agent from one that can't be reached. The limits here do not grow with the load.
 async fn check_ports(node: &Node, network: &dyn Network) {
+    const OWN_SHORTAGES: [Errno; 5] =
+        [Errno::MFILE, Errno::NFILE, Errno::ADDRNOTAVAIL, Errno::NOBUFS, Errno::NOMEM];
     loop {
         let limit = DOUBT_INTERVAL.max(Duration::from_millis(node.state().settings.lease_ms / 2));
         let knock = |to: NodeName| async move {
@@ -78,7 +81,15 @@ async fn check_ports(node: &Node, network: &dyn Network) {
             let opened = timeout(limit, network.connect((ip, node.config().ports.peer).into())).await;
             let result =
                 opened.map_or_else(|_| Err(io::ErrorKind::TimedOut.into()), |stream| stream.map(drop));
-            record(node, &to, PathKind::Port, result);
+            // Neither does this node's own lack of ports or files.
+            if result
+                .as_ref()
+                .err()
+                .and_then(io::Error::raw_os_error)
+                .is_none_or(|code| !OWN_SHORTAGES.contains(&Errno::from_raw_os_error(code)))
+            {
+                record(node, &to, PathKind::Port, result);
+            }
         };
         tokio::join!(join_all(node.paths.overdue().into_iter().map(knock)), node.ticks.wait(DOUBT_INTERVAL));
     }

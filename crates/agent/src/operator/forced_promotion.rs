@@ -58,7 +58,8 @@ pub(super) async fn force(
     let loss = if has_majority {
         check_versions(node)?;
         record(node, &state, Some(&new), request, actor).await?;
-        let fresh_ms = view.site_reports().iter().filter_map(|report| report.fresh_ms).max();
+        // A copy that has all of the store's log is only as new as this log.
+        let fresh_ms = view.site_reports().iter().filter_map(|r| r.fresh_ms.min(r.newest_log_ms)).max();
         let since = fresh_ms.and_then(|ms| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok());
         let since = since.map(|time| format!(", from about {time} on")).unwrap_or_default();
         format!("the site leads with its furthest copy. Each commit that this copy lacks is lost{since}")

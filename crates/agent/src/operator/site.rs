@@ -58,8 +58,8 @@ fn open_source(node: &Node, site: &Site, claim: Option<&SiteClaim>) -> Option<St
         }
         Some(claim) => (!claim.passes_to(&site.cluster_id)).then(|| {
             format!(
-                "{} has not confirmed that both sites use one store: start it, and check store.url and \
-                 store.key. If it is lost, add --accept-data-loss",
+                "{} has yet to confirm that both sites use one store. If this lasts, see \"Switch without a \
+                 loss\" in docs/second-site.md",
                 claim.cluster
             )
         }),
@@ -187,6 +187,7 @@ async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Resul
         && site.owns(&newest.claim)
         && newest.claim.epoch >= state.epoch
     {
+        store.probe().await.map_err(|error| ApiError::not_safe(error_chain(&error)))?;
         let (backups, stored) = (store.backups().await.map_err(failed)?, node.stored_offset().unwrap_or(0));
         let loss = match backups.iter().rfind(|backup| tail.history().contains(backup.end)) {
             Some(backup) => StoreAuditor::default()
@@ -282,12 +283,10 @@ pub(super) fn own_series(node: &Node, state: &ClusterState) -> String {
 
 /// Ends a demotion whose release is not in the store yet.
 async fn call_off(node: &Node, state: &ClusterState, site: &Site) -> Result<String, ApiError> {
-    let (chain, newest) = newest_claim(node, site).await?;
+    let stuck = |why| ApiError::not_safe(format!("{why}. To lead without the store, add --accept-data-loss"));
+    let (chain, newest) = Chain::read_newest(node, site).await.map_err(stuck)?;
     if site.owns(&newest.claim) {
-        chain
-            .add(node, site, site.take_over(state, &newest.claim), newest.access)
-            .await
-            .map_err(ApiError::failed)?;
+        chain.add(node, site, site.take_over(state, &newest.claim), newest.access).await.map_err(stuck)?;
     }
     // The next request finds out which of the two has won.
     Err(ApiError::not_safe("the demotion has not ended yet"))

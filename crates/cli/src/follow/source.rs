@@ -176,7 +176,16 @@ async fn shared_series(all: Vec<Store>) -> CliResult<(Store, StoredClaim)> {
     for _ in 0..CLAIM_POLLS.0 {
         let mut shared = Vec::new();
         for store in &all {
-            shared.extend(store.newest_site_claim(None).await?.map(|claim| (store.clone(), claim)));
+            let Some(newest) = store.newest_site_claim(None).await? else { continue };
+            // A site that has departed writes no more log here.
+            let mut later = store
+                .all_series()
+                .await?
+                .into_iter()
+                .filter(|other| other.created_ms > store.descriptor().created_ms);
+            if !later.any(|other| newest.claim.is_of(&other.series)) {
+                shared.push((store.clone(), newest));
+            }
         }
         let id_of = |store: &Store| store.descriptor().series.split('.').next().map(str::to_owned);
         match shared.pop() {

@@ -90,7 +90,10 @@ impl Logins {
         self.is_running = false;
         let Some(error) = error else { return };
         let is_fault = match (&error, io_kind(&error)) {
-            (_, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) => listens,
+            // The socket of that name may be in another container.
+            (_, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) => {
+                listens && !self.is_restart_futile
+            }
             (EngineError::Timeout(_), _) | (_, Some(_)) => false,
             (EngineError::Sql { source, .. }, _) if source.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {
                 false

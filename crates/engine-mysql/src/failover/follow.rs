@@ -186,6 +186,7 @@ impl Mysql {
         let (node, is_early) = (upstream.node.clone(), early.is_some());
         this.running().early_at = is_early.then_some(end);
         this.running().receiver_address = None;
+        this.running().relay_flush.take_if(|_| !is_early);
         let port = match early {
             Some(port) => Ok(port),
             None => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await,

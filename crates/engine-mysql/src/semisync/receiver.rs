@@ -51,7 +51,8 @@ impl ReceiverProxy {
         let acknowledges = Arc::new(AtomicBool::new(false));
         let (replies, reply) = watch::channel(None);
         let progress = watch::channel(StandbyProgress { received: applied, applied, streaming: false }).0;
-        let flush = RelayFlush::new(engine.paths.logs());
+        let flush =
+            engine.running().relay_flush.get_or_insert_with(|| RelayFlush::new(engine.paths.logs())).clone();
         let route = ReceiverRoute {
             flush: flush.clone(),
             engine: Arc::downgrade(engine),
