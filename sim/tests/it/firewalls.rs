@@ -91,7 +91,7 @@ fn run_under_load(product: Product, role: Role, manner: FirewallManner, strained
     conditions.firewall = Some((FirewallRule::new(node, IN, Peer, manner), 5000, 20_000));
     conditions.strains.push((strained_at, node, 16));
     conditions.max_pause_ms = (manner != Busy).then_some(10_000);
-    let outcome = run(&plan(1, product, &[SWITCHOVER][..node]), &conditions);
+    let outcome = run(&plan(1, product, &[SWITCHOVER].repeat(node)), &conditions);
     assert!(outcome.failures.is_empty(), "{role:?}: {:?}\n{}", outcome.failures, outcome.story);
     outcome
 }

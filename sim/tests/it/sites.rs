@@ -42,7 +42,13 @@ fn a_wiped_node_decides_no_election_on_a_site_that_was_demoted() {
     check(
         false,
         &events,
-        &["Demote: Ok", "is the primary", "over: DatabaseHangs", "is the primary", "fresh copy"],
+        &[
+            "Demote: Ok",
+            "is the primary",
+            "over: DatabaseHangs",
+            "is the primary",
+            "a/world n1 has a new copy",
+        ],
     );
 }
 

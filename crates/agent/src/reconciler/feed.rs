@@ -14,7 +14,7 @@ use trine_protocol::{CopyState, EventKind, Evidence, Moment, Position, Repair, S
 use trine_store::{LogTail, Store, StoreError, TailRead};
 
 use super::catch_up::restore_latest;
-use super::site_copy::{aside_name, checked, note_checked, read_file, read_position, unusable, write_file};
+use super::site_copy::{aside_folder, checked, note_checked, read_file, read_position, unusable, write_file};
 use super::{ReconcileError, engine_error};
 use crate::node::{Node, Replication};
 use crate::store::{FetchError, plan_latest, store_threads};
@@ -244,7 +244,7 @@ async fn make_copy(
         (report.is_ready, report.reached, report.fresh_ms) = (false, None, None)
     });
     node.update_reconciler(|r| r.needs = has_copy.then_some(Repair::Rebuild));
-    let old = (has_copy && keeps_old).then(|| node.config().data_home().join(aside_name(node)));
+    let old = (has_copy && keeps_old).then(|| aside_folder(node));
     let made = restore_latest(node, engine, store, Position::default(), identity, old.clone()).await;
     let (start, _) = made.map_err(ReconcileError::NewCopy)?;
     node.update_reconciler(|r| (r.work, r.needs) = (None, None));

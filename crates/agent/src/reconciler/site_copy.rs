@@ -1,5 +1,7 @@
 //! What a node of a site knows of its own copy.
 
+use std::path::PathBuf;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_engine_core::{EngineError, Role};
@@ -49,9 +51,9 @@ pub(super) async fn note_checked(node: &Node, site: &Site) -> Result<(), Reconci
     Ok(())
 }
 
-/// The name of the folder into which a copy is set aside.
-pub(super) fn aside_name(node: &Node) -> String {
-    format!("before-follow-{}", node.clock.wall_ms())
+/// The folder into which a copy is set aside.
+pub(super) fn aside_folder(node: &Node) -> PathBuf {
+    node.config().data_home().join(format!("before-follow-{}", node.clock.wall_ms()))
 }
 
 /// Starts the copy as a standby without a primary. Returns its position, and the newest epoch that it knows.

@@ -19,7 +19,7 @@ use trine_store::LogHistory;
 use super::feed::{self, Feed};
 use super::lead::{give_up, step_down_cleanly};
 use super::rebuild::require_rebuild;
-use super::site_copy::{aside_name, checked, note_checked, read_position};
+use super::site_copy::{aside_folder, checked, note_checked, read_position};
 use super::{Outcome, ReconcileError, engine_error};
 use crate::node::{Node, Replication};
 use crate::observe::require_disks;
@@ -201,17 +201,17 @@ async fn check_copy(
         node.fencing.kill();
         node.site.has_foreign_copy.send_replace(true);
     }
-    let (name, home) = (aside_name(node), node.config().data_home());
+
     require_rebuild(node, "its copy is no part of this site's log, and will be kept as before-follow-NUMBER");
     let Goal::Follow { epoch, primary, repair: repair @ Some(Repair::Rebuild) } = goal else {
         return Ok(Outcome::RetrySoon);
     };
     let keep = async |name: Option<String>| {
-        let home = home.clone();
+        let home = node.config().data_home();
         let noted = node.host.blocking().run(move || keep_when_replaced(&home, name.as_deref())).await;
         noted.map_err(engine_error("can't set the copy aside"))
     };
-    keep(Some(name)).await?;
+    keep(aside_folder(node).file_name().map(|name| name.display().to_string())).await?;
     let outcome = super::follow::follow(node, engine, *epoch, primary, *repair).await?;
     if !*node.site.has_foreign_copy.borrow() {
         keep(None).await?;
