@@ -57,7 +57,8 @@ impl Node {
             let more = all.iter().filter(|p| is_one(p) && !found.iter().any(|f| f.pid == p.pid)).cloned();
             found.extend(more.collect::<Vec<_>>());
         };
-        add(&mut found, &|p| p.belongs_to(&self.dir));
+        // The test's own fsfreeze names the node's disk. If it were frozen, the test would wait for ever.
+        add(&mut found, &|p| p.belongs_to(&self.dir) && !p.title.starts_with("fsfreeze "));
         // The process of a database may not show the node's directory: Firebird is /usr/sbin/firebird, with
         // /tmp as its working directory. So the children of the processes found so far belong to the node,
         // too.
