@@ -151,6 +151,12 @@ fn only_the_leading_site_is_restored_in_place_and_a_promotion_still_stops_it() {
             String::from_utf8_lossy(&refusal.stderr).contains("does not lead") && done.status.success(),
             "{refusal:?} {done:?}"
         );
+        let number = fs::read_to_string(first.node("n1").dir.join("incarnation"))?;
+        for node in ["n2", "n3"] {
+            let arguments = ["restore", "--in-place", "--yes", "test", "--join", number.trim(), "--config"];
+            let joined = first.command().args(arguments).arg(first.config(node)).output()?;
+            ensure!(joined.status.success(), "{joined:?}");
+        }
         ALL.iter().try_for_each(|node| first.start_node(node).and_then(|()| second.start_node(node)))?;
         first.forget_epoch();
         first.wait_healthy()?;
