@@ -1,11 +1,11 @@
 //! A site that can't claim its epochs first departs from the shared log, into a series of its own. It still
 //! takes part in the claims: it stops the other site as soon as it can, and a later promotion stops it.
 
-use super::{Site, SiteClaim, SiteReport, SiteStage, SiteStep};
+use super::{Site, SiteClaim, SiteReport, SiteStage};
 use crate::{ClusterState, Epoch, Position, Record};
 
 /// A copy that is away may have epochs of which no other node knows. A reform skips as many.
-pub(super) const SKIPPED_EPOCHS: u64 = 100;
+const SKIPPED_EPOCHS: u64 = 100;
 
 impl Site {
     /// The series with the claims.
@@ -34,7 +34,7 @@ impl Site {
     }
 
     /// Leads with the furthest copy, once each node that runs has said what it has.
-    pub(super) fn lead_alone(&self, state: &ClusterState, reports: &[&SiteReport]) -> Option<SiteStep> {
+    pub(super) fn lead_alone(&self, state: &ClusterState, reports: &[&SiteReport]) -> Option<Self> {
         let copy = |report: &&SiteReport| {
             Some((report.reached.filter(|(term, _)| *term == self.term)?.1, report.checked?))
         };
@@ -44,8 +44,7 @@ impl Site {
         let is_current = |(end, checked): &(Position, u64)| !has_followed || self.counts(*checked, end.epoch);
         let (end, checked) = reports.iter().filter_map(copy).filter(is_current).max()?;
         let leading = self.with_copy(checked).lead(state, self.epoch.max(end.epoch), Some(end));
-        (reports.len() >= state.majority() && reports.iter().all(has_answered))
-            .then_some(SiteStep::Record(leading))
+        (reports.len() >= state.majority() && reports.iter().all(has_answered)).then_some(leading)
     }
 
     /// The state with which a survivor begins a new consensus group. Its copy ends in the epoch `newest`, and
@@ -69,7 +68,25 @@ impl Site {
         Self { term: self.term, overruled: self.overruled, stage: SiteStage::Leading, ..new.departed(None) }
     }
 
-    pub(super) fn departed(&self, series: Option<String>) -> Self {
+    /// The record with which a promotion ends. `epoch` is the last one of the earlier terms.
+    pub(super) fn lead(&self, state: &ClusterState, epoch: Epoch, end: Option<Position>) -> Self {
+        let (site, epoch) = match self.next_series.clone() {
+            None => (self.clone(), epoch),
+            series => (self.departed(series), Epoch(epoch.0 + SKIPPED_EPOCHS)),
+        };
+        let (generation, began) = (state.generation, Some(state.epoch.max(epoch)));
+        Self {
+            generation,
+            end,
+            epoch,
+            began,
+            next_series: None,
+            ignores_store: false,
+            ..site.in_stage(SiteStage::Leading)
+        }
+    }
+
+    fn departed(&self, series: Option<String>) -> Self {
         Self { series, shared: self.claims_series().cloned(), lacks_retention: false, ..self.clone() }
     }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use super::departure::SKIPPED_EPOCHS;
 use super::{Site, SiteClaim, SiteReport, SiteSource, SiteStage};
 use crate::{ClusterState, Epoch, Position};
 
@@ -41,7 +40,7 @@ impl Site {
             };
         }
         if self.ignores_store {
-            return self.lead_alone(state, reports);
+            return self.lead_alone(state, reports).map(SiteStep::Record);
         }
         let refusals = reports.iter().filter(|report| report.refused == Some(self.term)).count();
         if self.stage == Promoting
@@ -131,24 +130,6 @@ impl Site {
         let may_differ = self.is_forced && self.source == SiteSource::Streaming;
         let copies = positions.iter().filter(|position| may_differ || **position == end).count();
         (copies >= self.copies_needed(state)).then(|| SiteStep::Record(self.lead(state, epoch, Some(end))))
-    }
-
-    /// The record with which a promotion ends. `epoch` is the last one of the earlier terms.
-    pub(super) fn lead(&self, state: &ClusterState, epoch: Epoch, end: Option<Position>) -> Self {
-        let (site, epoch) = match self.next_series.clone() {
-            None => (self.clone(), epoch),
-            series => (self.departed(series), Epoch(epoch.0 + SKIPPED_EPOCHS)),
-        };
-        let (generation, began) = (state.generation, Some(state.epoch.max(epoch)));
-        Self {
-            generation,
-            end,
-            epoch,
-            began,
-            next_series: None,
-            ignores_store: false,
-            ..site.in_stage(SiteStage::Leading)
-        }
     }
 
     /// The first claim of the next term. In a demotion, this calls it off, unless the release is faster.
