@@ -70,7 +70,8 @@ pub(crate) fn elect_without(
     let mut missing = Vec::new();
 
     let promised = state.voters().filter(|n| reports.get(n).is_some_and(|r| has_promised(state, r))).count();
-    if promised < state.majority() {
+    let is_given_up = *accept_loss || state.is_newly_promoted();
+    if promised < state.majority() && !(is_given_up && next_voters_stand_in(state, reports)) {
         missing.push(format!(
             "only {promised} of the voters have sealed and have no lease running ({} are needed)",
             state.majority()
@@ -219,6 +220,15 @@ pub fn rule_for(state: &ClusterState, primary: NodeName, standbys: BTreeSet<Node
         return SyncRule::alone(primary);
     }
     SyncRule { primary, standbys, acks }
+}
+
+/// Only an election renews the electorate, so one that is lost would hold up the cluster for good. Its promises
+/// keep the last primary from serving. They are not needed if that primary's term is over, or a person has
+/// given it up.
+fn next_voters_stand_in(state: &ClusterState, reports: &BTreeMap<NodeName, &NodeReport>) -> bool {
+    let promise = |node| reports.get(node).map(|report| has_promised(state, report));
+    let promised = state.next_voters().filter(|node| promise(*node) == Some(true)).count();
+    2 * promised > state.next_voters().count() && state.voters().all(|node| promise(node) != Some(false))
 }
 
 fn has_promised(state: &ClusterState, report: &NodeReport) -> bool {

@@ -44,7 +44,8 @@ impl Site {
         let is_current = |(end, checked): &(Position, u64)| !has_followed || self.counts(*checked, end.epoch);
         let (end, checked) = reports.iter().filter_map(copy).filter(is_current).max()?;
         let leading = self.with_copy(checked).lead(state, self.epoch.max(end.epoch), Some(end));
-        (reports.len() >= state.majority() && reports.iter().all(has_answered)).then_some(leading)
+        (2 * reports.len() > state.next_voters().count() && reports.iter().all(has_answered))
+            .then_some(leading)
     }
 
     /// The state with which a survivor begins a new consensus group. Its copy ends in the epoch `newest`, and

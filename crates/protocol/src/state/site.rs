@@ -7,6 +7,11 @@ use crate::{Disruption, Evidence, FeatureLevel, Record, Site, SiteStage, Specifi
 const SOURCE: &str = "the-source";
 
 impl ClusterState {
+    /// Whether no epoch has opened since the cluster was promoted.
+    pub(crate) fn is_newly_promoted(&self) -> bool {
+        self.guarding.iter().any(|rule| rule.primary.as_str() == SOURCE) && self.site().is_some()
+    }
+
     pub(super) fn check_site(&self, edit: &SpecificationEdit) -> Result<(), String> {
         let new = Site::in_edit(edit).filter(|site| site.cluster_id == self.cluster_id);
         if new.is_some() && self.level < FeatureLevel::OPERATIONS {
