@@ -70,7 +70,9 @@ pub(crate) fn elect_without(
     let mut missing = Vec::new();
 
     let promised = state.voters().filter(|n| reports.get(n).is_some_and(|r| has_promised(state, r))).count();
-    let is_given_up = *accept_loss || state.is_newly_promoted();
+    let lacks_seal = |n: &&NodeName| reports.get(*n).and_then(|r| sealed_copy(r, state.epoch)).is_none();
+    let awaited = prefer.as_ref().filter(lacks_seal);
+    let is_given_up = (*accept_loss && awaited.is_none()) || state.is_newly_promoted();
     if promised < state.majority() && !(is_given_up && next_voters_stand_in(state, reports)) {
         missing.push(format!(
             "only {promised} of the voters have sealed and have no lease running ({} are needed)",
@@ -97,9 +99,7 @@ pub(crate) fn elect_without(
         }
     }
     let is_lossless = proven || state.rules_in_force().iter().all(|rule| rule.is_safe(&names));
-    if let Some(chosen) = prefer.as_ref().filter(|_| *accept_loss && !is_lossless)
-        && reports.get(chosen).and_then(|r| sealed_copy(r, state.epoch)).is_none()
-    {
+    if let Some(chosen) = awaited.filter(|_| *accept_loss && !is_lossless) {
         missing.push(format!(
             "a person has accepted only the loss of what {chosen} lacks, and {chosen} has not sealed a \
              complete copy"
@@ -222,9 +222,9 @@ pub fn rule_for(state: &ClusterState, primary: NodeName, standbys: BTreeSet<Node
     SyncRule { primary, standbys, acks }
 }
 
-/// Only an election renews the electorate, so one that is lost would hold up the cluster for good. Its promises
-/// keep the last primary from serving. They are not needed if that primary's term is over, or a person has
-/// given it up.
+/// Only an election renews the electorate, so one that is lost would hold up the cluster for good. Its
+/// promises keep the last primary from serving. They are not needed if that primary's term is over, or a
+/// person has given it up.
 fn next_voters_stand_in(state: &ClusterState, reports: &BTreeMap<NodeName, &NodeReport>) -> bool {
     let promise = |node| reports.get(node).map(|report| has_promised(state, report));
     let promised = state.next_voters().filter(|node| promise(*node) == Some(true)).count();

@@ -3,7 +3,7 @@
 use trine_sim::cluster::SiteEvent::{
     Demote, Force, ForceWithoutStore, Promote, Revive, RotateKey, StoreAway,
 };
-use trine_sim::cluster::TargetNode::{Primary, Standby};
+use trine_sim::cluster::TargetNode::{Node, Primary, Standby};
 use trine_sim::cluster::{Fault, Plan, Product, RunConditions, SiteEvent, SitePlan, draw_sites};
 
 use crate::common::{further_seeds, plan, runner};
@@ -73,6 +73,24 @@ fn a_survivor_is_refused_or_else_stops_when_it_reads_the_claims() {
 }
 
 #[test]
+fn a_replaced_site_opens_without_the_survivor_that_was_its_last_primary() {
+    let off = |at, node| (at, 0, fault(Fault::PowerOff(Node(node)), 8000));
+    let revived = [off(0, 0), off(0, 1), (0, 0, StoreAway(5000)), (500, 1, Force), (2500, 0, Revive)];
+    check(
+        false,
+        &[&revived[..], &[off(12_000, 2), (13_500, 0, ForceWithoutStore)]].concat(),
+        &[
+            "Revive: Ok",
+            "another site was promoted",
+            "ForceWithoutStore: Ok",
+            "is the primary",
+            "over: PowerOff(Node(2))",
+            "everything is mended",
+        ],
+    );
+}
+
+#[test]
 fn a_copy_of_the_store_promotes_no_site_without_force() {
     check(
         true,
@@ -104,6 +122,7 @@ mod slow {
     #[test]
     #[ignore = "make test-all runs it"]
     fn further_seeds_pass() {
-        super::further_seeds(40).for_each(super::check_seed);
+        // In the last one, a frozen primary thaws after the switch.
+        super::further_seeds(40).chain([10_439]).for_each(super::check_seed);
     }
 }

@@ -87,8 +87,13 @@ pub(super) async fn accept_for(
             "the cluster has a primary that takes writes: there is no need to accept data loss",
         ));
     }
-    let voters = node.config().voters().filter(|voter| present.contains_key(&voter.name)).count();
-    let is_majority = 2 * voters > node.config().voters().count();
+    let most_answer = |voters: Vec<&NodeName>| {
+        2 * voters.iter().filter(|voter| present.contains_key(**voter)).count() > voters.len()
+    };
+    // After a reform, the other nodes may be back without their votes.
+    let is_majority = most_answer(node.config().voters().map(|voter| &voter.name).collect())
+        && (state.members.is_empty() || most_answer(state.next_voters().collect()));
+    let can_end_lease = most_answer(state.voters().collect());
     if is_majority && site.as_ref().is_some_and(Site::holds_elections) {
         return Err(ApiError::not_yet("the voters elect a leader"));
     }
@@ -132,6 +137,11 @@ pub(super) async fn accept_for(
     );
     if is_majority && state.held_troubles().any(|(_, text)| text == WAITS_FOR_APPLY) {
         estimate.text = format!("There is no need for this: {WAITS_FOR_APPLY}. {}", estimate.text);
+    }
+    if !can_end_lease {
+        estimate
+            .text
+            .push_str(". Make sure that these nodes are stopped: the others can't stop a primary there");
     }
     for reason in reasons {
         // This node may have more data than the winner.

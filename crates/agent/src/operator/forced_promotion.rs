@@ -55,6 +55,7 @@ pub(super) async fn force(
         unreadable.unwrap_or(0),
         own_series(node, &state),
     );
+    let mut survivor = None;
     let loss = if has_majority {
         check_versions(node)?;
         record(node, &state, Some(&new), request, actor).await?;
@@ -67,11 +68,13 @@ pub(super) async fn force(
         // The epochs of a copy that was not checked can't be compared with those of the store.
         let from_store = !ignores_store && own.checked == Some(site.ended_terms);
         let consent = if request.dry_run { Consent::ReadPositions } else { Consent::Failover { from_store } };
-        accept_for(node, Some(actor), None, consent, Some(new)).await?.message
+        let accepted = accept_for(node, Some(actor), None, consent, Some(new)).await?;
+        survivor = accepted.estimate.map(|estimate| estimate.node);
+        accepted.message
     };
     let cause = failure.map(|why| format!("{why}; ")).unwrap_or_default();
     let mut answer = SiteAnswer::from(format!("{cause}{loss}. {DEPARTURE}"));
-    answer.ignores_store = ignores_store;
+    (answer.ignores_store, answer.node) = (ignores_store, survivor);
     Ok(answer)
 }
 

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trine_protocol::{Site, SiteSource, SiteStage};
+use trine_protocol::{NodeName, Site, SiteSource, SiteStage};
 
 /// How a cluster stands towards its source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -104,10 +104,13 @@ pub struct SiteAnswer {
     /// In a dry run: whether the store can't be used, so that the effect is that of `ignore_store`.
     #[serde(default)]
     pub ignores_store: bool,
+    /// Without a majority: the node with the furthest copy. Only this node takes the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
 }
 
 impl From<String> for SiteAnswer {
     fn from(effect: String) -> Self {
-        Self { effect, ignores_store: false }
+        Self { effect, ignores_store: false, node: None }
     }
 }

@@ -28,12 +28,21 @@ use crate::{connect, local_time, print};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
-    let (client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
+    let (mut client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
     let mut request = SiteRequest::from(SiteAction::Promote);
     (request.accept_data_loss, request.ignore_store) = (args.accept_data_loss, args.ignore_store);
     if args.accept_data_loss && !options.dry_run {
         request.dry_run = true;
-        let SiteAnswer { effect, ignores_store, .. } = ask(&client, &request, options).await?;
+        let mut answer = ask(&client, &request, options).await?;
+        if let Some(node) = &answer.node
+            && let Some(url) = client.status().await?.api_url(node)
+            && let Ok(survivor) = client.for_url(url)
+            && survivor.status().await.is_ok()
+        {
+            client = survivor;
+            answer = ask(&client, &request, options).await?;
+        }
+        let SiteAnswer { effect, ignores_store, .. } = answer;
         request.ignore_store |= ignores_store;
         if args.yes { print::note(effect) } else { confirm(&client.status().await?, &effect)? }
     }

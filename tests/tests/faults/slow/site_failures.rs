@@ -76,6 +76,27 @@ fn a_site_on_a_copy_of_the_store_survives_the_region_and_needs_force() {
 }
 
 #[test]
+fn sites_switch_after_their_store_has_moved() {
+    with_two_sites(TestDatabase::Postgres, |first, second, here, store| {
+        let new = TestStore::create("moved")?;
+        let copy = || store.json(first, &["store", "copy", "--to", &new.url]);
+        copy()?;
+        for (site, node) in [first, second].into_iter().flat_map(|site| ALL.map(|node| (site, node))) {
+            site.kill_node(node)?;
+            site.edit_config(node, |config| config["store"]["url"] = new.url.as_str().into())?;
+            site.start_node(node)?;
+            here.wait_acked(60)?;
+        }
+        copy()?;
+        let _outage = StoreOutage::begin(store, store.objects())?;
+        switch(first, second)?;
+        checks::nothing_lost(second, &[here.stop()?])?;
+        switch(second, first)?;
+        verify_deep(first).map(drop)
+    });
+}
+
+#[test]
 fn a_promoted_site_keeps_the_retention_and_doctor_names_other_differences() {
     with_two_sites(TestDatabase::Postgres, |first, second, _, _| {
         first.trine_ok(&[
@@ -162,6 +183,36 @@ fn only_the_leading_site_is_restored_in_place_and_a_promotion_still_stops_it() {
         first.wait_healthy()?;
         second.trine_ok(&FORCE)?;
         first.wait_site("stage", "replaced").map(drop)
+    });
+}
+
+/// Once the members have changed, only a primary gives the votes back after a failover without a majority.
+#[test]
+fn force_opens_a_site_whose_remaining_nodes_have_no_vote() {
+    with_two_sites(TestDatabase::Postgres, |first, second, here, _| {
+        let before = here.stop()?;
+        first.trine_ok(&["set", "members.n1.priority=99"])?;
+        checks::nothing_lost(first, std::slice::from_ref(&before))?;
+        first.kill_nodes(&["n2", "n3"])?;
+        wait_until("the survivor", SOON, || {
+            first.trine_ok(&["failover", "--accept-data-loss", "--ignore-store", "--yes"]).map(|_| true)
+        })?;
+        second.trine_ok(&FORCE)?;
+        first.wait_site("stage", "replaced")?;
+        second.kill_nodes(&ALL)?;
+        for node in ["n2", "n3"] {
+            first.start_node(node)?;
+            wait_until("the new group's state", SOON, || {
+                let known = fs::read_to_string(first.node(node).dir.join("state/specification.json"))?;
+                Ok(serde_json::from_str::<serde_json::Value>(&known)?["version"][0] == 1)
+            })?;
+        }
+        first.kill_node("n1")?;
+        first.trine_ok(&[&FORCE[..], &["--ignore-store"]].concat())?;
+        let after = writer(first, 1 << 32)?.stop()?;
+        first.start_node("n1")?;
+        first.wait_healthy()?;
+        checks::nothing_lost(first, &[before, after])
     });
 }
 

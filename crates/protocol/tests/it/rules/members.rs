@@ -1,11 +1,13 @@
 //! Changes of the members, with the rollout and the controller together.
 
+use std::time::Duration;
+
 use trine_protocol::{
-    ApplyOutcome, Change, ClusterState, Command, Controller, FeatureLevel, Member, MemberStep, NextStep,
-    OperatorRequest, RolloutReport, RolloutStep, SpecificationEdit, next_step,
+    ApplyOutcome, Change, ClusterState, Command, Controller, ElectionResult, FeatureLevel, Member,
+    MemberStep, NextStep, OperatorRequest, RolloutReport, RolloutStep, SpecificationEdit, next_step,
 };
 
-use super::common::{apply, apply_ok, at, name, names, open_cluster, reports, step};
+use super::common::{apply, apply_ok, at, name, names, open_cluster, reports, run_election, step};
 
 fn cluster() -> ClusterState {
     ClusterState { level: FeatureLevel::SPECIFICATION, ..open_cluster() }
@@ -158,4 +160,30 @@ fn after_a_reform_the_first_node_that_is_back_gets_its_vote() {
         settle(&mut state, away);
         assert_eq!((&state.electorate, state.settings.acks), (&names(voters), 1));
     }
+}
+
+#[test]
+fn only_a_person_gives_up_an_electorate_that_is_lost() {
+    let mut state = ClusterState::default();
+    apply_ok(&mut state, Change::Reform { state: Box::new(cluster()) });
+    for node in [2, 3] {
+        apply_ok(&mut state, Change::Readmit { node: name(node) });
+    }
+    let mut others = reports(&state);
+    others.remove(&name(1));
+    assert!(matches!(run_election(&state, &others), ElectionResult::Wait(_)), "the person has chosen n1");
+    let mut elects = |accept_loss, present: &[usize], lease_left| {
+        let asked = state.new_request(OperatorRequest::Failover { to: None, accept_loss });
+        apply_ok(&mut state, asked);
+        let begun = step(&mut Controller::default(), &state, &reports(&state), at(0)).remove(0);
+        apply_ok(&mut state, begun);
+        let mut all = reports(&state);
+        all.get_mut(&name(1)).unwrap().seal.as_mut().unwrap().lease_left = Duration::from_secs(lease_left);
+        all.retain(|node, _| names(present).contains(node));
+        assert_eq!(state.electorate, names(&[1]));
+        matches!(run_election(&state, &all), ElectionResult::Elect { .. })
+    };
+    assert!(elects(true, &[2, 3], 0));
+    assert!(!elects(false, &[2, 3], 0) && !elects(true, &[2], 0));
+    assert!(!elects(true, &[1, 2, 3], 1), "n1 is there, and its lease runs");
 }
