@@ -36,6 +36,8 @@ pub enum SiteEvent {
     ForceWithoutStore,
     /// `trine failover --accept-data-loss --ignore-store`.
     Revive,
+    /// `trine backup`.
+    Backup,
 }
 
 /// The plan of a run with two sites. Site 0 leads at first, and site 1 follows.

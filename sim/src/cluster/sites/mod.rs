@@ -186,7 +186,8 @@ impl<'a> SiteRun<'a> {
                 }
                 if is_idle && !self.sites.iter().any(SimSite::writes) {
                     turn += 1;
-                    let command = match (self.now - began > 60_000 && self.may_need_force(), turn % 4) {
+                    let patience = if self.is_forced { 15_000 } else { 60_000 };
+                    let command = match (self.now - began > patience && self.may_need_force(), turn % 4) {
                         (false, _) => SiteEvent::Promote,
                         (true, 0 | 1) => SiteEvent::Revive,
                         (true, _) => SiteEvent::ForceWithoutStore,
@@ -211,6 +212,12 @@ impl<'a> SiteRun<'a> {
         let is_apart = self.is_forced && (self.plan.follows_copy || has_departed);
         if self.site(1 - leader).record().is_some() {
             self.site(1 - leader).command(SiteEvent::Follow, 30_000);
+        }
+        // The audit finds a gap only after a minute or more, and that is three times the rest of a run.
+        if self.plan.events.iter().any(|(.., event)| *event == SiteEvent::LosePiece)
+            && self.rng.random_ratio(7, 8)
+        {
+            self.begin(leader, SiteEvent::Backup)?;
         }
         self.require("clients write, and the other site follows", RECOVERY_TIMEOUT, |run| {
             let follows =
@@ -302,12 +309,13 @@ impl<'a> SiteRun<'a> {
         for SimSite { cluster, .. } in &mut self.sites {
             cluster.tick()?;
             self.now = lock(&cluster.world).now / MS;
-            cluster.end_expired_faults(self.now * MS);
         }
         if self.now.is_multiple_of(300) {
             self.bucket.lock().replicate();
         }
+        // A database that was killed while its machine was frozen ends in the tick after the thaw.
         let both = self.sites.iter().all(SimSite::writes);
+        self.sites.iter_mut().for_each(|site| site.cluster.end_expired_faults(self.now * MS));
         self.overlap =
             self.overlap.or(Some(self.now)).filter(|_| both && self.is_calm() && !self.plan.follows_copy);
         match self.overlap {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
-use trine_api::{Client, Request, SiteAction, SiteRequest};
+use trine_api::{BackupRequest, Client, Request, SiteAction, SiteRequest};
 
 use crate::cluster::administrator::Administrator;
 use crate::cluster::machine::network::SimNetwork;
@@ -81,6 +81,9 @@ impl Person {
                     from_store: false,
                 };
                 return Ok(client.request(&failover).await?.message);
+            }
+            SiteEvent::Backup => {
+                return Ok(client.start_backup(&BackupRequest::default()).await.map(|_| String::new())?);
             }
             SiteEvent::Allow => SiteAction::Allow,
             SiteEvent::Demote => SiteAction::Demote,
