@@ -18,5 +18,6 @@ mod requests;
 mod resuming;
 mod retention;
 mod simulation;
+mod sites;
 mod slow;
 mod transactions;

@@ -1,6 +1,6 @@
 //! A bucket in memory, with faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
@@ -29,6 +29,8 @@ pub(crate) struct BucketState {
     pub(crate) starts_late: bool,
     /// This object is listed, but can't be read.
     pub(crate) archived: Option<String>,
+    /// Makes the bucket a directory on NFS: a name that was found missing stays so for reads.
+    pub(crate) missing_names: Option<BTreeSet<String>>,
     /// The bucket is full when it has this many objects.
     pub(crate) capacity: Option<usize>,
     /// After this many further creations and deletions, all of them fail.
@@ -73,6 +75,12 @@ impl Bucket for MemoryBucket {
         if self.state().archived.as_deref() == Some(name) {
             return Err(BucketError::Denied("InvalidObjectState".into()));
         }
+        if let BucketState { objects, missing_names: Some(missing), .. } = &mut *self.state()
+            && (missing.contains(name) || !objects.contains_key(name))
+        {
+            missing.insert(name.to_owned());
+            return Err(BucketError::NotFound);
+        }
         let content = self.state().objects.get(name).ok_or(BucketError::NotFound)?.0.clone();
         let index = |at: u64| usize::try_from(at).unwrap().min(content.len());
         Ok(range.map_or(content.clone(), |range| content.slice(index(range.start)..index(range.end))))
@@ -102,6 +110,10 @@ impl Bucket for MemoryBucket {
             created_ms: *created_ms,
         };
         Ok(objects.clone().chain(objects).map(info).collect())
+    }
+
+    fn may_vanish(&self) -> bool {
+        self.state().missing_names.is_some()
     }
 
     async fn top_folders(&self) -> Result<Vec<String>, BucketError> {

@@ -56,7 +56,7 @@ pub(crate) mod restore;
 mod rotation;
 mod same_copies;
 mod same_volume;
-mod second_site;
+pub(crate) mod second_site;
 mod secrets;
 mod semisync_adopt;
 mod semisync_repairs;

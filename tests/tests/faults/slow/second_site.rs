@@ -50,7 +50,7 @@ pub(super) fn with_two_sites(
     });
 }
 
-pub(super) fn switch(from: &Cluster, to: &Cluster) -> Result<()> {
+pub(crate) fn switch(from: &Cluster, to: &Cluster) -> Result<()> {
     to.wait_site("is_well", true)?;
     from.wait_healthy()?;
     std::thread::scope(|threads| {

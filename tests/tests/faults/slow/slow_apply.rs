@@ -13,7 +13,8 @@ const SOON: Duration = Duration::from_secs(90);
 on_both!(
     soak: the_table_is_named_and_the_copy_that_differs_is_passed_over,
     a_slow_standby_acknowledges_at_once,
-    a_cut_transaction_is_received_anew
+    a_cut_transaction_is_received_anew,
+    commits_after_a_cut_transaction_survive_a_crash
 );
 
 /// Waits until the status advises to wait, and says these words about `node`.
@@ -120,19 +121,40 @@ fn a_slow_standby_acknowledges_at_once(database: TestDatabase) {
     });
 }
 
+/// Fails over while a standby with a held applier has half a transaction, and commits a 202nd row. Returns
+/// what [`hold_one_applier`] does.
+fn commit_after_cut(cluster: &Cluster) -> Result<[String; 3]> {
+    let ([lost, slow, fast], epoch) = (hold_one_applier(cluster)?, cluster.status()?.epoch);
+    // The sockets on the way take only a part of the transaction.
+    let agent = cluster.agent(&slow)?;
+    cluster.signal(agent, Signal::STOP)?;
+    let rows = ["(repeat('x', 100000))"; 200].join(",");
+    NodeSession::of(cluster, &lost)?.rows(&format!("insert into app.slow (pad) values {rows}"))?;
+    cluster.kill_node(&lost)?;
+    cluster.signal(agent, Signal::CONT)?;
+    cluster.wait_new_primary(epoch)?;
+    NodeSession::of(cluster, &fast)?.rows("insert into app.slow (pad) values ('')")?;
+    Ok([lost, slow, fast])
+}
+
+fn commits_after_a_cut_transaction_survive_a_crash(database: TestDatabase) {
+    scenario_on(database, "cut-crash", Options::local(), |s| {
+        let cluster = &s.cluster;
+        let ([lost, slow, fast], epoch) = (commit_after_cut(cluster)?, cluster.status()?.epoch);
+        ensure!(cluster.node(&slow).agent_log().contains("ahead of the applier"));
+        cluster.kill_nodes(&[&fast, &slow])?;
+        [&lost, &slow].into_iter().try_for_each(|node| cluster.start_node(node))?;
+        release_applier(cluster, &slow)?;
+        ensure!(cluster.wait_new_primary(epoch)?.primary.as_ref() == Some(&slow));
+        ensure!(NodeSession::of(cluster, &slow)?.value("select count(*) from app.slow")? == "202");
+        cluster.start_node(&fast)
+    });
+}
+
 fn a_cut_transaction_is_received_anew(database: TestDatabase) {
     scenario_on(database, "cut-slow", Options::local(), |s| {
         let cluster = &s.cluster;
-        let ([lost, slow, fast], epoch) = (hold_one_applier(cluster)?, cluster.status()?.epoch);
-        // The sockets on the way take only a part of the transaction.
-        let agent = cluster.agent(&slow)?;
-        cluster.signal(agent, Signal::STOP)?;
-        let rows = ["(repeat('x', 100000))"; 200].join(",");
-        NodeSession::of(cluster, &lost)?.rows(&format!("insert into app.slow (pad) values {rows}"))?;
-        cluster.kill_node(&lost)?;
-        cluster.signal(agent, Signal::CONT)?;
-        cluster.wait_new_primary(epoch)?;
-        NodeSession::of(cluster, &fast)?.rows("insert into app.slow (pad) values ('')")?;
+        let [lost, slow, _] = commit_after_cut(cluster)?;
         release_applier(cluster, &slow)?;
         let count = || NodeSession::of(cluster, &slow)?.value("select count(*) from app.slow");
         wait_until("each row once", SOON, || Ok(count()? == "202"))?;

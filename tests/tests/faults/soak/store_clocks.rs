@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,6 +15,7 @@ use trine_tests::store::{S3_CREDENTIALS, S3Server, TestStore, store_status, wait
 use trine_tests::{Cluster, Options, namespace, wait_until};
 
 use crate::slow::restore::{commit_step, with_cluster};
+use crate::slow::second_site::switch;
 
 const SOON: Duration = Duration::from_secs(90);
 const STEPS: &str = "select string_agg(step, '' order by step) from steps";
@@ -38,6 +40,17 @@ fn with_clock(program: &Path, clock: &Path) -> Result<PathBuf> {
     );
     fs::write(&script, text)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+    Ok(script)
+}
+
+/// Like [`with_clock`] for trine and days in the past, and a store in a directory shows the same time.
+fn with_clock_of_store(clock: &Path) -> Result<PathBuf> {
+    let (script, shim) = (with_clock(&trine_binary()?, clock)?, clock.with_extension("so"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/soak/shifted_files.c");
+    namespace::run(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&shim))?;
+    let text =
+        fs::read_to_string(&script)?.replace("LD_PRELOAD=", &format!("LD_PRELOAD={}:", shim.display()));
+    fs::write(&script, text)?;
     Ok(script)
 }
 
@@ -96,6 +109,52 @@ fn clocks_that_are_an_hour_off_raise_an_alarm_and_lose_nothing() -> Result<()> {
             ensure!(found == steps, "--to {target} has {found}, not {steps}");
         }
         Ok(())
+    })
+}
+
+#[test]
+fn a_promoted_site_expires_nothing_that_the_first_one_keeps() -> Result<()> {
+    let (_lock, store) = (lock_machine()?, TestStore::create("old-backups")?);
+    let (clock, plain) =
+        (store.key_file().with_file_name("clock"), Options::network().set("store.verify_every_h=0"));
+    set_clock(&clock, "-20d")?;
+    let mut options = store.options(plain.clone()).set("store.retention_days=35");
+    options.version = Some(with_clock_of_store(&clock)?);
+    Cluster::create("old-a", &options)?.watched(|first| {
+        first.init(&options)?;
+        first.nodes().iter().try_for_each(|node| first.start_node(&node.name))?;
+        let back_up =
+            |site: &Cluster| wait_until("a backup", SOON, || site.trine_ok(&["backup"]).map(|_| true));
+        back_up(first)?;
+        let old = store_step(first, &store, "a")?;
+        set_clock(&clock, "-10d")?;
+        store_step(first, &store, "b")?;
+        back_up(first)?;
+
+        first.kill_nodes(&["n1", "n2", "n3"])?;
+        for manifest in store.objects_with("/bases/")? {
+            let file = fs::File::open(manifest)?;
+            file.set_modified(file.metadata()?.modified()? - Duration::from_secs(10 * 86_400))?;
+        }
+        for node in first.nodes() {
+            first.install(&node.name, None);
+            first.start_node(&node.name)?;
+        }
+        first.wait_healthy()?;
+        first.trine_ok(&["follow", "--allow"])?;
+        Cluster::create("old-b", &plain)?.watched(|second| {
+            second.follow(&plain, &[&store.url, "--key-file", &store.key_file().to_string_lossy()])?;
+            switch(first, second)?;
+            back_up(second).and_then(|()| back_up(second))?;
+            ensure!(store.restored_value(second, &old, STEPS)? == "a");
+
+            // It is the retention that has kept this state, and not an expiry that does not run.
+            second.trine_ok(&["set", "store.retention_days=7", "--yes"])?;
+            wait_until("the expiry", SOON, || {
+                back_up(second)?;
+                Ok(store.trine(second, &["restore", "--dry-run", "--to", &old])?.status.code() == Some(3))
+            })
+        })
     })
 }
 
