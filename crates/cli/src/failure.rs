@@ -107,6 +107,16 @@ impl From<SwitchError> for Failure {
     }
 }
 
+impl From<trine_move::MoveError> for Failure {
+    fn from(e: trine_move::MoveError) -> Self {
+        Self {
+            exit: if e.is_wrong_use { Exit::WrongUse } else { Exit::Failed },
+            message: e.message,
+            hint: e.hint,
+        }
+    }
+}
+
 impl From<CloneError> for Failure {
     fn from(e: CloneError) -> Self {
         Self::failed(error_chain(&e))

@@ -141,7 +141,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Alarms(args) => alarms::alarms(&args).await,
         CliCommand::Notify(NotifyCommand::Test(args)) => notify::test(&args).await,
         CliCommand::Availability(args) => availability::availability(&args).await,
-        CliCommand::Examine(args) => examine::examine(&args),
+        CliCommand::Examine(args) => examine::examine(&args).await,
         CliCommand::Top(args) => top::top(&args).await,
         CliCommand::Events(args) => events::events(&args).await,
         CliCommand::Console(args) => console::console(&args).await,
@@ -153,7 +153,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Promote(args) => follow::promote(&args).await,
         CliCommand::Demote(args) => follow::demote(&args).await,
         CliCommand::Follow(args) => follow::follow(&args).await,
-        CliCommand::FollowServer { config } => follow::work(&config).await,
+        CliCommand::FollowServer { config } => Ok(trine_move::work(&config, trine_agent::SOURCE_FILE).await?),
         CliCommand::Upgrade(args) => upgrade::upgrade(&args).await,
         CliCommand::Drill(args) => drill::drill(&args).await,
         CliCommand::Verify(args) | CliCommand::Volume(VolumeCommand::Verify(args)) => {

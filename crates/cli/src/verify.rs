@@ -1,4 +1,4 @@
-//! `trine verify`: compares the copies of the data.
+//! `trine verify`: compares the copies of the data, and a cluster with the server that it follows.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -6,10 +6,12 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
 use trine_api::{NodeRole, Request, Status, VerificationStatus};
+use trine_protocol::SourceComparison;
 
 use crate::args::VerifyArgs;
 use crate::connect;
 use crate::failure::{CliResult, Failure};
+use crate::follow::{compared, comparison_lines};
 use crate::print;
 use crate::progress::bytes_bar;
 
@@ -21,6 +23,13 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// `trine verify`.
 pub(crate) async fn verify(args: &VerifyArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
+    let source = compared(&client, true, args.timeout).await?;
+    if let Some(found) = source.as_ref().filter(|_| !args.target.json) {
+        comparison_lines(found)
+            .into_iter()
+            .chain(found.allows(None).then(|| found.text()))
+            .for_each(print::line);
+    }
     let before = client.status().await?;
     let accepted = client.request(&Request::Verify).await?;
     let old = latest(&before).map_or(0, |v| if v.running { v.number - 1 } else { v.number });
@@ -37,7 +46,7 @@ pub(crate) async fn verify(args: &VerifyArgs) -> CliResult {
                     if let Some(bar) = &bar {
                         bar.finish_and_clear();
                     }
-                    return print_result(args, v);
+                    return print_result(args, v, source.as_ref());
                 }
             }
             _ if status.as_ref().is_ok_and(|s| s.epoch != before.epoch) => {
@@ -80,13 +89,25 @@ fn show(bar: Option<&ProgressBar>, now: &VerificationStatus) {
     }
 }
 
-fn print_result(args: &VerifyArgs, v: &VerificationStatus) -> CliResult {
+fn print_result(args: &VerifyArgs, v: &VerificationStatus, source: Option<&SourceComparison>) -> CliResult {
     if args.target.json {
-        print::json(v);
+        #[derive(serde::Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            copies: &'a VerificationStatus,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            source: Option<&'a SourceComparison>,
+        }
+        print::json(&Both { copies: v, source });
     } else {
         for line in v.differences.iter().chain(&v.left_out) {
             print::line(print::inline(line));
         }
+    }
+    if source.is_some_and(|found| !found.allows(None)) {
+        return Err(Failure::failed("the cluster differs from the source").hint(
+            "mend this with `trine sql` or `trine follow --copy-again`, or promote with --accept-differences",
+        ));
     }
     if let Some(problem) = &v.problem {
         return Err(Failure::failed(format!("the comparison is not complete: {problem}")));

@@ -87,7 +87,21 @@ const SHADOWING: MoveCheck = MoveCheck::warning(
          u.host)"
     ),
     "The database sees each client of an endpoint at localhost, and would take these accounts.",
-    "drop these accounts, or give them other names",
+    "drop or rename these accounts in the cluster. If one is the definer of a view, routine, trigger or \
+     event, first create that object again with another definer, or it fails",
+);
+const SHADOWING_DEFINERS: MoveCheck = MoveCheck::warning(
+    "objects whose definer is such an account for localhost",
+    "select concat(name, ' of ', definer) from (\
+     select concat('the view ', table_schema, '.', table_name) name, definer from information_schema.views \
+     union all select concat('the trigger ', trigger_schema, '.', trigger_name), definer \
+     from information_schema.triggers union all select concat('the routine ', routine_schema, '.', \
+     routine_name), definer from information_schema.routines union all select concat('the event ', \
+     event_schema, '.', event_name), definer from information_schema.events) o where binary definer in \
+     (select binary concat(user, '@localhost') from mysql.user where host not in ('localhost', '')) \
+     and name not rlike '^the [a-z]+ (mysql|sys)[.]' order by 1",
+    "Without the account they fail, and so does each write to a table with such a trigger.",
+    "create them again with another definer, before you drop or rename the account",
 );
 const ONLY_LOCAL: MoveCheck = MoveCheck::note(
     "accounts for localhost",
@@ -133,7 +147,11 @@ pub fn of_old_server(dialect: Dialect) -> &'static [MoveCheck] {
 #[must_use]
 pub fn of_data(dialect: Dialect) -> &'static [MoveCheck] {
     match dialect {
-        Dialect::MariaDb => &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SPECIFIED_TLS, BY_HOST_NAME],
-        Dialect::MySql => &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SPECIFIED_TLS, BY_HOST],
+        Dialect::MariaDb => {
+            &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SHADOWING_DEFINERS, SPECIFIED_TLS, BY_HOST_NAME]
+        }
+        Dialect::MySql => {
+            &[OTHER_ENGINES, WITHOUT_KEY, SHADOWING, SHADOWING_DEFINERS, SPECIFIED_TLS, BY_HOST]
+        }
     }
 }

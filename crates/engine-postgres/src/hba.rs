@@ -69,6 +69,7 @@ pub(super) fn render(lines: &[String], admin: Option<&str>) -> String {
     format!(
         "# Written by trine at every start. Your own lines: engine.hba in trine.toml.\n\
          local all trine scram-sha-256\n\
+         local all trine_move scram-sha-256\n\
          local all trine_admin {method}\n\
          local all trine_replication reject\n\
          {own}\

@@ -4,7 +4,8 @@ use trine_engine_core::MoveCheck;
 
 /// The databases in which [`OF_EACH_DATABASE`] runs.
 pub const DATABASES: &str = "select datname::text from pg_database where datallowconn and not datistemplate \
-    and datname <> 'rdsadmin' order by 1";
+    and datname not in ('rdsadmin', 'cloudsqladmin', 'alloydbadmin', 'alloydbmetadata', \
+    'azure_maintenance', 'azure_sys') order by 1";
 
 /// Checks that mean something only on the old server, while it runs with its own settings.
 pub const OF_OLD_SERVER: &[MoveCheck] = &[

@@ -78,7 +78,10 @@ pub use rollout::{
     NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, forecast, next_step,
 };
 pub use session_kill::{KillOutcome, KillRequest};
-pub use site::{Site, SiteClaim, SiteReport, SiteSource, SiteStage, SiteStanding, SiteStep};
+pub use site::{
+    LateWrites, MoveOrders, Site, SiteClaim, SiteReport, SiteSource, SiteStage, SiteStanding, SiteStep,
+    SourceComparison,
+};
 pub use slowness::{
     LinkSpeed, NodeSpeed, NodeWork, SlowPart, SlowVerdicts, SlownessMonitor, Speeds, percentile,
 };

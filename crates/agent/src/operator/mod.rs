@@ -13,6 +13,7 @@ mod forced_promotion;
 mod health;
 mod member_preview;
 mod members;
+mod moves;
 mod notifications;
 mod outline;
 mod patroni;

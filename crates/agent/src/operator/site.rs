@@ -1,12 +1,14 @@
 //! Promotes and demotes the cluster for a person, and shows how it stands towards its source.
 
-use trine_api::{ApiError, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
+use trine_api::{ApiError, ErrorCode, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
 use trine_platform::error_chain;
 use trine_protocol::{
-    Actor, ClusterState, Disruption, Site, SiteClaim, SiteSource, SiteStage, SiteStanding, admit,
+    Actor, ClusterState, Disruption, LateWrites, Record as _, Site, SiteClaim, SiteSource, SiteStage,
+    SiteStanding, admit,
 };
 use trine_store::{LogTail, StoreAuditor, StoreError, StoredClaim};
 
+use super::moves;
 use super::request::{check_change, propose, read_state};
 use crate::node::Node;
 use crate::site::{Chain, site_change, visit};
@@ -25,12 +27,17 @@ pub(super) fn status(node: &Node, status: &Status) -> Option<SiteStatus> {
     shown.kept_bytes = reports.iter().filter_map(|report| report.kept_bytes).max();
     shown.newest_log_ms = reports.iter().filter_map(|report| report.newest_log_ms).max();
     shown.is_clean = reports.iter().any(|report| report.is_clean);
+    shown.comparison = moves::comparison(&site, &reports);
+    shown.problem = reports.iter().find_map(|report| report.problem.clone());
     if site.stage == SiteStage::Following {
         let claim = node.site.claim.borrow().clone();
         let lacking = lacking_copies(node, &state, &site);
         let all_run = status.nodes.iter().all(|n| n.state == NodeState::Running && n.problem.is_none());
-        shown.is_well = all_run && lacking.is_none() && status.alarms.is_empty();
-        shown.obstacle = lacking.or_else(|| open_source(node, &site, claim.as_ref().map(|c| &c.claim)));
+        let unproven = shown.comparison.as_ref().filter(|found| !found.allows(None));
+        shown.is_well = all_run && unproven.is_none() && lacking.is_none() && status.alarms.is_empty();
+        shown.obstacle = lacking
+            .or(unproven.map(|found| found.text()))
+            .or_else(|| open_source(node, &site, claim.as_ref().map(|c| &c.claim)));
     }
     Some(shown)
 }
@@ -69,9 +76,12 @@ fn open_source(node: &Node, site: &Site, claim: Option<&SiteClaim>) -> Option<St
 
 /// Returns the effect, for people.
 pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> Result<String, ApiError> {
-    use SiteAction::{Allow, Cancel, Demote, Follow, Promote};
+    use SiteAction::{Allow, Cancel, Compare, CopyAgain, Demote, Follow, Promote};
     use SiteStage::{Cancelled, Demoting, Following, Leading, Promoting, Replaced};
     let state = read_state(node).await?;
+    if request.action == Cancel && LateWrites::of(&state).is_some() {
+        return moves::order(node, &state, None, request, actor).await;
+    }
     let Some(site) = state.site() else {
         return match request.action {
             Allow => {
@@ -101,12 +111,12 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
         }
         (Promote, Promoting) if site.ignores_store => return Ok(site.text().to_owned()),
         (Promote, Replaced) if request.accept_data_loss => {
-            let (new, effect) = promotion(node, &state, &site, true).await?;
+            let (new, effect) = promotion(node, &state, &site, request).await?;
             let own = "The commits that only this site has are set aside. To lead with them instead, add \
                 --ignore-store";
             (new, format!("{effect}. {own}"))
         }
-        (Promote, Following | Promoting) => promotion(node, &state, &site, request.accept_data_loss).await?,
+        (Promote, Following | Promoting) => promotion(node, &state, &site, request).await?,
         (Promote, Demoting) if request.dry_run => return Ok("the demotion is called off".to_owned()),
         (Promote, Demoting) => return call_off(node, &state, &site).await,
         (Promote, Leading) if node.standing(&site) != SiteStanding::Confirmed => {
@@ -121,6 +131,9 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
             "the nodes remove what the move has made on the source".to_owned(),
         ),
         (Cancel, Leading) if !has_sites => (None, "the nodes no longer clean up on the source".to_owned()),
+        (Compare | CopyAgain, Following) if !has_sites => {
+            return moves::order(node, &state, Some(site), request, actor).await;
+        }
         (Allow, _) if has_sites => return Ok(site.text().to_owned()),
         (Promote, Leading) | (Follow, Following) | (Cancel, Cancelled) => return Ok(site.text().to_owned()),
         (Demote, Demoting | Following) if has_sites => return Ok(site.text().to_owned()),
@@ -212,8 +225,9 @@ async fn promotion(
     node: &Node,
     state: &ClusterState,
     site: &Site,
-    is_forced: bool,
+    request: &SiteRequest,
 ) -> Result<(Option<Site>, String), ApiError> {
+    let is_forced = request.accept_data_loss;
     let claim = match site.source {
         SiteSource::Store => {
             let (chain, newest) = newest_claim(node, site).await?;
@@ -237,10 +251,24 @@ async fn promotion(
     } else {
         ""
     };
-    let obstacle =
-        lacking_copies(node, state, site).map(|why| why + hint).or(open.clone().filter(|_| !is_forced));
-    if let Some(why) = obstacle.filter(|_| site.stage == SiteStage::Following) {
-        return Err(ApiError::not_safe(why));
+    let mut pause = String::new();
+    if site.stage == SiteStage::Following {
+        if let Some(why) = lacking_copies(node, state, site) {
+            return Err(ApiError::not_safe(why + hint));
+        }
+        if !is_forced && !site.source.is_physical() {
+            match moves::check_comparison(node, site, request) {
+                Ok(text) => pause = format!(". {text}"),
+                // A command waits for a comparison only if nothing else is in its way.
+                Err(refusal) if refusal.code == ErrorCode::NotYet && open.is_some() => {
+                    pause = format!(". Not yet: it is still {}", refusal.message)
+                }
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        if let Some(why) = open.clone().filter(|_| !is_forced) {
+            return Err(ApiError::not_safe(why + &pause));
+        }
     }
     let shown = status(node, &super::status::status(node));
     let time = |ms: u64| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok();
@@ -262,12 +290,13 @@ async fn promotion(
                 age.unwrap_or_default()
             )
         }
-        _ => "the cluster takes the source's last changes, and then the writes of clients".to_owned(),
+        _ => format!("the cluster takes the source's last changes, and then the writes of clients{pause}"),
     };
     let lost = || "the store has lost the newest claims of the sites: add --accept-data-loss".to_owned();
     let mut new = site
         .promote(claim.as_ref(), is_forced)
         .ok_or_else(|| ApiError::not_safe(open.unwrap_or_else(lost)))?;
+    new.orders.accepted.clone_from(&request.accept_differences);
     if is_copy {
         check_versions(node)?;
         // The other site's log may go on arriving in the shared series.

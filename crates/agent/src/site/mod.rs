@@ -49,10 +49,21 @@ pub(crate) fn site_change(state: &ClusterState, site: Option<&Site>) -> Change {
         Some(site) if site.is_forced && site.stage == SiteStage::Promoting => {
             format!("{}, and a person accepts data loss", site.text())
         }
+        Some(site) if site.orders.accepted.is_some() && site.stage == SiteStage::Promoting => {
+            format!("{}, and a person accepts its differences", site.text())
+        }
         Some(site) => site.text().to_owned(),
         None => "the move is over".to_owned(),
     };
-    let records = [site.map_or((Site::KEY.to_owned(), None), Record::entry)].into();
+    record_change(state, summary, site.map_or((Site::KEY.to_owned(), None), Record::entry))
+}
+
+pub(crate) fn record_change(
+    state: &ClusterState,
+    summary: String,
+    entry: (String, Option<String>),
+) -> Change {
+    let records = [entry].into();
     let after = state.specification.revision;
     Change::Revise(SpecificationEdit { after, summary, records, ..SpecificationEdit::default() })
 }

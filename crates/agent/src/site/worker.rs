@@ -6,13 +6,14 @@
 
 use std::io;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::sleep;
 use trine_engine_core::guard::own_program;
-use trine_protocol::{Epoch, Site, SiteReport, SiteSource, SiteStage};
+use trine_protocol::{Epoch, LateWrites, Record as _, Site, SiteReport, SiteSource, SiteStage};
 
 use crate::node::Node;
 
@@ -39,7 +40,7 @@ fn job(node: &Node) -> Option<(Job, Site)> {
 }
 
 /// Never returns.
-pub(super) async fn supervise(node: &Node) {
+pub(super) async fn supervise(node: &Arc<Node>) {
     let mut states = node.consensus.state();
     loop {
         drop(
@@ -64,7 +65,7 @@ pub(super) async fn supervise(node: &Node) {
 }
 
 /// Returns when the worker has ended.
-async fn run(node: &Node, began: Job) -> io::Result<()> {
+async fn run(node: &Arc<Node>, began: Job) -> io::Result<()> {
     let config = node.config();
     let log = std::fs::OpenOptions::new().create(true).append(true).open(config.dir.join("log/move.log"))?;
     let mut command = Command::from(own_program::command(own_program::PATH));
@@ -79,18 +80,50 @@ async fn run(node: &Node, began: Job) -> io::Result<()> {
             }
             tokio::select! {
                 line = lines.next_line() => {
-                    if let Ok(new) = serde_json::from_str(&line?.ok_or(io::ErrorKind::UnexpectedEof)?) {
+                    let line = line?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                    if let Ok(new) = serde_json::from_str::<SiteReport>(&line) {
+                        if new.is_clean && site.stage == SiteStage::Leading {
+                            return Ok(Some(new));
+                        }
                         node.update_site_report(|report| *report = new);
                     }
                 }
                 () = sleep(INTERVAL) => {}
             }
         }
-        Ok(())
+        Ok(None)
     };
-    let ended = talk.await;
-    drop(input);
-    child.wait().await.and(ended)
+    let clean = match talk.await {
+        Ok(Some(clean)) => clean,
+        ended => {
+            drop(input);
+            return child.wait().await.and(ended.map(drop));
+        }
+    };
+    // The worker watches the source for longer than the record lasts. It says no more unless it sees a write.
+    let watcher = node.clone();
+    tokio::spawn(async move {
+        let last = lines.next_line().await.ok().flatten();
+        drop(input);
+        drop(child.wait().await);
+        if let Some(text) = last.and_then(|line| serde_json::from_str::<SiteReport>(&line).ok()?.problem) {
+            record_late_writes(&watcher, text).await;
+        }
+    });
+    node.update_site_report(|report| *report = clean);
+    std::future::pending().await
+}
+
+async fn record_late_writes(node: &Node, text: String) {
+    loop {
+        let state = node.state();
+        let late = LateWrites::new(&state, text.clone());
+        if LateWrites::of(&state).as_ref() == Some(&late) {
+            return;
+        }
+        node.propose(super::record_change(&state, text.clone(), late.entry())).await;
+        sleep(4 * INTERVAL).await;
+    }
 }
 
 /// Removes the source's password when the move is over.

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trine_protocol::{NodeName, Site, SiteSource, SiteStage};
+use trine_protocol::{NodeName, Site, SiteSource, SiteStage, SourceComparison};
 
 /// How a cluster stands towards its source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -33,6 +33,15 @@ pub struct SiteStatus {
     /// Whether the site has left the log that the sites share, so that none follows it.
     #[serde(default)]
     pub has_departed: bool,
+    /// How the cluster compares with a server whose rows it repeats.
+    #[serde(default)]
+    pub comparison: Option<SourceComparison>,
+    /// How many comparisons people have asked for.
+    #[serde(default)]
+    pub requested_comparisons: u64,
+    /// What fails in the move from a server.
+    #[serde(default)]
+    pub problem: Option<String>,
 }
 
 impl From<&Site> for SiteStatus {
@@ -50,6 +59,9 @@ impl From<&Site> for SiteStatus {
             failure: site.failure.clone(),
             is_clean: false,
             has_departed: site.shared.is_some(),
+            comparison: None,
+            requested_comparisons: site.orders.comparisons,
+            problem: None,
         }
     }
 }
@@ -69,6 +81,10 @@ pub enum SiteAction {
     Follow,
     /// Give the move from a server up.
     Cancel,
+    /// Compare the cluster with the server again.
+    Compare,
+    /// Give the copy of the server up, and make a new one.
+    CopyAgain,
 }
 
 /// A request about a site. It is refused as unsafe while something is in its way that may pass.
@@ -87,11 +103,20 @@ pub struct SiteRequest {
     /// With `accept_data_loss`: promotes the copies as they are, and leaves the log that the sites share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignore_store: bool,
+    /// Promotes although the cluster differs from the server, if the differences have this digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_differences: Option<String>,
 }
 
 impl From<SiteAction> for SiteRequest {
     fn from(action: SiteAction) -> Self {
-        Self { action, accept_data_loss: false, dry_run: false, ignore_store: false }
+        Self {
+            action,
+            accept_data_loss: false,
+            dry_run: false,
+            ignore_store: false,
+            accept_differences: None,
+        }
     }
 }
 

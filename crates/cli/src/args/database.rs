@@ -53,6 +53,9 @@ pub(crate) struct ExamineArgs {
     /// The folder of the database's programs that the cluster will use [default: found by trine]
     #[arg(long, value_name = "FOLDER")]
     pub(crate) bin_dir: Option<PathBuf>,
+    /// With PostgreSQL: examine it for subscriptions, even if streaming would do
+    #[arg(long)]
+    pub(crate) logical: bool,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -14,6 +14,9 @@ The command is refused (exit 3) while the source may get further changes, or whi
 `trine demote` on the other site, or stop the writers of the old server: `trine status` says what is in the \
 way. For the shortest pause, start the command with --wait before you do so.
 
+A cluster that repeats the rows of a server must have compared itself with it. The command waits for this \
+comparison, and --dry-run estimates the pause.
+
 On a site that is being demoted, the command calls the demotion off.";
 
 #[derive(Debug, Args)]
@@ -23,6 +26,9 @@ pub(crate) struct PromoteArgs {
     /// The source is lost: promote without its last changes
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
+    /// Promote although the cluster differs from the old server in what `trine verify` lists now
+    #[arg(long, conflicts_with = "accept_data_loss")]
+    pub(crate) accept_differences: bool,
     /// Lead with the copies as they are, without the store. The other site must then be created anew
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) ignore_store: bool,
@@ -44,6 +50,9 @@ pub(crate) struct FollowArgs {
     /// Give the move from a server up, and remove what it has made there
     #[arg(long, conflicts_with = "allow")]
     pub(crate) cancel: bool,
+    /// Give the cluster's copy of a server up, and copy the server again
+    #[arg(long, conflicts_with_all = ["allow", "cancel"])]
+    pub(crate) copy_again: bool,
 }
 
 #[derive(Debug, Args)]
@@ -76,4 +85,7 @@ pub(crate) struct SourceArgs {
     /// With PostgreSQL: move by subscriptions, even if streaming would do
     #[arg(long, requires = "follow", conflicts_with = "key_file")]
     pub(crate) logical: bool,
+    /// With PostgreSQL: leave this database behind. Can be repeated
+    #[arg(long, value_name = "NAME", requires = "follow", conflicts_with = "key_file")]
+    pub(crate) exclude_database: Vec<String>,
 }

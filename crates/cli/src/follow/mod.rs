@@ -1,12 +1,7 @@
-//! `trine promote`, `trine demote` and `trine follow`, and the work of a move from a running server.
+//! `trine promote`, `trine demote` and `trine follow`.
 
-mod binlog;
-mod binlog_dump;
-mod binlog_text;
+mod comparison;
 mod source;
-mod streaming;
-mod subscriptions;
-mod worker;
 
 use std::time::Duration;
 
@@ -16,8 +11,8 @@ use trine_api::{
 };
 use trine_protocol::{SiteSource, SiteStage};
 
+pub(crate) use self::comparison::{compared, comparison_lines};
 pub(crate) use self::source::Source;
-pub(crate) use self::worker::work;
 use crate::args::{FollowArgs, PromoteArgs, SiteArgs};
 use crate::confirm::confirm;
 use crate::failure::{CliResult, Failure};
@@ -31,6 +26,13 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
     let (mut client, options) = (connect::to_cluster(&args.options.target)?.client, &args.options);
     let mut request = SiteRequest::from(SiteAction::Promote);
     (request.accept_data_loss, request.ignore_store) = (args.accept_data_loss, args.ignore_store);
+    let found = match args.accept_differences {
+        true => compared(&client, false, options.timeout).await?,
+        false => client.full_status().await.ok().and_then(|full| full.site?.comparison),
+    };
+    found.iter().flat_map(comparison_lines).for_each(print::note);
+    request.accept_differences =
+        found.filter(|found| args.accept_differences && found.difference_count > 0).map(|found| found.digest);
     if args.accept_data_loss && !options.dry_run {
         request.dry_run = true;
         let mut answer = ask(&client, &request, options).await?;
@@ -46,9 +48,14 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
         request.ignore_store |= ignores_store;
         if args.yes { print::note(effect) } else { confirm(&client.status().await?, &effect)? }
     }
-    // After streaming, the primary has yet to make the user of the printed URIs.
+    // The primary has yet to start the scheduled events, or to make the user of the printed URIs. It shows
+    // progress only in what may take long after that.
     let is_done = |full: &FullStatus| {
-        full.status.writable && full.site.as_ref().is_none_or(|site| site.source != SiteSource::Streaming)
+        let is_opening = |site: &SiteStatus| {
+            matches!(site.source, SiteSource::Streaming | SiteSource::Binlog)
+                && (site.stage != SiteStage::Leading || site.progress.is_none())
+        };
+        full.status.writable && !full.site.as_ref().is_some_and(is_opening)
     };
     let is_open = |full: &FullStatus| is_done(full) || args.accept_data_loss && is_survivor(&full.status);
     let (effect, was_done) = change(&client, request, options, is_open).await?;
@@ -88,6 +95,10 @@ pub(crate) async fn follow(args: &FollowArgs) -> CliResult {
             done,
         )
         .await
+    } else if args.copy_again || args.cancel && client.full_status().await?.site.is_none() {
+        let action = if args.cancel { SiteAction::Cancel } else { SiteAction::CopyAgain };
+        let (effect, _) = change(&client, action.into(), options, |_| true).await?;
+        show(options, &effect, false, &effect)
     } else if args.cancel {
         let is_done = |full: &FullStatus| full.site.as_ref().is_none_or(|site| site.is_clean);
         carry_out(&client, SiteAction::Cancel.into(), options, is_done, "the nodes no longer use the source")
@@ -105,18 +116,19 @@ fn stage(full: &FullStatus) -> Option<SiteStage> {
 
 /// Repeats a request while something is in its way.
 async fn ask(client: &Client, request: &SiteRequest, args: &SiteArgs) -> CliResult<SiteAnswer> {
-    let (began, mut said) = (Instant::now(), String::new());
+    // A comparison may take as long as it makes progress.
+    let (began, mut said, mut said_at) = (Instant::now(), String::new(), Instant::now());
     loop {
         match client.change_site(request).await {
             Err(ClientError::Refused(r))
-                if r.code == ErrorCode::NotYet && began.elapsed().as_secs() < args.timeout
+                if r.code == ErrorCode::NotYet && said_at.elapsed().as_secs() < args.timeout
                     || r.code == ErrorCode::Unsafe
                         && !args.dry_run
                         && began.elapsed().as_secs() < args.wait =>
             {
                 if said != r.message {
                     print::note(print::inline(&format!("waiting: {}", r.message)));
-                    said = r.message;
+                    (said, said_at) = (r.message, Instant::now());
                 }
             }
             answer => return Ok(answer?),
@@ -194,6 +206,7 @@ pub(crate) fn add_to_status(lines: &mut Vec<String>, status: &Status, site: &Sit
     let colors = Colors::stdout();
     let mut facts = vec![site.text.clone()];
     facts.extend(site.progress.clone());
+    facts.extend(site.comparison.iter().filter(|found| found.allows(None)).map(|found| found.text()));
     facts.extend(site.lag_seconds.map(|lag| format!("{lag:.1} s behind")));
     facts.extend(site.newest_log_ms.map(|ms| format!("the newest log is of {}", local_time::from_ms(ms))));
     facts.extend(site.kept_bytes.map(|bytes| format!("the source keeps {} of log", print::bytes(bytes))));

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use trine_agent::{SOURCE_FILE, fit_specification, hand_down};
 use trine_config::STORE_KEY_FILE;
-use trine_engine::mysql::Dialect;
-use trine_protocol::{NodeSpecification, Record, Site, SiteSource, Values};
+use trine_move::{MovePlan, Server};
+use trine_protocol::{MoveOrders, NodeSpecification, Record, Site, SiteSource, Values};
 use trine_store::{SiteAccess, Store, StoreUrl, StoredClaim};
 
-use super::{binlog, streaming, subscriptions};
 use crate::args::InitArgs;
 use crate::create::{ClusterPlan, create_file, create_folder, io_failure};
-use crate::examine::Server;
+
 use crate::failure::{CliResult, Failure};
 use crate::{backup, settings};
 
@@ -38,7 +37,7 @@ enum Place {
         access: SiteAccess,
     },
     /// The URL has the password.
-    Server(SiteSource, String),
+    Server(SiteSource, String, MoveOrders),
 }
 
 impl Source {
@@ -48,7 +47,8 @@ impl Source {
         let is_server = url
             .split_once("://")
             .is_some_and(|(scheme, _)| ["postgres", "postgresql", "mysql", "mariadb"].contains(&scheme));
-        let this = if is_server { Self::of_server(args, url)? } else { Self::of_store(args, url).await? };
+        let this =
+            if is_server { Self::of_server(args, url).await? } else { Self::of_store(args, url).await? };
         // The default can't be told from a choice.
         if args.engine != "postgres" && trine_config::engine_name(&args.engine) != this.engine {
             return Err(Failure::wrong_use(format!(
@@ -91,35 +91,21 @@ impl Source {
         })
     }
 
-    fn of_server(args: &InitArgs, url: &str) -> CliResult<Self> {
+    async fn of_server(args: &InitArgs, url: &str) -> CliResult<Self> {
         let own = settings::overrides(args.config.as_deref(), &args.set)?;
         let bin_dir = own.get("engine").and_then(|engine| engine.get("bin_dir")?.as_str()).map(Path::new);
         let url = Server::complete_url(url);
-        let server = Server::at(&url, bin_dir)?;
-        let (engine, source, settings, way, obstacles) = match server.dialect {
-            Some(dialect) => {
-                let engine = if dialect == Dialect::MySql { "mysql" } else { "mariadb" };
-                // All rows that a statement has changed arrive in one packet.
-                let settings = vec!["engine.parameters.max_allowed_packet='1073741824'".to_owned()];
-                (
-                    engine,
-                    SiteSource::Binlog,
-                    settings,
-                    "its binary log".to_owned(),
-                    binlog::obstacles(&server)?,
-                )
-            }
-            None => match streaming::obstacle(&server, bin_dir)?
-                .or(args.source.logical.then(|| "of --logical".to_owned()))
-            {
-                None => ("postgres", SiteSource::Streaming, Vec::new(), "streaming".to_owned(), Vec::new()),
-                Some(why) => {
-                    let (settings, way) =
-                        (subscriptions::settings(&server)?, format!("subscriptions, because {why}"));
-                    ("postgres", SiteSource::Subscriptions, settings, way, subscriptions::obstacles(&server)?)
-                }
-            },
-        };
+        let (server, mut orders) = (Server::at(&url, bin_dir).await?, MoveOrders::default());
+        let chosen = own.get("engine").and_then(|engine| engine.get("parameters")?.as_table());
+        orders.own_settings =
+            chosen.into_iter().flatten().map(|(name, _)| name.to_lowercase().replace('-', "_")).collect();
+        orders.excluded_databases.clone_from(&args.source.exclude_database);
+        let MovePlan { engine, source, way, settings, obstacles, .. } =
+            MovePlan::of(&server, &orders, args.source.logical).await?;
+        let settings = settings
+            .into_iter()
+            .map(|(name, value)| format!("engine.parameters.{name}={}", toml::Value::from(value)))
+            .collect();
         if !obstacles.is_empty() {
             let lines: String =
                 obstacles.iter().map(|why| format!("\n  {}", crate::print::inline(why))).collect();
@@ -132,7 +118,7 @@ impl Source {
             settings,
             values: Values::new(),
             effect,
-            place: Place::Server(source, url),
+            place: Place::Server(source, url, orders),
         })
     }
 
@@ -149,7 +135,11 @@ impl Source {
                 create_file(&out.join("ca").join(STORE_KEY_FILE), &key, 0o600)?;
                 Site::following(id, SiteSource::Store, Some(series.clone()))
             }
-            Place::Server(source, _) => Site::following(id, *source, None),
+            Place::Server(source, _, orders) => {
+                let mut site = Site::following(id, *source, None);
+                site.orders.clone_from(orders);
+                site
+            }
         };
         plan.write(out)?;
         let (key, record) = site.entry();
@@ -163,7 +153,7 @@ impl Source {
         }
         for folder in plan.configs().map(|config| out.join(config.node.as_str())) {
             hand_down(&folder, &first)?;
-            if let Place::Server(_, url) = &self.place {
+            if let Place::Server(_, url, _) = &self.place {
                 create_file(&folder.join(SOURCE_FILE), &format!("{url}\n"), 0o600)?;
             }
         }

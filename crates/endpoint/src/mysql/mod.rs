@@ -39,7 +39,7 @@ mod startup;
 mod statement;
 #[cfg(test)]
 mod tests;
-mod tokens;
+pub(crate) mod tokens;
 
 use std::num::Wrapping;
 

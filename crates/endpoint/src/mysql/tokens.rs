@@ -25,7 +25,7 @@ fn quoted_length(text: &[u8], escapes: bool) -> Option<usize> {
 
 /// The tokens with their positions, without comments. `escapes`: a backslash escapes a quote. A quote without
 /// an end is the last token.
-pub(super) fn tokens(text: &[u8], escapes: bool) -> impl Iterator<Item = (usize, &[u8])> {
+pub fn tokens(text: &[u8], escapes: bool) -> impl Iterator<Item = (usize, &[u8])> {
     let (mut at, mut is_in_comment) = (0, false);
     std::iter::from_fn(move || {
         loop {

@@ -12,6 +12,7 @@
 //! - While a site leads, it makes copies as any cluster does, and only [some old ones](Site::counts) count.
 
 mod departure;
+mod moves;
 mod standing;
 mod steps;
 
@@ -20,6 +21,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use moves::{LateWrites, MoveOrders, SourceComparison};
 pub use standing::SiteStanding;
 pub use steps::SiteStep;
 
@@ -119,6 +121,9 @@ pub struct Site {
     /// Whether the site has taken over from a version that does not say how long backups stay.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks_retention: bool,
+    /// For the move from a server.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub orders: MoveOrders,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -188,6 +193,9 @@ pub struct SiteReport {
     pub owned: Option<(u64, u64)>,
     /// The present term, and the number of the newest claim, if this node can't read it.
     pub unreadable: Option<(u64, u64)>,
+    /// How the copy compares with a server whose rows it repeats.
+    #[serde(skip_serializing_if = "is_default")]
+    pub comparison: Option<SourceComparison>,
 }
 
 impl Site {
@@ -215,6 +223,7 @@ impl Site {
             overruled: 0,
             lineage: None,
             lacks_retention: false,
+            orders: MoveOrders::default(),
         }
     }
 

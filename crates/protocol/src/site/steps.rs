@@ -34,7 +34,10 @@ impl Site {
         if self.source != SiteSource::Store {
             return match (self.stage, refusal) {
                 (Promoting, Some(report)) => give_up(report.obstacle.clone()),
-                (Promoting, None) => self.lead_if_complete(state, Epoch::ZERO, reports),
+                (Promoting, None) => match reports.iter().find_map(|report| self.disproof(report)) {
+                    None => self.lead_if_complete(state, Epoch::ZERO, reports),
+                    why => give_up(why),
+                },
                 (Leading, _) => reports.iter().any(|report| report.is_clean).then_some(SiteStep::End),
                 _ => None,
             };

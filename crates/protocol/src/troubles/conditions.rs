@@ -11,7 +11,7 @@ use crate::goal::{SyncSetting, sync_setting};
 use crate::report::{CopyState, NodeReport, is_streaming};
 use crate::state::{ClusterState, Trouble, cut_text};
 use crate::trouble::{NodeProblem, ProblemKind, TroubleSeverity};
-use crate::{NodeName, Site, SiteStage, SlowPart, SlowVerdicts};
+use crate::{LateWrites, NodeName, Record as _, Site, SiteStage, SlowPart, SlowVerdicts};
 
 // After these times, a trouble becomes an alarm.
 
@@ -84,6 +84,9 @@ pub(super) fn present_troubles(
         state.held_troubles().map(|(name, text)| controller_alarm(state, name, text)).collect();
     found.extend(missing_primary(state));
     found.extend(lasting_caution(state));
+    found.extend(LateWrites::of(state).filter(|late| late.cluster_id == state.cluster_id).map(|late| {
+        PresentTrouble::new("two-writers".to_owned(), TroubleSeverity::Critical, AT_ONCE, &late.text)
+    }));
     found.extend(waiting_commits(state, fresh));
     found.extend(state.members.keys().filter_map(|node| missing_node(state, cluster, fresh, node)));
     for (node, problems) in cluster.problems.iter().filter(|(node, _)| fresh.contains_key(*node)) {

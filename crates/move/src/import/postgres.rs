@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use crate::failure::{CliResult, Failure};
-use crate::print;
+use crate::error::{MoveError, MoveResult};
 
 /// The first bytes of dumps that are not SQL text: the custom format (`pg_dump -Fc`), and the tar format
 /// (`-Ft`).
@@ -19,6 +18,7 @@ pub(super) struct ClientPrograms {
     pub(super) sockets: PathBuf,
     pub(super) port: u16,
     pub(super) password: String,
+    pub(super) note: fn(&str),
 }
 
 impl ClientPrograms {
@@ -48,10 +48,10 @@ pub(super) fn import_folder(
     database: &str,
     role: Option<&str>,
     folder: &Path,
-) -> CliResult {
+) -> MoveResult<String> {
     let mut command = programs.program("pg_restore", database, role);
     command.arg("--exit-on-error").arg(folder).stdin(Stdio::null());
-    run(command, io::empty())
+    run(command, io::empty(), programs.note)
 }
 
 /// Restores the dump `from`, in any format except the directory format.
@@ -60,8 +60,8 @@ pub(super) fn import(
     database: &str,
     role: Option<&str>,
     mut from: impl BufRead,
-) -> CliResult {
-    let begin = from.fill_buf().map_err(|e| Failure::with_cause("can't read the dump", &e))?;
+) -> MoveResult<String> {
+    let begin = from.fill_buf().map_err(|e| MoveError::with_cause("can't read the dump", &e))?;
     let mut command;
     if BINARY_FORMATS.iter().any(|b| begin.starts_with(b)) {
         command = programs.program("pg_restore", database, role);
@@ -71,14 +71,14 @@ pub(super) fn import(
         command.args(["-X", "-q", "-v", "ON_ERROR_STOP=1", "-f", "-"]).stdout(Stdio::null());
     }
     command.stdin(Stdio::piped());
-    run(command, from)
+    run(command, from, programs.note)
 }
 
-fn run(mut command: Command, mut from: impl io::Read) -> CliResult {
+fn run(mut command: Command, mut from: impl io::Read, note: fn(&str)) -> MoveResult<String> {
     let name =
         Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut child = command.stderr(Stdio::piped()).spawn().map_err(|e| {
-        Failure::with_cause(format!("can't start {name}"), &e)
+        MoveError::with_cause(format!("can't start {name}"), &e)
             .hint("install PostgreSQL's client programs, or set engine.bin_dir to their folder")
     })?;
     let said = child.stderr.take();
@@ -88,7 +88,7 @@ fn run(mut command: Command, mut from: impl io::Read) -> CliResult {
             if line.to_ascii_lowercase().contains("error:") {
                 errors.push(line);
             } else {
-                print::note(line);
+                note(&line);
             }
         }
         errors
@@ -98,18 +98,17 @@ fn run(mut command: Command, mut from: impl io::Read) -> CliResult {
         let copied = io::copy(&mut from, &mut stdin)?;
         stdin.flush().map(|()| copied)
     });
-    let ended = child.wait().map_err(|e| Failure::with_cause(format!("can't wait for {name}"), &e))?;
+    let ended = child.wait().map_err(|e| MoveError::with_cause(format!("can't wait for {name}"), &e))?;
     let errors = listener.join().unwrap_or_default();
     if !ended.success() {
         let why = errors.first().cloned().unwrap_or_else(|| format!("{name} has ended with {ended}"));
-        return Err(Failure::failed(why.replace("psql:<stdin>:", "line ")).hint(
+        return Err(MoveError::failed(why.replace("psql:<stdin>:", "line ")).hint(
             "everything before this error was restored: drop it before you try again. If a role is \
              missing: use --accounts-from, or \
              dump with \
              --no-owner --no-acl and restore with --role app",
         ));
     }
-    given.map_err(|e| Failure::with_cause("can't read the dump", &e))?;
-    print::line("the dump was restored");
-    Ok(())
+    given.map_err(|e| MoveError::with_cause("can't read the dump", &e))?;
+    Ok("the dump was restored".to_owned())
 }

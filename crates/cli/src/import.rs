@@ -1,10 +1,5 @@
 //! `trine import`: restores a dump on the primary in such a way that every node gets the data.
 
-mod accounts;
-pub(crate) mod mysql;
-mod postgres;
-mod statements;
-
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal as _};
 use std::path::Path;
@@ -12,12 +7,12 @@ use std::path::Path;
 use indicatif::{ProgressBar, ProgressStyle};
 use trine_api::{Client, Status};
 use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
+use trine_move::{Dump, Import};
 
-pub(crate) use self::accounts::Accounts;
 use crate::args::ImportArgs;
 use crate::client::node_api_url;
 use crate::create::io_failure;
-use crate::examine::{Examination, Server};
+
 use crate::failure::{CliResult, Failure};
 use crate::place::Place;
 use crate::print;
@@ -32,56 +27,12 @@ pub(crate) async fn import(args: &ImportArgs) -> CliResult {
         return Err(Failure::wrong_use("trine can't restore into a database on a volume")
             .hint("restore through the writer endpoint, with the database's own tools: every node gets it"));
     }
-    let password = Secrets::load(&config.dir.join(SECRETS_FILE))?.superuser_password;
-    let mut accounts = None;
-    if let Some(url) = &args.accounts_from {
-        let (source, target) =
-            (Server::at(url, config.engine.bin_dir.as_deref())?, Server::of_node(&config, &password)?);
-        if source.dialect.is_some() != target.dialect.is_some() {
-            return Err(Failure::wrong_use(
-                "--accounts-from names another kind of database than this cluster's",
-            ));
-        }
-        let read = Accounts::read(&source)?;
-        // The dump needs its owners and definers, and some rights need the dump's tables. All run again
-        // afterwards, because a dump that drops a routine drops the rights on it.
-        read.clone().apply(&target);
-        accounts = Some((read, target));
-    }
-    restore(args, config.clone(), password.clone()).await?;
-    if let Some((accounts, target)) = accounts {
-        accounts.finish(&target);
-    }
-    // The import is done, whether or not the checks can run.
-    if let Ok(own) = Server::of_node(&config, &password)
-        && let Ok(mut examination) = Examination::of(&own)
-    {
-        examination
-            .of_data()
-            .into_iter()
-            .filter_map(|(check, places)| check.line(places))
-            .for_each(print::note);
-    }
+    let mut import = Import::new(&config, &args.database, |note| print::note(print::inline(note)));
+    (import.role, import.accounts_from) = (args.role.as_deref(), args.accounts_from.as_deref());
+    let dump =
+        if args.file.is_dir() { Dump::Folder(args.file.clone()) } else { Dump::Stream(open(&args.file)?) };
+    Box::pin(import.run(dump)).await?.into_iter().for_each(print::line);
     Ok(())
-}
-
-async fn restore(args: &ImportArgs, config: Config, password: String) -> CliResult {
-    let sockets = config.dir.join("run/db");
-    let (database, role) = (args.database.as_str(), args.role.as_deref());
-    if config.engine.kind != EngineKind::Postgres {
-        if role.is_some() {
-            return Err(Failure::wrong_use("--role is for PostgreSQL only: this dump names its own users"));
-        }
-        let dump = open(&args.file)?;
-        return mysql::import(config.engine.kind, &sockets.join("mysqld.sock"), &password, database, dump)
-            .await;
-    }
-    let (bin_dir, port) = (config.engine.bin_dir, config.ports.database);
-    let programs = postgres::ClientPrograms { bin_dir, sockets, port, password };
-    if args.file.is_dir() {
-        return postgres::import_folder(&programs, database, role, &args.file);
-    }
-    postgres::import(&programs, database, role, open(&args.file)?)
 }
 
 /// The configuration of the primary. The primary must be on this machine, because a superuser can't log in

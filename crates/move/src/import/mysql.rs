@@ -13,8 +13,7 @@ use trine_config::EngineKind;
 use trine_engine::mysql::Dialect;
 
 use super::statements::{Statement, StatementReader};
-use crate::failure::{CliResult, Failure};
-use crate::print;
+use crate::error::{MoveError, MoveResult};
 
 /// The account that restores dumps. It owns the restored objects if the dump names no other owner. Therefore
 /// it is kept, but nobody can log in with it.
@@ -51,20 +50,21 @@ struct RestoreSummary {
     left_out: Vec<String>,
 }
 
-pub(crate) async fn login(socket: &Path, user: &str, password: &str) -> Result<Conn, Error> {
+async fn login(socket: &Path, user: &str, password: &str) -> Result<Conn, Error> {
     let options = OptsBuilder::default().socket(Some(socket.display().to_string())).prefer_socket(Some(true));
     Conn::new(options.user(Some(user)).pass(Some(password))).await
 }
 
 /// Restores the dump `from`.
-pub(crate) async fn import(
+pub(super) async fn import(
     kind: EngineKind,
     socket: &Path,
     password: &str,
     database: &str,
     from: impl BufRead,
-) -> CliResult {
-    let failed = |doing: &'static str| move |e: Error| Failure::with_cause(doing, &e);
+    note: fn(&str),
+) -> MoveResult<String> {
+    let failed = |doing: &'static str| move |e: Error| MoveError::with_cause(doing, &e);
     let mut root = login(socket, "trine", password).await.map_err(failed("can't log in to the database"))?;
     let own = format!("{:032x}", rand::random::<u128>());
     for statement in account_statements(kind, &own) {
@@ -90,16 +90,15 @@ pub(crate) async fn import(
     used.map_err(failed("can't use the target database"))?;
     let done = restore(&mut session, from).await?;
     for line in &done.left_out {
-        print::note(line);
+        note(line);
     }
     for definer in missing_definers(&mut root).await.map_err(failed("can't check the restored objects"))? {
-        print::note(format!(
+        note(&format!(
             "there is no user {definer}: the views, routines, triggers and events of this user do not run. \
              Create the user, with the rights that they need"
         ));
     }
-    print::line(format!("{} statements were restored", done.statements));
-    Ok(())
+    Ok(format!("{} statements were restored", done.statements))
 }
 
 fn account_statements(kind: EngineKind, password: &str) -> Vec<String> {
@@ -113,12 +112,12 @@ fn account_statements(kind: EngineKind, password: &str) -> Vec<String> {
     all
 }
 
-async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSummary> {
+async fn restore(session: &mut Conn, from: impl BufRead) -> MoveResult<RestoreSummary> {
     let mut statements = StatementReader::new(from);
     let mut done = RestoreSummary::default();
     let mut in_own = false;
     while let Some(statement) =
-        statements.next().map_err(|e| Failure::with_cause("can't read the dump", &e))?
+        statements.next().map_err(|e| MoveError::with_cause("can't read the dump", &e))?
     {
         let Statement { line, text } = &statement;
         let words = words(text);
@@ -162,7 +161,7 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> CliResult<RestoreSum
                     Error::Server(_) => format!("{before}; correct the dump, then import it again"),
                     _ => format!("{before}; `trine status` shows the present primary"),
                 };
-                return Err(Failure::failed(format!("line {line}: {e}: {}", excerpt(text))).hint(hint));
+                return Err(MoveError::failed(format!("line {line}: {e}: {}", excerpt(text))).hint(hint));
             }
         }
     }

@@ -1,0 +1,309 @@
+//! Copies one database as it is at the beginning of a new slot, and subscribes to the rest.
+//!
+//! # Invariants
+//! The copy grows under another name, so an earlier one stays until it is complete. A database has a
+//! subscription only while its rows fit the slot.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use futures::{SinkExt as _, TryStreamExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::Child;
+use tokio::time::{Instant, timeout};
+
+use super::catalog::{WITH_ROWS, schema};
+use super::confinement::{END_GUARD, GUARD, RELEASE, confine, search_path};
+use super::requirements::UNFIT;
+use super::{OF_USERS, for_version, literal, pause, quoted};
+use crate::error::{MoveError, MoveResult, answer};
+use crate::server::{Driver, POSTGRES_SESSION, Server, Session, output, with_parameter};
+use crate::state::{Move, log};
+
+const NEW: &str = "trine_move_new";
+const OLD: &str = "trine_move_old";
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The options with which the session's database was created.
+const OPTIONS: &str = "select concat_ws(' ', format('template template0 encoding %L lc_collate %L \
+    lc_ctype %L', pg_encoding_to_char(encoding), datcollate, datctype), case j ->> 'datlocprovider' \
+    when 'i' then 'locale_provider icu icu_locale ' when 'b' then 'locale_provider builtin builtin_locale ' \
+    end || quote_literal(coalesce(j ->> 'datlocale', j ->> 'daticulocale')), 'icu_rules ' || \
+    quote_literal(j ->> 'daticurules')), coalesce(j ->> 'datlocprovider', 'c') = 'c', d.oid, \
+    to_regnamespace('public') is null from pg_database d, to_jsonb(d) j where datname = current_database()";
+
+/// Removes the subscription of the session's database, and leaves its slot alone.
+pub(super) async fn unsubscribe(work: &Move, target: &mut Session) -> MoveResult {
+    target.run_generated(format!(
+        "select format('set local lock_timeout = 0; alter subscription %s disable; alter subscription %1$s \
+         set (slot_name = none); drop subscription %1$s', subname) from pg_subscription join pg_database d \
+         on d.oid = subdbid where datname = current_database() and subname = '{}'",
+        work.name
+    )).await
+}
+
+/// `condition` is about the column `slot_name`.
+pub(super) async fn drop_slots(source: &mut Session, condition: &str) -> MoveResult {
+    let slots = format!("from pg_replication_slots where ({condition})");
+    while !source
+        .rows(format!("select pg_terminate_backend(active_pid) {slots} and active"))
+        .await?
+        .is_empty()
+    {
+        tokio::time::sleep(REPORT_INTERVAL / 10).await;
+    }
+    source.run(format!("select pg_drop_replication_slot(slot_name) {slots}")).await
+}
+
+pub(super) async fn copy_database(work: &Move, database: &str) -> MoveResult {
+    let mut source = work.source.open(Some(database)).await?;
+    let slot = format!("{}_{}", work.name, source.row(OPTIONS).await?.text(2));
+    if let Err(error) = Box::pin(copy_to_slot(work, &mut source, database, &slot)).await {
+        // It would keep the source's log until the next attempt.
+        drop(drop_slots(&mut source, &format!("slot_name = '{slot}'")).await);
+        return Err(error);
+    }
+    let url = with_parameter(
+        &work.source.url(Some(database)),
+        "options",
+        "-c row_security=off -c statement_timeout=0",
+    );
+    let url = work
+        .source
+        .password
+        .as_ref()
+        .map_or(url.clone(), |password| with_parameter(&url, "password", password));
+    work.target()?.open(Some(database)).await?.run(format!(
+        "create subscription {0} connection {1} publication {0} with (create_slot = false, enabled = false, \
+         copy_data = false, slot_name = '{slot}', synchronous_commit = on)",
+        work.name, literal(&url)
+    )).await
+}
+
+async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &str) -> MoveResult {
+    let (target, name, version) = (work.target()?, &work.name, source.version);
+    work.progress(format!("copying the schema of {database}"));
+    let (before, path) = (schema(source, database, version).await?, search_path(source).await?);
+    let mut admin = target.open(Some("template1")).await?;
+    let options = source.row(OPTIONS).await?;
+    let provider = if options.is_true(1) && admin.version >= 150_000 { "locale_provider libc" } else { "" };
+    for leftover in [NEW, OLD] {
+        admin.run(format!("drop database if exists {leftover} with (force)")).await?;
+    }
+    admin.run(format!("create database {NEW} {} {provider}", options.text(0))).await?;
+    admin.run(format!("revoke connect on database {NEW} from public")).await?;
+    drop_slots(source, &format!("slot_name = '{slot}'")).await?;
+    source
+        .run_generated(for_version(
+            &format!(
+                "{OF_USERS}{UNFIT} select 'drop publication if exists {name}; create publication {name}' || \
+         coalesce(' for table ' || string_agg('only ' || oid::regclass, ', '), '') from pg_class where \
+         relkind = 'r' and oid in (table rel except select oid from unfit)"
+            ),
+            version,
+        ))
+        .await?;
+    let (holder, snapshot) = create_slot(work, source, database, slot).await?;
+    let file = work.config.dir.join("state/move-schema.dump");
+    let mut dump = work.source.tool("pg_dump", &work.source.url(Some(database)));
+    dump.args([
+        "-Fc",
+        "--schema-only",
+        "--no-subscriptions",
+        "--lock-wait-timeout=3s",
+        "--snapshot",
+        &snapshot,
+    ]);
+    output(dump.arg("-f").arg(&file)).await?;
+
+    let mut new = target.open(Some(NEW)).await?;
+    new.run(format!("{GUARD}; {}", if options.is_true(3) { "drop schema public" } else { "" })).await?;
+    let refused = restore(&target, NEW, &file, &["--section=pre-data"]).await?;
+    new.run(END_GUARD).await?;
+    new.run_generated(RELEASE).await?;
+    confine(&mut new, &path).await?;
+    let writer = work.confined_target()?.open(Some(NEW)).await?;
+    let copied = copy_rows(work, database, &snapshot, writer).await;
+    copied
+        .map_err(|error| refused.iter().fold(error, |error, first| error.at(format!("after \"{first}\""))))?;
+    drop(holder);
+    work.progress(format!("making the indexes and statistics of {database}"));
+    restore(&target, NEW, &file, &["--section=post-data", "--jobs=2"]).await?;
+    confine(&mut new, &path).await?;
+    new.run(format!(
+        "drop publication if exists {name}; set synchronous_commit = local; set lock_timeout = 0"
+    ))
+    .await?;
+    new.run("analyze").await?;
+    pause::fill_views(source, &mut new).await?;
+    let spellings = before.spellings(&schema(&mut new, database, version).await?);
+    drop(new);
+
+    let (own, text) = (quoted(database), literal(database));
+    let mut swap = format!("grant connect on database {NEW} to public; alter database {NEW} rename to {own}");
+    if !admin.rows(format!("select from pg_database where datname = {text}")).await?.is_empty() {
+        swap = format!(
+            "alter database {own} is_template false; select pg_terminate_backend(pid) from pg_stat_activity \
+             where datname = {text}; alter database {own} rename to {OLD}; {swap}"
+        );
+    }
+    // A session may begin between the two statements.
+    while let Err(error) = admin.run(&swap).await {
+        if !error.has_code("55006") {
+            return Err(error);
+        }
+    }
+    admin.run(format!("drop database if exists {OLD} with (force)")).await?;
+    // With an empty list, this gives the database its owner, rights and settings.
+    restore(&target, "template1", &file, &["--create", "--use-list=/dev/null"]).await?;
+    std::fs::remove_file(file)?;
+    // The source may be closed already.
+    admin.run(format!("alter database {own} reset default_transaction_read_only")).await?;
+    let logins = work.memo.borrow().logins.clone();
+    for login in logins.iter().filter(|login| login.starts_with("grant")) {
+        drop(answer(admin.run(login).await)?);
+    }
+    work.remember(&mut admin, |memo| {
+        memo.spellings.extend(spellings);
+        memo.schemas.insert(database.to_owned(), before.digest(database));
+    })
+    .await
+}
+
+/// Returns the name of the slot's snapshot, which lasts as long as the process. Only the protocol for
+/// replication gives one, and the driver does not speak it.
+async fn create_slot(
+    work: &Move,
+    source: &mut Session,
+    database: &str,
+    slot: &str,
+) -> MoveResult<(Child, String)> {
+    let url = with_parameter(&work.source.url(Some(database)), "replication", "database");
+    let mut psql = work.source.tool("psql", &url);
+    psql.args(["-Xq", "-o", "/dev/null", "-v", "ON_ERROR_STOP=1"]);
+    let mut child = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let (input, answers) = child
+        .stdin
+        .as_mut()
+        .zip(child.stdout.take())
+        .ok_or_else(|| MoveError::failed("psql has no pipes"))?;
+    let script = format!(
+        "{POSTGRES_SESSION}; set lock_timeout = 0;\n\
+         CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput EXPORT_SNAPSHOT \\gset\n\\echo :snapshot_name\n"
+    );
+    // A client that has ended says why.
+    drop(input.write_all(script.as_bytes()).await);
+    let mut lines = BufReader::new(answers).lines();
+    loop {
+        match timeout(REPORT_INTERVAL, lines.next_line()).await {
+            Ok(Ok(Some(snapshot))) => return Ok((child, snapshot)),
+            Ok(_) => {
+                return Err(MoveError::failed(
+                    String::from_utf8_lossy(&child.wait_with_output().await?.stderr).trim(),
+                ));
+            }
+            Err(_) => {
+                let oldest = source
+                    .texts(
+                        "select what from (select format('process %s of %I', pid, usename), \
+                    backend_xid from pg_stat_activity where backend_xid is not null union all select \
+                    format('%L, which is prepared', gid), transaction from pg_prepared_xacts) t (what, id) \
+                    order by age(id) desc limit 1",
+                    )
+                    .await?;
+                work.progress(format!(
+                    "the copy waits for the end of a transaction on the source: {}",
+                    oldest.concat()
+                ));
+            }
+        }
+    }
+}
+
+/// Goes on after errors, because the comparison names what is missing. Returns the first of them.
+async fn restore(
+    target: &Server,
+    database: &str,
+    file: &Path,
+    options: &[&str],
+) -> MoveResult<Option<String>> {
+    let mut command = target.tool("pg_restore", &target.url(Some(database)));
+    command.env(
+        "PGOPTIONS",
+        "-c session_replication_role=replica -c synchronous_commit=local -c role=none \
+        -c default_transaction_read_only=off",
+    );
+    let ran = command.arg("--no-tablespaces").args(options).arg(file).output().await?;
+    let said = String::from_utf8_lossy(&ran.stderr);
+    // The other lines repeat statements, which may have passwords.
+    let errors: Vec<&str> = said
+        .lines()
+        .filter(|line| line.starts_with("pg_restore: error"))
+        .skip(usize::from(database != NEW))
+        .collect();
+    errors.iter().for_each(log);
+    Ok(errors.first().map(|&line| line.to_owned()))
+}
+
+/// Each table has a transaction of its own, so that the source's other tables stay free.
+async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Session) -> MoveResult {
+    let mut reader = work.source.open(Some(database)).await?;
+    let begin = format!(
+        "rollback; begin isolation level repeatable read; set transaction snapshot {}",
+        literal(snapshot)
+    );
+    let list = format!(
+        "begin; {begin}; {OF_USERS}{WITH_ROWS} select c.oid::regclass, part, getdatabaseencoding(), \
+         (select string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute a where \
+         attrelid = c.oid and attnum > 0 and not attisdropped and a.attgenerated = ''), c.oid in (table rel) \
+         from stored join pg_class c on c.oid = stored.oid order by relpages"
+    );
+    let tables = reader.rows(for_version(&list, reader.version)).await?;
+    // The subscription's own commit waits for the standbys.
+    writer.run("set synchronous_commit = off").await?;
+    let (Driver::Postgres(from), Driver::Postgres(to)) = (&reader.driver, &writer.driver) else {
+        return Err(MoveError::failed("this is no PostgreSQL"));
+    };
+    let (mut bytes, mut told) = (0, Instant::now());
+    for (done, row) in tables.iter().enumerate() {
+        let [table, filter, encoding, columns] = row.texts();
+        let named = if columns.is_empty() { String::new() } else { format!("({columns})") };
+        let copying = async {
+            let sink = match to
+                .copy_in::<_, bytes::Bytes>(&format!(
+                    "copy {table} {named} from stdin (encoding '{encoding}')"
+                ))
+                .await
+            {
+                // The cluster may lack this extension.
+                Err(error) if !row.is_true(4) && error.code().is_some() => return Ok(()),
+                sink => sink?,
+            };
+            from.batch_execute(&begin).await?;
+            // Only a query is planned, and may run a function of an index.
+            let rows = if filter.is_empty() {
+                format!("{table} {named}")
+            } else {
+                format!("(select {columns} from only {table} {filter})")
+            };
+            let query = format!("copy {rows} to stdout (encoding '{encoding}')");
+            let (mut rows, mut sink) = (Box::pin(from.copy_out(&query).await?), Box::pin(sink));
+            while let Some(data) = rows.try_next().await? {
+                bytes += data.len();
+                sink.feed(data).await?;
+                if told.elapsed() > REPORT_INTERVAL {
+                    told = Instant::now();
+                    work.progress(format!(
+                        "{done} of {} tables of {database} are copied, and {} MB",
+                        tables.len(),
+                        bytes / 1_000_000
+                    ));
+                }
+            }
+            Ok(sink.as_mut().finish().await.map(drop)?)
+        };
+        work.source.politely(reader.id, "", copying).await.map_err(|error| error.at(&table))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,431 @@
+//! Moves a PostgreSQL of the same version in. Each node runs a plain standby of it on its own copy, which
+//! nobody can log in to. When the source has shut down, the copies are those of a stopped cluster.
+//!
+//! A standby can't create roles, so the agents' role is made on the source.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+use trine_engine::postgres::{DEFAULTS_FILE, LOCALE, has_diverged, is_log_missing};
+use trine_engine_core::common::account::Account;
+use trine_engine_core::common::files::{remove_tree, sync_dir};
+use trine_engine_core::common::password_hash::scram;
+use trine_engine_core::common::{safe_fs, tool};
+use trine_engine_core::guard::process_tree;
+use trine_platform::{BootClock, Clock as _};
+use trine_protocol::{Epoch, Position, SiteStage};
+
+use super::witness::{Liveness, Witness};
+use super::{copy::drop_slots, indexes, requirements};
+use crate::compare::Comparison;
+use crate::error::{MoveError, MoveResult};
+use crate::server::{Session, output, with_parameter};
+use crate::state::{Move, stranded};
+use crate::worker::Way;
+
+/// These override what `alter system` has left in the copy.
+const SETTINGS: [&str; 14] = [
+    "archive_cleanup_command=",
+    "archive_mode=off",
+    "hot_standby=off",
+    "lc_messages=C",
+    "listen_addresses=",
+    "log_destination=stderr",
+    "logging_collector=off",
+    "recovery_min_apply_delay=0",
+    "recovery_target_timeline=latest",
+    "restore_command=",
+    "shared_preload_libraries=",
+    "ssl=off",
+    "update_process_title=on",
+    "wal_retrieve_retry_interval=1s",
+];
+const ROLE_COMMENT: &str = "shobj_description(to_regrole('trine'), 'pg_authid')";
+/// For so long, a source that has stopped is no problem.
+const SWITCH_MS: u64 = 20_000;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The log is looked at up to this size, and begins anew then.
+const MAX_LOG_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(crate) struct Streaming {
+    standby: Option<Child>,
+    /// A time, and where the source's log has ended then.
+    sample: Option<(Instant, String)>,
+    /// After an error, there is none.
+    session: Option<Session>,
+}
+
+/// What stays the same in a round.
+struct Node {
+    account: Account,
+    programs: PathBuf,
+    data: PathBuf,
+    /// The name of this node's slot and connections.
+    name: String,
+    url: String,
+    log: PathBuf,
+}
+
+impl Node {
+    fn of(work: &Move) -> MoveResult<Self> {
+        let config = &work.config;
+        let name = format!("{}_{}", work.name, config.node.as_str().replace('-', "_"));
+        Ok(Self {
+            account: Account::find(config.engine.user.as_deref(), Some("postgres"), "engine.user")?,
+            programs: config.engine.bin_dir.clone().unwrap_or_default(),
+            data: config.data_dir(),
+            url: with_parameter(&work.source.url(None), "application_name", &name),
+            name,
+            log: config.dir.join("log/standby.log"),
+        })
+    }
+
+    /// A program that runs as the database's user.
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(self.programs.join(name));
+        tool::configure_command(&mut command, &self.account);
+        command.current_dir("/").stdin(Stdio::null());
+        command
+    }
+
+    fn has_copy(&self) -> bool {
+        self.data.join("PG_VERSION").exists()
+    }
+
+    /// Fields of the copy's control file.
+    async fn control<const N: usize>(&self, names: [&str; N]) -> MoveResult<[String; N]> {
+        let text = output(self.command("pg_controldata").arg(&self.data)).await?;
+        Ok(names.map(|name| {
+            text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().to_owned()
+        }))
+    }
+}
+
+fn offset(position: &str) -> u64 {
+    let half = |text: &str| u64::from_str_radix(text, 16).unwrap_or(0);
+    position.split_once('/').map_or(0, |(high, low)| half(high) << 32 | half(low))
+}
+
+impl Way for Streaming {
+    async fn follow(&mut self, work: &Move) -> MoveResult {
+        let (node, mut witness) = (Node::of(work)?, Witness::load(work)?);
+        if node.has_copy() {
+            work.report(|report| (report.is_ready, report.progress) = (true, None));
+            self.keep_running(work, &node)?;
+        }
+        let Err(error) = self.look(work, &node, &mut witness).await else { return Ok(()) };
+        let liveness = self.liveness(work).await?;
+        work.report(|report| report.obstacle = liveness.obstacle().map(str::to_owned));
+        // This is a step of the switch, and clients wait.
+        let is_switch =
+            liveness <= Liveness::Changing && BootClock.wall_ms().abs_diff(witness.seen_ms) < SWITCH_MS;
+        if is_switch { Ok(()) } else { Err(error) }
+    }
+
+    async fn promote(&mut self, work: &Move, _: &mut Comparison) -> MoveResult<Position> {
+        let (node, is_forced, mut replayed) = (Node::of(work)?, work.site().is_forced, None);
+        if !node.has_copy() {
+            return std::future::pending().await;
+        }
+        let why = loop {
+            if !is_forced && let Some(why) = self.liveness(work).await?.obstacle() {
+                return Err(MoveError::failed(why));
+            }
+            // The last checkpoint may be on its way.
+            work.until(|| is_forced || !self.has_process(["walreceiver", "streaming"])).await;
+            self.stop().await;
+            let [checkpoint, timeline, backup, end] = node
+                .control([
+                    "Latest checkpoint location:",
+                    "Latest checkpoint's TimeLineID:",
+                    "Backup start location:",
+                    "Minimum recovery ending location:",
+                ])
+                .await?;
+            let mut dump = node.command("pg_waldump");
+            dump.args(["-n2", "-s", &checkpoint, "-t", &timeline, "-p"]).arg(node.data.join("pg_wal"));
+            let records =
+                dump.output().await.map_err(|e| MoveError::with_cause("can't start pg_waldump", &e))?.stdout;
+            let records = String::from_utf8_lossy(&records);
+            let is_final = records.lines().count() == 1 && records.contains("CHECKPOINT_SHUTDOWN");
+            if backup == "0/0" && (is_final || is_forced) {
+                match Witness::load(work)?.doubt(offset(&checkpoint), BootClock.wall_ms()) {
+                    Some(why) if !is_forced => break why,
+                    _ => {
+                        return Ok(Position {
+                            epoch: Epoch(timeline.parse().unwrap_or(0)),
+                            offset: offset(&checkpoint),
+                        });
+                    }
+                }
+            }
+            // The replay may not have come to the end yet.
+            if replayed.replace(end.clone()) == Some(end) {
+                // Other nodes may have been connected at the end.
+                sleep(3 * POLL_INTERVAL).await;
+                break "the log does not end with the source's shutdown";
+            }
+            self.keep_running(work, &node)?;
+            sleep(2 * POLL_INTERVAL).await;
+        };
+        Err(MoveError::failed(format!(
+            "{why}: start the source, wait until the lag is small, and shut it down cleanly"
+        )))
+    }
+
+    async fn clean_up(&mut self, work: &Move) -> MoveResult {
+        if work.site().stage == SiteStage::Leading {
+            complete_roles(work).await?;
+            return indexes::check(work).await;
+        }
+        // Any node cleans up for all, so a lost one leaves nothing either.
+        let (name, mut source) = (&work.name, work.source.open(None).await?);
+        source
+            .run(format!(
+                "select pg_terminate_backend(pid) from pg_stat_replication where application_name ~ '^{name}'"
+            ))
+            .await?;
+        drop_slots(&mut source, &format!("slot_name ~ '^{name}'")).await?;
+        source.run_generated(format!("select 'drop role trine' where {ROLE_COMMENT} = '{name}'")).await
+    }
+
+    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>> {
+        // Its name may lead to the cluster by now, whose role has no comment.
+        let query = format!("select {ROLE_COMMENT} = '{}' and not pg_is_in_recovery()", work.name);
+        let is_running = work.source.open(None).await?.row(query).await?.is_true(0);
+        Ok(is_running.then(|| "has run as a primary".to_owned()))
+    }
+}
+
+impl Streaming {
+    async fn liveness(&self, work: &Move) -> MoveResult<Liveness> {
+        let liveness = Liveness::of_source(work).await;
+        if liveness == Liveness::Running && !self.has_process(["walreceiver", "streaming"]) {
+            Witness { has_run_unseen: true, ..Witness::load(work)? }.save(work)?;
+        }
+        Ok(liveness)
+    }
+
+    /// Returns a session of the source, which then has the agents' role and this node's slot.
+    async fn prepare(&mut self, work: &Move, node: &Node, witness: &mut Witness) -> MoveResult<Session> {
+        let (name, slot, copies) = (&work.name, &node.name, work.site().orders.copies);
+        if let Some(session) = self.session.take().filter(|_| copies <= witness.copies) {
+            return Ok(session);
+        }
+        let mut source = work.source.open(None).await?;
+        if copies > witness.copies {
+            self.stop().await;
+            if node.has_copy() {
+                remove_tree(&fresh_folder(node))?;
+                fs::rename(&node.data, fresh_folder(node))?;
+            }
+            drop_slots(&mut source, &format!("slot_name = '{slot}'")).await?;
+            *witness = Witness { copies, ..Witness::default() };
+            witness.save(work)?;
+        }
+        let identity =
+            source.row("select system_identifier from pg_control_system()").await?.number::<i64>(0)?;
+        if node.has_copy()
+            && node.control(["Database system identifier:"]).await? != [identity.cast_unsigned().to_string()]
+        {
+            return Err(stranded("another server answers at the source's address"));
+        }
+        source.run("set log_statement = none; set log_min_error_statement = panic").await?;
+        source
+            .run(format!(
+                "do $$ begin perform pg_advisory_xact_lock(hashtext('{name}')); if not exists (select from \
+             pg_roles where rolname = 'trine') then create role trine superuser login password '{}'; \
+             comment on role trine is '{name}'; elsif {ROLE_COMMENT} is distinct from '{name}' then \
+             raise 'it has a role trine already: drop or rename it'; end if; end $$;
+             select pg_create_physical_replication_slot('{slot}', true) where not exists (select from \
+             pg_replication_slots where slot_name = '{slot}')",
+                scram(&work.secrets()?.superuser_password)
+            ))
+            .await?;
+        Ok(source)
+    }
+
+    async fn look(&mut self, work: &Move, node: &Node, witness: &mut Witness) -> MoveResult {
+        let mut source = self.prepare(work, node, witness).await?;
+        let (asked, name) = (Instant::now(), &node.name);
+        let since = self.sample.as_ref().map_or("0/0", |(_, end)| end);
+        let row = source.row(format!(
+            "select pg_current_wal_flush_lsn(), (select (pg_current_wal_lsn() - restart_lsn)::bigint from \
+             pg_replication_slots where slot_name = '{name}'), (select replay_lsn >= '{since}' from \
+             pg_stat_replication where application_name = '{name}' and state <> 'backup' limit 1)")).await?;
+        let (end, seen_ms) = (witness.end.max(offset(&row.text(0))), BootClock.wall_ms());
+        // While the log arrives, the copy itself shows how far the source is.
+        if row.bytes(2).is_none()
+            || witness.has_run_unseen
+            || seen_ms.abs_diff(witness.seen_ms) > SWITCH_MS / 10
+        {
+            Witness { end, seen_ms, has_run_unseen: false, ..*witness }.save(work)?;
+        }
+        work.report(|report| {
+            (report.obstacle, report.kept_bytes) =
+                (Liveness::Running.obstacle().map(str::to_owned), row.number(1).ok())
+        });
+        if !node.has_copy() {
+            work.report(|report| (report.is_ready, report.fresh_ms) = (false, None));
+            work.has_burdened.set(true);
+            self.sample = None;
+            return copy(work, node, &mut source).await;
+        }
+        if row.is_true(2) || self.sample.is_none() {
+            self.sample.replace((asked, row.text(0))).into_iter().for_each(|(time, _)| work.has_all_of(time));
+        }
+        let log = safe_fs::read_to_string(&node.log).unwrap_or_default();
+        if row.is_true(2) || log.len() > MAX_LOG_BYTES {
+            drop(fs::File::options().write(true).truncate(true).open(&node.log));
+        } else if has_diverged(&log) || is_log_missing(&log) {
+            return Err(stranded("the source no longer has the log of this copy"));
+        } else if let Some(error) =
+            log.lines().rfind(|line| line.contains("FATAL")).filter(|_| row.bytes(2).is_none())
+        {
+            return Err(MoveError::failed(format!("its standby does not stream: {error}")));
+        }
+        self.session = Some(source);
+        Ok(())
+    }
+
+    fn keep_running(&mut self, work: &Move, node: &Node) -> MoveResult {
+        if self.standby.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None))) {
+            return Ok(());
+        }
+        let (account, folder) = (&node.account, work.config.dir.join("run/move"));
+        // What an earlier worker has left.
+        drop(process_tree::kill_and_wait(
+            std::slice::from_ref(&node.data),
+            process_tree::ProcessFilter::Postgres,
+            10 * POLL_INTERVAL,
+        ));
+        account.make_dir(&folder)?;
+        for (path, text) in [
+            (folder.join("empty"), ""),
+            (folder.join("hba"), "local all all reject\n"),
+            (node.data.join("standby.signal"), ""),
+        ] {
+            account.write(&path, text.as_bytes())?;
+        }
+        drop(safe_fs::remove(&node.data.join("postmaster.pid")));
+        let mut command = node.command("postgres");
+        command.arg("-D").arg(&node.data).args(SETTINGS.iter().flat_map(|setting| ["-c", setting]));
+        for (key, name) in [
+            ("config_file", "empty"),
+            ("ident_file", "empty"),
+            ("hba_file", "hba"),
+            ("unix_socket_directories", ""),
+        ] {
+            command.arg(format!("--{key}={}", folder.join(name).display()));
+        }
+        command
+            .arg(format!("--primary_conninfo={}", node.url))
+            .arg(format!("--primary_slot_name={}", node.name));
+        let log = fs::File::options().create(true).append(true).open(&node.log);
+        command
+            .envs(work.source.environment())
+            .stdout(Stdio::null())
+            .stderr(log.map_err(|e| MoveError::with_cause(node.log.display(), &e))?);
+        self.standby =
+            Some(command.spawn().map_err(|e| MoveError::with_cause("can't start PostgreSQL", &e))?);
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        if let Some(mut child) = self.standby.take() {
+            let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+            let _ = pid.map(|pid| kill_process(pid, Signal::INT));
+            drop(child.wait().await);
+        }
+    }
+
+    /// Whether a process of the standby has these words in its title.
+    fn has_process(&self, words: [&str; 2]) -> bool {
+        let Some(pid) = self.standby.as_ref().and_then(Child::id) else { return false };
+        let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+        let mut titles =
+            children.split_whitespace().filter_map(|child| process_tree::title(child.parse().ok()?));
+        titles.any(|title| words.iter().all(|word| title.contains(word)))
+    }
+}
+
+fn fresh_folder(node: &Node) -> PathBuf {
+    node.data.with_extension("move")
+}
+
+async fn copy(work: &Move, node: &Node, source: &mut Session) -> MoveResult {
+    let fresh = fresh_folder(node);
+    remove_tree(&fresh).and_then(|()| node.account.make_dir(&fresh))?;
+    drop(fs::remove_file(&node.log));
+    let mut command = node.command("pg_basebackup");
+    command.arg("-D").arg(&fresh).args([
+        "-d",
+        &node.url,
+        "-S",
+        &node.name,
+        "-Xstream",
+        "-cfast",
+        "-w",
+        "--no-manifest",
+    ]);
+    let mut copying = std::pin::pin!(command.envs(work.source.environment()).output());
+    let asked = format!(
+        "select pg_size_pretty(backup_streamed) || ' of ' || pg_size_pretty(backup_total) from \
+         pg_stat_progress_basebackup join pg_stat_activity using (pid) where application_name = '{}'",
+        node.name
+    );
+    let ended = loop {
+        match timeout(POLL_INTERVAL, &mut copying).await {
+            Ok(ended) => break ended.map_err(|e| MoveError::with_cause("can't start pg_basebackup", &e))?,
+            Err(_) => {
+                let done = source.texts(&asked).await.unwrap_or_default().concat();
+                work.progress(format!("{} copies the source: {done}", work.config.node));
+            }
+        }
+    };
+    if !ended.status.success() {
+        return Err(MoveError::failed(format!(
+            "can't copy the source: {}",
+            String::from_utf8_lossy(&ended.stderr).trim()
+        )));
+    }
+    // The source's configuration may be outside its data directory.
+    let mut settings = requirements::inherited(&work.source).await?;
+    settings.retain(|name, _| LOCALE.contains(&&**name));
+    settings.insert("wal_level".to_owned(), source.row("show wal_level").await?.text(0));
+    let defaults: String =
+        settings.iter().map(|(name, value)| format!("{name} = '{}'\n", value.replace('\'', "''"))).collect();
+    node.account.write(&fresh.join(DEFAULTS_FILE), defaults.as_bytes())?;
+    // The cluster's log must not get into the source's archive.
+    let altered = fresh.join("postgresql.auto.conf");
+    if let Ok(text) = safe_fs::read(&altered) {
+        let kept = text.split_inclusive(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"archive_"));
+        node.account.write(&altered, &kept.collect::<Vec<_>>().concat())?;
+    }
+    fs::rename(&fresh, &node.data)?;
+    Ok(node.data.parent().map_or(Ok(()), sync_dir)?)
+}
+
+/// On the first primary: makes what each cluster has, and the source may lack.
+async fn complete_roles(work: &Move) -> MoveResult {
+    let (mut target, hash) = (work.target()?.open(None).await?, scram(&work.secrets()?.app_password));
+    target
+        .run_generated(format!(
+            "select 'create role app login password ''{hash}''' where to_regrole('app') is null"
+        ))
+        .await?;
+    target
+        .run("grant pg_read_all_settings, pg_stat_scan_tables to app; comment on role trine is null")
+        .await?;
+    target
+        .run_generated(
+            "select 'create database app owner app' where 'app' not in (select datname from pg_database)",
+        )
+        .await
+}

@@ -1,0 +1,470 @@
+//! Moves a PostgreSQL in by a subscription for each database. This needs no superuser, and any newer version.
+//!
+//! No subscription carries a change of the schema. Unless a person repeats it, its database is copied again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trine_engine_core::common::log_excerpt::without_values;
+use trine_engine_core::common::password_hash::scram;
+use trine_protocol::{Position, SiteStage};
+
+use super::confinement::{self, RELEASE, ROLE};
+use super::copy::{copy_database, drop_slots, unsubscribe};
+use super::requirements::{UNFIT, obstacles};
+use super::{OF_USERS, catalog, databases, fence, for_version, literal, pause, quoted, roles};
+use crate::compare::{Comparison, REST};
+use crate::definitions::synchronize;
+use crate::error::{MoveError, MoveResult, answer};
+use crate::memo::Memo;
+use crate::server::Session;
+use crate::state::{Move, log, stranded};
+use crate::worker::Way;
+
+/// The least time between two looks at a database's schema.
+const SCHEMA_INTERVAL: Duration = Duration::from_secs(2);
+/// A changed schema must rest for a second for so many bytes, before they are copied again.
+const BYTES_PER_SECOND_OF_REST: u64 = 200_000_000;
+/// After this time without progress, a subscription that does not run has failed.
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+const IDENTITY: &str = "select system_identifier from pg_control_system()";
+
+#[derive(Default)]
+pub(crate) struct Subscriptions {
+    /// Of the source and of the cluster. After an error, there are none.
+    sessions: Option<(Session, Session)>,
+    databases: BTreeMap<String, Database>,
+    /// A time, and where the source's log has ended then.
+    sample: Option<(Instant, String)>,
+    /// The source's [statistics](fence::written_rows) at the promotion.
+    written: Option<Vec<(String, u64)>>,
+}
+
+#[derive(Default)]
+struct Database {
+    next_look: Option<Instant>,
+    /// The digest of a schema that the copy lacks, and since when the source has it.
+    changed: Option<(u64, Instant)>,
+    /// What the pause takes here. `None`: the subscription is not started, or the pause not rehearsed.
+    pause: Option<Duration>,
+}
+
+impl Subscriptions {
+    async fn open(&mut self, work: &Move) -> MoveResult<(Session, Session)> {
+        if let Some(sessions) = self.sessions.take() {
+            return Ok(sessions);
+        }
+        // Any other database may be replaced.
+        let mut target = work.target()?.open(Some("template1")).await?;
+        target
+            .run_generated(format!(
+                "select 'create role {ROLE} login bypassrls' where to_regrole('{ROLE}') is null"
+            ))
+            .await?;
+        target.run(format!("alter role {ROLE} password '{}'", scram(&work.password))).await?;
+        work.memo.replace(Memo::load(&mut target).await?);
+        Ok((work.source.open(None).await?, target))
+    }
+
+    /// Brings the roles and the databases up to date. Returns the databases.
+    async fn reconcile(
+        &mut self,
+        work: &Move,
+        (source, target): &mut (Session, Session),
+    ) -> MoveResult<Vec<String>> {
+        let (orders, identity) = (work.site().orders, source.row(IDENTITY).await?.text(0));
+        if orders.copies > work.memo.borrow().copies {
+            work.begin_copy();
+            unsubscribe_all(work, target).await?;
+            drop_slots(source, &format!("slot_name ~ '^{}'", work.name)).await?;
+            work.remember(target, |memo| {
+                (memo.copies, memo.identity, memo.schemas) = (orders.copies, None, BTreeMap::new());
+                memo.is_stranded = false;
+                memo.definitions.values_mut().for_each(|(digest, _)| *digest = 0);
+            })
+            .await?;
+        }
+        if work.memo.borrow().identity.as_ref().is_some_and(|known| *known != identity) {
+            return Err(stranded("another server answers at the source's address"));
+        }
+        let subscribed = continued(work, source, target).await?;
+        let all = databases(&work.source, source, &orders.excluded_databases).await?;
+        synchronize(work, target, &roles::read(source).await?, false).await?;
+        let (logins, known) = (source.texts(roles::logins(&all)).await?, work.memo.borrow().logins.clone());
+        for login in logins.iter().filter(|login| !known.contains(*login) || subscribed.is_empty()) {
+            // A database that is missing gets its rights with its copy.
+            drop(answer(target.run(login).await)?);
+        }
+        if let Some(password) = work.source.password.as_ref().filter(|_| known.is_empty())
+            && !roles::shows_passwords(source).await?
+        {
+            let user = quoted(&source.row("select session_user").await?.text(0));
+            target.run(format!("alter role {user} password '{}'", scram(password))).await?;
+        }
+        work.remember(target, |memo| {
+            memo.identity = Some(identity);
+            memo.logins.extend(logins);
+        })
+        .await?;
+        let is_stale = work.is_schema_stale.take();
+        for name in &all {
+            let database = self.databases.entry(name.clone()).or_default();
+            database.next_look = database.next_look.filter(|_| !is_stale && subscribed.contains(name));
+        }
+        for (name, database) in self.databases.iter_mut().filter(|(name, _)| all.contains(name)) {
+            if database.next_look.is_none_or(|at| at < Instant::now()) {
+                let looked = Box::pin(database.look(work, name, subscribed.contains(name))).await;
+                looked.map_err(|error| error.at(format!("in the database {name}")))?;
+            }
+        }
+        work.rehearsed.set(self.databases.values().filter_map(|database| database.pause).sum());
+        Ok(all)
+    }
+
+    fn changed(&self) -> Option<String> {
+        let (name, _) = self.databases.iter().find(|(_, database)| database.changed.is_some())?;
+        Some(format!("the schema of {name} has changed: unless you repeat this here, it is copied again"))
+    }
+
+    /// Whether the cluster has the source's log up to the sample.
+    async fn has_sample(&mut self, work: &Move, source: &mut Session) -> MoveResult<bool> {
+        let (now, since) = (Instant::now(), self.sample.as_ref().map_or("0/0", |(_, end)| end));
+        let row = source
+            .row(format!(
+                "select pg_current_wal_lsn(), bool_or(confirmed_flush_lsn < '{since}'), bool_or(not active), \
+             max(pg_current_wal_lsn() - restart_lsn)::bigint from pg_replication_slots where \
+             slot_name ~ '^{}'",
+                work.name
+            ))
+            .await?;
+        work.report(|report| report.kept_bytes = row.number(3).ok());
+        if !row.is_true(1) {
+            self.sample.replace((now, row.text(0))).into_iter().for_each(|(time, _)| work.has_all_of(time));
+        } else if row.is_true(2)
+            && self.sample.as_ref().is_some_and(|(time, _)| time.elapsed() > STALL_TIMEOUT)
+            && self.changed().is_none()
+        {
+            let log = std::fs::read(work.config.dir.join("log/database.log")).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let mut errors = log.lines().rev().filter_map(|line| line.split_once("worker ERROR:  "));
+            let why = errors.next().map_or("see log/database.log on the primary", |(_, why)| why);
+            return Err(stranded(format!(
+                "a subscription does not run: {}",
+                without_values(why.split(": \"").next().unwrap_or(why))
+            )));
+        }
+        Ok(!row.is_true(1))
+    }
+}
+
+impl Database {
+    async fn look(&mut self, work: &Move, name: &str, is_subscribed: bool) -> MoveResult {
+        let (began, server) = (Instant::now(), work.target()?);
+        let mut source = work.source.open(Some(name)).await?;
+        source
+            .run_generated(for_version(
+                &format!(
+                    "{OF_USERS}{UNFIT} select format('alter publication %I drop table only %s', pubname, \
+             prrelid::regclass) from unfit join pg_publication_rel on prrelid = unfit.oid join \
+             pg_publication p on p.oid = prpubid where pubname = '{}'",
+                    work.name
+                ),
+                source.version,
+            ))
+            .await?;
+        if let Some(first) = obstacles(&mut source).await?.into_iter().next() {
+            return Err(MoveError::failed(first));
+        }
+        let lacking = if is_subscribed { self.lacking_schema(work, name, &mut source).await? } else { None };
+        let rest = SCHEMA_INTERVAL.max(REST * began.elapsed());
+        self.changed = lacking
+            .map(|digest| self.changed.filter(|(known, _)| *known == digest).unwrap_or((digest, began)));
+        if let Some((_, since)) = self.changed {
+            let bytes: u64 = source.row("select pg_database_size(current_database())").await?.number(0)?;
+            if since.elapsed() < SCHEMA_INTERVAL + Duration::from_secs(bytes / BYTES_PER_SECOND_OF_REST) {
+                self.next_look = Some(Instant::now() + SCHEMA_INTERVAL);
+                return Ok(());
+            }
+            unsubscribe(work, &mut server.open(Some(name)).await?).await?;
+        }
+        if !is_subscribed || self.changed.is_some() {
+            *self = Self::default();
+            work.begin_copy();
+            work.has_burdened.set(true);
+            copy_database(work, name).await?;
+        }
+        if self.pause.is_none() {
+            let mut target = server.open(Some(name)).await?;
+            start(work, &mut source, &mut target).await?;
+            let began = Instant::now();
+            pause::copy_sequences(&mut source, &mut target).await?;
+            pause::refresh_views(&mut target, "", Instant::now() + pause::VIEW_BUDGET).await?;
+            self.pause = Some(began.elapsed());
+        }
+        self.next_look = Some(Instant::now() + rest);
+        Ok(())
+    }
+
+    /// The digest of the source's schema, if the subscription can't go on with it.
+    async fn lacking_schema(
+        &mut self,
+        work: &Move,
+        name: &str,
+        source: &mut Session,
+    ) -> MoveResult<Option<u64>> {
+        let (own, version) = (&work.name, source.version);
+        let theirs = catalog::schema(source, name, version).await?;
+        let (digest, new) = (theirs.digest(name), unpublished(work, source).await?);
+        if new.is_empty() && work.memo.borrow().schemas.get(name) == Some(&digest) {
+            return Ok(None);
+        }
+        let mut target = work.target()?.open(Some(name)).await?;
+        let ours = catalog::schema(&mut target, name, version).await?;
+        // Such a table has missed changes, or is another one with the same name.
+        let has_gap = target
+            .texts("select srrelid::regclass from pg_subscription_rel")
+            .await?
+            .iter()
+            .any(|table| new.contains(table));
+        if has_gap || !theirs.differences(&ours, &work.memo.borrow().spellings).is_empty() {
+            return Ok(Some(digest));
+        }
+        self.pause = None;
+        start(work, source, &mut target).await?;
+        source
+            .run(
+                new.iter()
+                    .map(|table| format!("alter publication {own} add table only {table};"))
+                    .collect::<String>(),
+            )
+            .await?;
+        target.run(format!("alter subscription {own} refresh publication")).await?;
+        let is_copying = !target
+            .rows("select from pg_subscription_rel where srsubstate not in ('s', 'r')")
+            .await?
+            .is_empty();
+        if !is_copying {
+            work.remember(&mut target, |memo| memo.schemas.extend([(name.to_owned(), digest)])).await?;
+        }
+        Ok(None)
+    }
+}
+
+pub(super) async fn unpublished(work: &Move, source: &mut Session) -> MoveResult<Vec<String>> {
+    source
+        .texts(format!(
+            "{OF_USERS} select oid::regclass from pg_class where relkind = 'r' and oid in (table rel except \
+         select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid where \
+         pubname = '{}')",
+            work.name
+        ))
+        .await
+}
+
+/// Lets the subscription run without a superuser's rights.
+async fn start(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult {
+    confinement::confine(target, &confinement::search_path(source).await?).await?;
+    let own = format!("alter subscription {}", work.name);
+    // From version 16 on, it runs as each table's owner, if this owner may write all rows.
+    let is_limited = "select from pg_class where relkind = 'r' and (relforcerowsecurity or not (select \
+        bool_and(has_table_privilege(relowner, oid, p)) from \
+        unnest('{select,insert,update,delete,truncate}'::text[]) p))";
+    if target.version < 160_000 || !target.rows(is_limited).await?.is_empty() {
+        let options = if target.version < 160_000 {
+            String::new()
+        } else {
+            format!("{own} set (run_as_owner, password_required = false)")
+        };
+        target
+            .run(format!(
+                "{options}; alter role {ROLE} superuser; {own} owner to {ROLE}; alter role {ROLE} nosuperuser"
+            ))
+            .await?;
+    }
+    target.run(format!("{own} enable")).await
+}
+
+/// For each database with a subscription: its name, its slot, and how much of the source's log it has.
+fn subscriptions(work: &Move) -> String {
+    format!(
+        "select datname, subslotname, coalesce(remote_lsn, '0/0') from pg_subscription s join pg_database d \
+         on d.oid = subdbid left join pg_replication_origin_status on external_id = 'pg_' || s.oid where \
+         subname = '{}'",
+        work.name
+    )
+}
+
+/// The databases with a subscription. Fails if the source does not continue one.
+async fn continued(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult<BTreeSet<String>> {
+    let mut all = BTreeSet::new();
+    for row in target.rows(subscriptions(work)).await? {
+        let [name, slot, applied] = row.texts();
+        let query = format!(
+            "select from pg_replication_slots where slot_name = '{slot}' and restart_lsn is not null and \
+             database = {} and pg_current_wal_lsn() >= '{applied}'",
+            literal(&name)
+        );
+        if source.rows(query).await?.is_empty() {
+            // An older state of the source would reach this place again, with other rows.
+            work.remember(target, |memo| memo.is_stranded = true).await?;
+        }
+        all.insert(name);
+    }
+    if work.memo.borrow().is_stranded {
+        for name in target.texts(subscriptions(work) + " and subenabled").await? {
+            work.target()?
+                .open(Some(&name))
+                .await?
+                .run(format!("alter subscription {} disable", work.name))
+                .await?;
+        }
+        return Err(stranded("the source has lost a database, a slot or commits that the cluster has"));
+    }
+    Ok(all)
+}
+
+async fn unsubscribe_all(work: &Move, target: &mut Session) -> MoveResult {
+    for database in target.texts(subscriptions(work)).await? {
+        unsubscribe(work, &mut work.target()?.open(Some(&database)).await?).await?;
+    }
+    Ok(())
+}
+
+impl Way for Subscriptions {
+    async fn follow(&mut self, work: &Move) -> MoveResult {
+        let is_new = self.sessions.is_none();
+        let mut sessions = self.open(work).await?;
+        if is_new && work.site().term > 0 {
+            fence::reopen(work, &mut sessions.0).await?;
+        }
+        let subject = work.subject().1;
+        let all = self.reconcile(work, &mut sessions).await?;
+        self.sample.take_if(|_| work.subject().1 != subject);
+        let obstacle = fence::obstacle(work, &mut sessions.0, &all).await?;
+        work.report(|report| {
+            (report.is_ready, report.obstacle, report.progress) = (true, obstacle, self.changed())
+        });
+        self.has_sample(work, &mut sessions.0).await?;
+        self.sessions = Some(sessions);
+        Ok(())
+    }
+
+    async fn promote(&mut self, work: &Move, comparison: &mut Comparison) -> MoveResult<Position> {
+        let mut sessions = self.open(work).await?;
+        let is_closed = async |source: &mut Session, all: &[String]| {
+            fence::obstacle(work, source, all).await?.map_or(Ok(()), |why| Err(MoveError::failed(why)))
+        };
+        let all = loop {
+            let all = self.reconcile(work, &mut sessions).await?;
+            let source = &mut sessions.0;
+            is_closed(source, &all).await?;
+            if self.changed().is_some() {
+                sleep(SCHEMA_INTERVAL / 10).await;
+                continue;
+            }
+            fence::close(source, &all).await?;
+            is_closed(source, &all).await?;
+            self.written = Some(fence::written_rows(work).await?);
+            // This commit comes after all others, and flushes them.
+            let marker = source
+                .row("set synchronous_commit = local; select pg_logical_emit_message(true, 'trine', 'end')")
+                .await?;
+            self.sample = Some((Instant::now(), marker.text(0)));
+            let (began, subject) = (Instant::now(), work.subject());
+            let mut has_all = false;
+            while !has_all
+                && began.elapsed() < STALL_TIMEOUT + SCHEMA_INTERVAL
+                && self.changed().is_none()
+                && work.subject() == subject
+            {
+                sleep(SCHEMA_INTERVAL / 100).await;
+                has_all = self.has_sample(work, &mut sessions.0).await?;
+                // A last change of the schema stops a subscription.
+                if !has_all && began.elapsed() > SCHEMA_INTERVAL {
+                    work.is_schema_stale.set(true);
+                    self.reconcile(work, &mut sessions).await?;
+                }
+            }
+            if has_all {
+                match comparison.finish(work).await {
+                    Err(_) if work.is_schema_stale.get() => {}
+                    compared => break compared.map(|()| all)?,
+                }
+            }
+        };
+        let (mut opening, mut budget) = (Vec::new(), pause::VIEW_BUDGET);
+        // If the promotion is given up, the subscriptions start again.
+        self.databases.clear();
+        for name in &all {
+            let server = work.target()?;
+            let (mut source, mut target) =
+                tokio::try_join!(work.source.open(Some(name)), server.open(Some(name)))?;
+            target.run(format!("alter subscription {} disable", work.name)).await?;
+            pause::copy_sequences(&mut source, &mut target).await?;
+            let (path, deadline) = (confinement::search_path(&mut source).await?, Instant::now() + budget);
+            let later = pause::refresh_views(&mut target, &path, deadline).await?;
+            budget = deadline - Instant::now();
+            opening.extend(later.into_iter().map(|statement| (Some(name.clone()), statement)));
+            target.run_generated(RELEASE).await?;
+            for statement in confinement::trigger_modes(&mut source).await? {
+                // A person may have accepted that it is missing.
+                answer(target.run(statement).await)?.err().iter().for_each(log);
+            }
+        }
+        work.remember(&mut sessions.1, |memo| memo.opening = opening).await?;
+        is_closed(&mut sessions.0, &all).await?;
+        match self.late_writes(work).await? {
+            Some(what) => Err(MoveError::failed(format!("the source {what} although it is closed"))),
+            None => Ok(Position::default()),
+        }
+    }
+
+    async fn clean_up(&mut self, work: &Move) -> MoveResult {
+        let (server, name, is_promoted) =
+            (work.target()?, &work.name, work.site().stage == SiteStage::Leading);
+        let mut target = server.open(None).await?;
+        unsubscribe_all(work, &mut target).await?;
+        if target.row(format!("select to_regrole('{ROLE}') is not null")).await?.is_true(0) {
+            work.memo.replace(Memo::load(&mut target).await?);
+            if is_promoted {
+                work.open_cluster().await?;
+                let used = format!(
+                    "select datname from pg_database where datname = 'postgres' or oid in \
+                    (select dbid from pg_shdepend where refobjid = '{ROLE}'::regrole)"
+                );
+                for database in target.texts(used).await? {
+                    server.open(Some(&database)).await?.run(format!("drop owned by {ROLE}")).await?;
+                }
+                target.run(format!("drop role {ROLE}")).await?;
+            }
+        }
+        let mut source = work.source.open(None).await?;
+        // The slots for the copy of a later table end with the subscriber's identity.
+        let own = target.row(IDENTITY).await?.number::<i64>(0)?.cast_unsigned();
+        drop_slots(&mut source, &format!("slot_name ~ '^{name}|^pg_.*_sync_.*_{own}$'")).await?;
+        for database in databases(&work.source, &mut source, &work.site().orders.excluded_databases).await? {
+            work.source
+                .open(Some(&database))
+                .await?
+                .run(format!("drop publication if exists {name}"))
+                .await?;
+        }
+        if !is_promoted && work.site().term > 0 {
+            fence::reopen(work, &mut source).await?;
+        }
+        Ok(())
+    }
+
+    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>> {
+        // Its name may lead to the cluster by now.
+        let identity = work.source.open(None).await?.row(IDENTITY).await?.text(0);
+        if work.memo.borrow().identity != Some(identity) {
+            return Ok(None);
+        }
+        let now = fence::written_rows(work).await?;
+        let before = self.written.replace(now.clone()).unwrap_or_default();
+        let grown = now.iter().zip(before).find(|(now, before)| now.1 > before.1);
+        Ok(grown.map(|((name, _), _)| format!("has changed rows in {name}")))
+    }
+}

@@ -1,0 +1,56 @@
+//! Logs in to MariaDB or MySQL. The URL's parameters are the options of their clients.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use mysql_async::{ClientIdentity, Conn, Error, OptsBuilder, SslOpts};
+
+use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, section, wrong_url};
+use crate::error::{MoveError, MoveResult};
+
+pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Conn> {
+    let url = url::Url::parse(url).map_err(|_| wrong_url())?;
+    let stored = if password.is_none() { section(&home_file(".my.cnf"), "client") } else { Vec::new() };
+    let given = stored.into_iter().filter(|(key, _)| key != "socket").chain(url.query_pairs().into_owned());
+    let all: BTreeMap<String, String> =
+        given.map(|(key, value)| (key.replace(['-', '_'], ""), value)).collect();
+    let get = |key: &str| all.get(key).cloned();
+    let user = Some(decoded(url.username())).filter(|user| !user.is_empty()).or(get("user"));
+    let options = OptsBuilder::default()
+        .ip_or_hostname(url.host_str().ok_or_else(wrong_url)?.trim_matches(['[', ']']))
+        .tcp_port(url.port().unwrap_or(3306))
+        .socket(get("socket"))
+        .prefer_socket(false)
+        .user(user.or(std::env::var("USER").ok()))
+        .pass(password.map(str::to_owned).or(get("password")).or(std::env::var("MYSQL_PWD").ok()))
+        .tcp_keepalive(u32::try_from(CONNECT_TIMEOUT.as_millis()).ok())
+        .max_allowed_packet(Some(1 << 30));
+    let is_on = |key: &str| get(key).map(|value| !["0", "off", "false"].contains(&&*value.to_lowercase()));
+    let implied = match (is_on("ssl"), is_on("sslverifyservercert"), get("sslca")) {
+        (Some(false), ..) => "disabled",
+        (_, Some(true), _) => "verify_identity",
+        (.., Some(_)) => "verify_ca",
+        _ => "preferred",
+    };
+    let mode = get("sslmode").map_or(implied.to_owned(), |mode| mode.to_lowercase());
+    if !["disabled", "preferred", "required", "verify_ca", "verify_identity"].contains(&&*mode) {
+        return Err(MoveError::wrong_use(format!("{mode} is no ssl-mode")));
+    }
+    let file = |key: &str| get(key).map(|path| PathBuf::from(path).into());
+    let tls = SslOpts::default()
+        .with_root_certs(file("sslca").into_iter().collect())
+        .with_disable_built_in_roots(all.contains_key("sslca"))
+        .with_client_identity(
+            file("sslcert").zip(file("sslkey")).map(|(chain, key)| ClientIdentity::new(chain, key)),
+        )
+        .with_danger_accept_invalid_certs(!mode.starts_with("verify"))
+        .with_danger_skip_domain_validation(mode != "verify_identity");
+    let tls = Some(tls).filter(|_| mode != "disabled" && !all.contains_key("socket"));
+    in_time(async {
+        match Conn::new(options.clone().ssl_opts(tls)).await {
+            Err(Error::Driver(_) | Error::Io(_)) if mode == "preferred" => Ok(Conn::new(options).await?),
+            other => Ok(other?),
+        }
+    })
+    .await
+}

@@ -1,0 +1,258 @@
+//! Logs in to PostgreSQL with the URL, the variables and the files that libpq would use.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{CONNECT_TIMEOUT, decoded, home_file, section};
+use crate::error::{MoveError, MoveResult};
+
+/// The parameters that the driver reads itself, and those that it leaves to its user.
+const OF_DRIVER: [&str; 9] = [
+    "host",
+    "hostaddr",
+    "port",
+    "user",
+    "password",
+    "dbname",
+    "options",
+    "channel_binding",
+    "sslnegotiation",
+];
+const OTHERS: [&str; 5] = ["sslmode", "sslrootcert", "sslcert", "sslkey", "passfile"];
+
+#[derive(Clone)]
+pub(crate) struct Parameters(BTreeMap<String, String>);
+
+impl Parameters {
+    pub(super) fn of(url: &str, password: Option<&str>, uses_environment: bool) -> Self {
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (place, database) = place.split_once('/').unwrap_or((place, ""));
+        let (user, hosts) = place.rsplit_once('@').unwrap_or(("", place));
+        let split = hosts.split(',').map(|host| {
+            let (host, port) = host.rsplit_once(':').filter(|_| !host.ends_with(']')).unwrap_or((host, ""));
+            (host.trim_matches(['[', ']']), port)
+        });
+        let (hosts, ports): (Vec<_>, Vec<_>) = split.unzip();
+        let (hosts, ports) = (hosts.join(","), ports.join(","));
+        let named = [("user", user), ("host", &hosts), ("port", &ports), ("dbname", database)];
+        let pairs = named.into_iter().chain(query.split('&').filter_map(|pair| pair.split_once('=')));
+        let given = pairs.filter(|(_, value)| !value.is_empty());
+        let mut all: BTreeMap<_, _> = given.map(|(key, value)| (key.to_owned(), decoded(value))).collect();
+        let variable =
+            |key: &str| std::env::var(format!("PG{}", key.to_uppercase())).ok().filter(|_| uses_environment);
+        let services = variable("servicefile").map_or(home_file(".pg_service.conf"), PathBuf::from);
+        let service = all.get("service").cloned().or(variable("service"));
+        let defaults = password
+            .map(|password| ("password".to_owned(), password.to_owned()))
+            .into_iter()
+            .chain(service.into_iter().flat_map(|name| section(&services, &name)))
+            .chain(
+                OF_DRIVER.iter().chain(&OTHERS).filter_map(|key| Some(((*key).to_owned(), variable(key)?))),
+            )
+            .chain([("host".to_owned(), "/var/run/postgresql".to_owned())]);
+        for (key, value) in defaults {
+            all.entry(key).or_insert(value);
+        }
+        Self(all)
+    }
+
+    pub(crate) fn get(&self, key: &str) -> &str {
+        self.0.get(key).map_or("", String::as_str)
+    }
+
+    /// The same for each of the hosts alone.
+    pub(crate) fn hosts(&self) -> Vec<Self> {
+        let one = |at: usize| {
+            let mut own = self.0.clone();
+            for (key, default) in [("host", ""), ("hostaddr", ""), ("port", "5432")] {
+                let value = self.get(key).split(',').cycle().nth(at).filter(|value| !value.is_empty());
+                own.insert(key.to_owned(), value.unwrap_or(default).to_owned());
+            }
+            Self(own)
+        };
+        (0..self.get("host").split(',').count()).map(one).collect()
+    }
+
+    fn file(&self, key: &str, usual: &str) -> Option<PathBuf> {
+        self.0.get(key).map(PathBuf::from).or(Some(home_file(usual)).filter(|path| path.exists()))
+    }
+
+    fn stored_password(&self) -> Option<String> {
+        let text = std::fs::read_to_string(self.file("passfile", ".pgpass")?).ok()?;
+        let host = Some(self.get("host")).filter(|host| !host.starts_with('/')).unwrap_or("localhost");
+        text.lines().find_map(|line| {
+            let line = line.replace(r"\\", "\0").replace(r"\:", "\n");
+            let mut fields = line.split(':').map(|field| field.replace('\0', r"\").replace('\n', ":"));
+            let own = [host, self.get("port"), self.get("dbname"), self.get("user")];
+            let fits = own.iter().all(|own| fields.next().is_some_and(|field| field == "*" || field == *own));
+            fields.next().filter(|_| fits)
+        })
+    }
+
+    /// For one host.
+    pub(crate) async fn connect(&self) -> MoveResult<Client> {
+        let pair =
+            |key: &&str| format!("{key}='{}' ", self.get(key).replace('\\', r"\\").replace('\'', r"\'"));
+        let text: String = OF_DRIVER.iter().filter(|key| !self.get(key).is_empty()).map(pair).collect();
+        let mut config: Config = text.parse()?;
+        if let (None, Some(password)) = (config.get_password(), self.stored_password()) {
+            config.password(password);
+        }
+        config.application_name(super::APPLICATION).keepalives_idle(CONNECT_TIMEOUT);
+        config
+            .keepalives_interval(CONNECT_TIMEOUT)
+            .keepalives_retries(3)
+            .tcp_user_timeout(12 * CONNECT_TIMEOUT);
+        let mode = match self.get("sslmode") {
+            _ if self.get("host").starts_with('/') => SslMode::Disable,
+            "" if self.get("sslrootcert") == "system" => SslMode::Require,
+            "" | "allow" | "prefer" => SslMode::Prefer,
+            "disable" => SslMode::Disable,
+            "require" | "verify-ca" | "verify-full" => SslMode::Require,
+            other => return Err(MoveError::wrong_use(format!("{other} is no sslmode"))),
+        };
+        let tls = MakeRustlsConnect::new(
+            self.tls().map_err(|e| MoveError::with_cause("can't use sslrootcert, sslcert or sslkey", &*e))?,
+        );
+        let (client, connection) = super::in_time(async {
+            match config.ssl_mode(mode).connect(tls.clone()).await {
+                Err(first) if mode == SslMode::Prefer => {
+                    config.ssl_mode(SslMode::Disable).connect(tls).await.or(Err(first.into()))
+                }
+                other => Ok(other?),
+            }
+        })
+        .await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    fn tls(&self) -> Result<ClientConfig, Box<dyn std::error::Error>> {
+        let read = |path: PathBuf| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
+        let is_system = self.get("sslrootcert") == "system";
+        let trusted = match self.file("sslrootcert", ".postgresql/root.crt") {
+            _ if is_system => Some(rustls_native_certs::load_native_certs().certs),
+            None if self.get("sslmode").starts_with("verify") => {
+                return Err("name the CA's file with sslrootcert".into());
+            }
+            file => file.map(read).transpose()?,
+        };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let checks_name = is_system || self.get("sslmode") == "verify-full";
+        let verifier = Verifier {
+            trusted,
+            checks_name,
+            binds_channel: self.get("channel_binding") == "require",
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match self
+            .file("sslcert", ".postgresql/postgresql.crt")
+            .zip(self.file("sslkey", ".postgresql/postgresql.key"))
+        {
+            Some((chain, key)) => {
+                builder.with_client_auth_cert(read(chain)?, PrivateKeyDer::from_pem_file(key)?)?
+            }
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(config)
+    }
+}
+
+/// Checks as much as `sslmode` asks for.
+#[derive(Debug)]
+struct Verifier {
+    /// `None`: any server will do, so its signatures prove nothing either.
+    trusted: Option<Vec<CertificateDer<'static>>>,
+    checks_name: bool,
+    binds_channel: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+type Signed = Result<HandshakeSignatureValid, rustls::Error>;
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        // The trusted file may be the server's own certificate.
+        if let Some(trusted) = self.trusted.as_ref().filter(|trusted| !trusted.contains(own)) {
+            let (parsed, mut roots) = (own.try_into()?, RootCertStore::empty());
+            roots.add_parsable_certificates(trusted.iter().cloned());
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, self.algorithms.all)?;
+            if self.checks_name {
+                verify_server_name(&parsed, name)?;
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        text: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Signed {
+        self.judge(verify_tls12_signature(text, own, signed, &self.algorithms))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        text: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Signed {
+        self.judge(verify_tls13_signature(text, own, signed, &self.algorithms))
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl Verifier {
+    /// rustls reads no certificate of X.509 version 1, which libpq takes.
+    fn judge(&self, signed: Signed) -> Signed {
+        if self.trusted.is_some() || self.binds_channel {
+            signed
+        } else {
+            Ok(HandshakeSignatureValid::assertion())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_means_what_it_means_to_libpq() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "a:2:*:*:wrong\na:1:new:u@x:p\\:\\\\\n\\:\\:1:*:*:*:six\n").unwrap();
+        let url = format!("postgresql://u%40x@a:1,[::1]/old?dbname=new&passfile={}", file.path().display());
+        let shown = |one: &Parameters| {
+            format!("{} {} {}", one.get("host"), one.get("port"), one.stored_password().unwrap())
+        };
+        let hosts: Vec<_> = Parameters::of(&url, None, false).hosts().iter().map(shown).collect();
+        assert_eq!(hosts, [r"a 1 p:\", "::1 5432 six"]);
+    }
+}

@@ -1,0 +1,155 @@
+//! The process in which an agent moves a running server in. The agent's `site/worker.rs` describes how the
+//! two talk.
+//!
+//! # Invariants
+//! A worker begins with what the two databases say. So it may be killed at any moment, and one on another
+//! node goes on.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Signal, kill_current_process_group};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use trine_config::{Config, read_secret_file};
+use trine_protocol::{Position, Site, SiteReport, SiteSource, SiteStage};
+
+use crate::compare::Comparison;
+use crate::error::{MoveError, MoveResult};
+use crate::mysql::Binlog;
+use crate::postgres::{self, Streaming, Subscriptions};
+use crate::server::{Server, dialect_of};
+use crate::state::{Backoff, Move, log};
+
+/// The pause between two rounds.
+const INTERVAL: Duration = Duration::from_millis(300);
+/// How often and how long the source is looked at after the promotion.
+const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3600));
+/// A report passes through consensus, so an error in it is cut to so many characters.
+const MAX_PROBLEM: usize = 600;
+
+/// A way in which the changes of the source arrive.
+pub(crate) trait Way {
+    /// Makes the copy, or takes further changes.
+    async fn follow(&mut self, work: &Move) -> MoveResult;
+
+    /// Makes sure that the source's writes have ended, and takes the last ones.
+    async fn promote(&mut self, work: &Move, comparison: &mut Comparison) -> MoveResult<Position>;
+
+    /// Removes what the move has made. After a promotion, it also starts what has waited for it.
+    async fn clean_up(&mut self, work: &Move) -> MoveResult;
+
+    /// What shows that the source has taken writes since the promotion.
+    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>>;
+}
+
+/// Does the work for the node with this configuration. `source_file` is the name of its file with the URL.
+///
+/// # Errors
+/// The node's files can't be read, or no agent has started the process.
+pub async fn work(config: &Path, source_file: &str) -> Result<(), MoveError> {
+    let mut config = Config::load(config)?.with_stored_specification()?;
+    let next = || serde_json::from_str::<Site>(&std::io::stdin().lines().next()?.ok()?).ok();
+    let (told, sites) =
+        watch::channel(next().ok_or_else(|| MoveError::wrong_use("this command is started by the agent"))?);
+    std::thread::spawn(move || {
+        while let Some(site) = next() {
+            told.send_replace(site);
+        }
+        let _ = kill_current_process_group(Signal::KILL);
+    });
+    let dialect = dialect_of(config.engine.kind);
+    if dialect.is_none() {
+        config.engine.bin_dir =
+            Some(postgres::programs(config.engine.bin_dir.as_deref(), &config.data_dir())?.1);
+    }
+    let url = read_secret_file(&config.dir.join(source_file))?;
+    let mut source = Server::unchecked(&url, config.engine.bin_dir.as_deref())?;
+    source.dialect = dialect;
+    let work = Move::new(config, source, sites);
+    match work.site().source {
+        SiteSource::Streaming => Box::pin(run(&work, Streaming::default())).await,
+        SiteSource::Subscriptions => Box::pin(run(&work, Subscriptions::default())).await,
+        _ => Box::pin(run(&work, Binlog::default())).await,
+    }
+    Ok(())
+}
+
+fn problem<T>(outcome: &MoveResult<T>) -> Option<String> {
+    let error = outcome.as_ref().err().inspect(log)?;
+    Some(error.message.replace(char::is_control, " ").chars().take(MAX_PROBLEM).collect())
+}
+
+async fn run(work: &Move, mut way: impl Way) {
+    let (mut comparison, mut backoff) = (Comparison::default(), Backoff::default());
+    loop {
+        let site = work.site();
+        // A source that has gone silent must not hold up the promotion that a person forces because of it.
+        let forced = work.until(|| {
+            work.site() != site && work.site().is_forced && work.site().stage == SiteStage::Promoting
+        });
+        match site.stage {
+            SiteStage::Leading | SiteStage::Cancelled => break,
+            SiteStage::Promoting => {
+                let outcome = tokio::select! {
+                    outcome = Box::pin(way.promote(work, &mut comparison)) => outcome,
+                    () = forced => continue,
+                    () = work.until(|| work.site().stage != site.stage || work.site().term != site.term) => continue,
+                };
+                match outcome {
+                    Ok(position) => work.reach(site.term, position),
+                    Err(_) => work.report(|report| {
+                        (report.obstacle, report.refused) = (problem(&outcome), Some(site.term))
+                    }),
+                }
+                work.until(|| work.site().stage != site.stage || work.site().term != site.term).await;
+            }
+            _ => tokio::select! {
+                biased;
+                never = Box::pin(comparison.run(work)), if !site.source.is_physical() => match never {},
+                () = Box::pin(follow(work, &mut way)) => {}
+                () = forced => {}
+            },
+        }
+    }
+    work.set_comparison_problem(None);
+    while let Some(why) = problem(&Box::pin(way.clean_up(work)).await) {
+        work.report(|report| report.problem = Some(why));
+        sleep(backoff.pause(true, work.has_burdened.take()).unwrap_or_default()).await;
+    }
+    work.report(|report| {
+        *report = SiteReport::default();
+        report.is_clean = true;
+    });
+    if work.site().stage == SiteStage::Cancelled {
+        return std::future::pending().await;
+    }
+    let began = Instant::now();
+    while began.elapsed() < WATCH.1 {
+        if let Ok(Ok(Some(what))) = timeout(30 * WATCH.0, Box::pin(way.late_writes(work))).await {
+            let text = format!(
+                "the old server {what} after the promotion. Close it, bring its new rows over, and end this \
+                 alarm with `trine follow --cancel`"
+            );
+            return work.report(|report| report.problem = Some(text));
+        }
+        sleep(WATCH.0.max(began.elapsed() / 30)).await;
+    }
+}
+
+/// Returns between two rounds, when the stage has changed. An error stays until a whole round succeeds.
+async fn follow(work: &Move, way: &mut impl Way) {
+    let (mut backoff, stage) = (Backoff::default(), work.site().stage);
+    while work.site().stage == stage {
+        let site = work.site();
+        let why = problem(&way.follow(work).await);
+        let pause = backoff.pause(why.is_some(), work.has_burdened.take());
+        work.report(|report| {
+            if why.is_some() && !site.source.is_physical() {
+                (report.obstacle, report.progress) = (why.clone(), None);
+            }
+            report.problem = why;
+        });
+        let _ = timeout(pause.unwrap_or(INTERVAL), work.until(|| work.site() != site)).await;
+    }
+}
