@@ -117,12 +117,13 @@ build_oci() {
     esac
     # The image must have no database of Debian's, no private key, and nothing about this machine.
     # shellcheck disable=SC2016 # mmdebstrap gives each hook the root folder as $1.
-    mmdebstrap --quiet --variant=apt --include="$packages,ca-certificates,curl,tini" \
+    mmdebstrap --quiet --variant=apt --include="$packages,ca-certificates,curl,locales,tini" \
         --setup-hook='mkdir -p "$1/etc/postgresql-common/createcluster.d"' \
         --setup-hook='echo create_main_cluster=false >"$1/etc/postgresql-common/createcluster.d/trine.conf"' \
         --customize-hook="upload '$dist/$name.deb' /trine.deb" \
         --customize-hook='chroot "$1" dpkg -i /trine.deb' \
         --customize-hook='chroot "$1" useradd --uid 6432 --user-group --home-dir /tmp trine' \
+        --customize-hook='chroot "$1" localedef -i en_US -f UTF-8 en_US.UTF-8' \
         --customize-hook='rm -rf "$1"/var/lib/mysql/*' \
         --customize-hook='cd "$1" && rm -f trine.deb etc/hostname etc/resolv.conf etc/ssl/*/*snakeoil*' \
         "${SUITE:-trixie}" "$work/layer.tar" </dev/null

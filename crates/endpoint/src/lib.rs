@@ -56,6 +56,7 @@ pub use dial::{Backend, Dialer, Permit};
 pub use endpoint::Endpoint;
 pub use forwarded::{ForwardedSession, relay_forwarded};
 pub use limits::EndpointLimits;
+pub use mysql::ddl::has_volatile_default;
 pub use mysql::tokens::tokens as mysql_tokens;
 pub use mysql::{heard_passwords, keep_passwords};
 pub use route::{Destination, EndpointKind, Route, RoutedReplica, Target, WireProtocol};

@@ -94,7 +94,7 @@ pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, 
                     "settings that `trine init --follow` gives the cluster",
                     settings.clone(),
                     &why,
-                    "choose others with --set",
+                    "only the other settings need --set",
                 ),
                 settings,
             ));

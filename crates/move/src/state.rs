@@ -28,7 +28,7 @@ pub(crate) struct Move {
     report: RefCell<SiteReport>,
     comparison_problem: RefCell<Option<String>>,
     pub(crate) memo: RefCell<Memo>,
-    /// Counts the copies that this worker has begun.
+    /// How often the comparison has become void.
     copies: Cell<u64>,
     /// The copy has all that the source had at this time.
     fresh: Cell<Option<Instant>>,
@@ -73,6 +73,7 @@ impl Move {
         change(&mut self.report.borrow_mut());
         let mut report = self.report.borrow().clone();
         report.problem = report.problem.or(self.comparison_problem.borrow().clone());
+        report.comparison.iter_mut().for_each(|found| found.is_complete &= report.progress.is_none());
         let _ = writeln!(std::io::stdout(), "{}", serde_json::json!(report));
     }
 
@@ -89,8 +90,7 @@ impl Move {
         self.report.borrow().obstacle.is_some()
     }
 
-    /// Makes the comparison void.
-    pub(crate) fn begin_copy(&self) {
+    pub(crate) fn void_comparison(&self) {
         self.copies.update(|copies| copies + 1);
         self.fresh.set(None);
         self.report(|report| {

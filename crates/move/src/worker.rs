@@ -37,10 +37,10 @@ pub(crate) trait Way {
     async fn promote(&mut self, work: &Move, comparison: &mut Comparison) -> MoveResult<Position>;
 
     /// Removes what the move has made. After a promotion, it also starts what has waited for it.
-    async fn clean_up(&mut self, work: &Move) -> MoveResult;
+    async fn clean_up(&self, work: &Move) -> MoveResult;
 
     /// What shows that the source has taken writes since the promotion.
-    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>>;
+    async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>>;
 }
 
 /// Does the work for the node with this configuration. `source_file` is the name of its file with the URL.
@@ -81,20 +81,21 @@ fn problem<T>(outcome: &MoveResult<T>) -> Option<String> {
 }
 
 async fn run(work: &Move, mut way: impl Way) {
-    let (mut comparison, mut backoff) = (Comparison::default(), Backoff::default());
+    let mut comparison = Comparison::default();
     loop {
         let site = work.site();
         // A source that has gone silent must not hold up the promotion that a person forces because of it.
         let forced = work.until(|| {
             work.site() != site && work.site().is_forced && work.site().stage == SiteStage::Promoting
         });
+        let has_ended = || (work.site().stage, work.site().term) != (site.stage, site.term);
         match site.stage {
             SiteStage::Leading | SiteStage::Cancelled => break,
             SiteStage::Promoting => {
                 let outcome = tokio::select! {
                     outcome = Box::pin(way.promote(work, &mut comparison)) => outcome,
                     () = forced => continue,
-                    () = work.until(|| work.site().stage != site.stage || work.site().term != site.term) => continue,
+                    () = work.until(has_ended) => continue,
                 };
                 match outcome {
                     Ok(position) => work.reach(site.term, position),
@@ -102,39 +103,49 @@ async fn run(work: &Move, mut way: impl Way) {
                         (report.obstacle, report.refused) = (problem(&outcome), Some(site.term))
                     }),
                 }
-                work.until(|| work.site().stage != site.stage || work.site().term != site.term).await;
+                work.until(has_ended).await;
             }
             _ => tokio::select! {
                 biased;
                 never = Box::pin(comparison.run(work)), if !site.source.is_physical() => match never {},
                 () = Box::pin(follow(work, &mut way)) => {}
+                () = Box::pin(postgres::protect(work)), if site.source == SiteSource::Subscriptions => {}
                 () = forced => {}
             },
         }
     }
     work.set_comparison_problem(None);
-    while let Some(why) = problem(&Box::pin(way.clean_up(work)).await) {
-        work.report(|report| report.problem = Some(why));
-        sleep(backoff.pause(true, work.has_burdened.take()).unwrap_or_default()).await;
-    }
-    work.report(|report| {
-        *report = SiteReport::default();
-        report.is_clean = true;
-    });
-    if work.site().stage == SiteStage::Cancelled {
-        return std::future::pending().await;
-    }
+    let cleaning = async {
+        let mut backoff = Backoff::default();
+        while let Some(why) = problem(&Box::pin(way.clean_up(work)).await) {
+            work.report(|report| report.problem = Some(why));
+            sleep(backoff.pause(true, work.has_burdened.take()).unwrap_or_default()).await;
+        }
+        work.report(|report| {
+            *report = SiteReport::default();
+            report.is_clean = true;
+        });
+    };
+    let ((), late) = tokio::join!(cleaning, watch_source(work, &way));
+    work.report(|report| report.problem = late);
+}
+
+/// Returns the text of the alarm. While the cleaning up lasts, it is a problem of the node.
+async fn watch_source(work: &Move, way: &impl Way) -> Option<String> {
+    work.until(|| work.site().stage == SiteStage::Leading).await;
     let began = Instant::now();
     while began.elapsed() < WATCH.1 {
+        sleep(WATCH.0.max(began.elapsed() / 30)).await;
         if let Ok(Ok(Some(what))) = timeout(30 * WATCH.0, Box::pin(way.late_writes(work))).await {
             let text = format!(
                 "the old server {what} after the promotion. Close it, bring its new rows over, and end this \
                  alarm with `trine follow --cancel`"
             );
-            return work.report(|report| report.problem = Some(text));
+            work.report(|report| report.problem = Some(text.clone()));
+            return Some(text);
         }
-        sleep(WATCH.0.max(began.elapsed() / 30)).await;
     }
+    None
 }
 
 /// Returns between two rounds, when the stage has changed. An error stays until a whole round succeeds.

@@ -20,7 +20,7 @@ pub(super) fn check_comparison(node: &Node, site: &Site, request: &SiteRequest) 
         ApiError::not_safe("the primary does not compare itself with the source: upgrade trine on all nodes")
     })?;
     if found.allows(request.accept_differences.as_deref()) {
-        return Ok(format!("Writes pause for about {} s", found.pause_ms.div_ceil(1000)));
+        return Ok(format!("The pause would take about {} s", found.pause_ms.div_ceil(1000)));
     }
     let mut refusal = ApiError::not_safe(found.text());
     if !found.is_complete {

@@ -35,7 +35,9 @@ pub(super) fn status(node: &Node, status: &Status) -> Option<SiteStatus> {
         let all_run = status.nodes.iter().all(|n| n.state == NodeState::Running && n.problem.is_none());
         let unproven = shown.comparison.as_ref().filter(|found| !found.allows(None));
         shown.is_well = all_run && unproven.is_none() && lacking.is_none() && status.alarms.is_empty();
-        shown.obstacle = lacking
+        let failing = shown.problem.clone().filter(|_| !site.source.is_physical());
+        shown.obstacle = failing
+            .or(lacking)
             .or(unproven.map(|found| found.text()))
             .or_else(|| open_source(node, &site, claim.as_ref().map(|c| &c.claim)));
     }

@@ -160,7 +160,9 @@ copies. If the primary's copy differs, another node takes over and repairs it. T
 itself once a week (volume.verify_every_h).
 
 Exit 0: all copies are equal (again). Exit 1: a difference remains, or the comparison is not complete. \
-Ctrl-C ends the waiting, not the comparison.";
+Ctrl-C ends the waiting, not the comparison.
+
+A cluster that repeats the rows of a server first compares itself with this server.";
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {

@@ -35,10 +35,10 @@ pub(crate) async fn compared(
         if found.is_complete && found.number >= first.requested_comparisons + u64::from(is_anew) {
             return Ok(Some(found));
         }
-        let text = site.progress.unwrap_or_else(|| found.text());
-        if site.problem.is_none() {
+        if site.problem.is_none() || site.progress.is_some() {
             was_well = Instant::now();
         }
+        let text = site.progress.unwrap_or_else(|| found.text());
         if was_well.elapsed() > PROBLEM_TIMEOUT || began.elapsed().as_secs() >= seconds {
             return Err(Failure::failed(format!(
                 "the comparison is not complete: {}",
@@ -57,7 +57,7 @@ pub(crate) async fn compared(
 /// The notes and the differences.
 pub(crate) fn comparison_lines(found: &SourceComparison) -> Vec<String> {
     let more = found.difference_count.saturating_sub(found.differences.len() as u64);
-    let more = (more > 0).then(|| format!("and {more} more: see log/differences.txt on the primary"));
+    let more = (more > 0).then(|| format!("and {more} more: see differences.txt in the primary's folder"));
     let notes = found.notes.iter().map(|note| format!("note: {note}"));
     notes.chain(found.differences.iter().cloned()).chain(more).map(|line| print::inline(&line)).collect()
 }

@@ -200,6 +200,15 @@ impl Hazards {
     }
 }
 
+/// Whether this statement of MariaDB fills a new column with other values in each run. `escapes`: a backslash
+/// escapes a quote.
+#[must_use]
+pub fn has_volatile_default(text: &[u8], escapes: bool) -> bool {
+    let mut hazards = Hazards::default();
+    hazards.add(text, escapes, true);
+    hazards.has_volatile_default
+}
+
 impl MySqlTracker {
     /// The text in `command`, or in its beginning, if it may contain DDL. Other commands cost one token.
     pub(super) fn possible_ddl<'a>(&self, command: &'a [u8]) -> Option<&'a [u8]> {

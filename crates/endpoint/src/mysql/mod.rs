@@ -12,7 +12,7 @@ mod capabilities;
 mod command;
 mod command_response;
 mod compression;
-mod ddl;
+pub(crate) mod ddl;
 mod effects;
 mod error;
 mod exchange;

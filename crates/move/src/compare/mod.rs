@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trine_engine_core::common::safe_fs;
 use trine_protocol::SourceComparison;
 
 use self::objects::Differences;
@@ -36,7 +37,7 @@ const PAUSE_BUDGET: Duration = Duration::from_millis(500);
 const PAUSE_BASE: Duration = Duration::from_millis(1500);
 /// Each report has so many differences. The file has all.
 const MAX_LISTED: usize = 50;
-const LIST_FILE: &str = "log/differences.txt";
+const LIST_FILE: &str = "differences.txt";
 
 /// The database, and the name in statements.
 type TableName = (Option<String>, String);
@@ -241,6 +242,7 @@ impl Comparison {
         self.settle(work, &self.scans.keys().cloned().collect::<Vec<_>>(), true).await?;
         self.pair = None;
         work.set_comparison_problem(None);
+        work.report(|report| report.progress = None);
         let found = self.tell(work);
         let is_allowed = found.allows(work.site().orders.accepted.as_deref());
         if is_allowed { Ok(()) } else { Err(MoveError::failed(found.text())) }
@@ -254,10 +256,10 @@ impl Comparison {
                 .filter_map(|scan| Some((format!("the rows of {}", scan.table.label), scan.difference()?))),
         );
         let lines: Vec<String> = all.iter().map(|(name, text)| format!("{name}{text}")).collect();
-        drop(std::fs::write(
-            work.config.dir.join(LIST_FILE),
-            lines.iter().flat_map(|line| [line, "\n"]).collect::<String>(),
-        ));
+        // Only this file has keys, because they are values of rows.
+        let text: String =
+            lines.iter().cloned().chain(scans().flat_map(Scan::queries)).map(|line| line + "\n").collect();
+        drop(safe_fs::write(&work.config.dir.join(LIST_FILE), text.as_bytes(), 0o600, None, false));
         let mut found = SourceComparison::default();
         found.number = self.about.0;
         found.tables = self.scans.len() as u64;

@@ -74,8 +74,7 @@ impl Table {
     }
 
     fn lookup(&self, keys: &[Key]) -> String {
-        let terms: Vec<String> =
-            keys.iter().map(|key| self.term(key, key.len().saturating_sub(1), "=")).collect();
+        let terms: Vec<String> = keys.iter().map(|key| self.term(key, key.len(), "=")).collect();
         format!(
             "select {}, {} from {} where {}",
             self.hash,
@@ -163,7 +162,15 @@ impl Scan {
     }
 
     fn differing(&self) -> usize {
-        self.suspects.counts().iter().sum()
+        self.suspects.differing().count()
+    }
+
+    /// A query for each row that differs.
+    pub(super) fn queries(&self) -> impl Iterator<Item = String> {
+        let keys = self.suspects.differing().filter(|_| self.groups == 0).take(MAX_DIFFERENCES);
+        keys.map(|key| {
+            format!("select * from {} where {};", self.table.from, self.table.term(key, key.len(), "="))
+        })
     }
 
     pub(super) fn can_go_on(&self) -> bool {

@@ -61,6 +61,11 @@ impl Suspects {
         self.0.values().all(|row| row.looks >= LOOKS)
     }
 
+    /// The keys of the rows that differ.
+    pub(super) fn differing(&self) -> impl Iterator<Item = &Key> {
+        self.0.iter().filter(|(_, row)| row.unchanged >= LOOKS).map(|(key, _)| key)
+    }
+
     /// The numbers of the rows that are missing, are only in the copy, and have other values.
     pub(super) fn counts(&self) -> [usize; 3] {
         [(true, false), (false, true), (true, true)].map(|kind| {

@@ -14,6 +14,8 @@ pub(super) const OWN_USERS: &str = "^(|trine(_admin|_replication|_import)?|mysql
     cloudsql(applier|export|import|observabilityadmin|oneshot|replica))$";
 /// An account without a password stays locked, because it would be open to the network.
 pub(super) const HAS_PASSWORD: &str = "authentication_string not in ('', 'invalid')";
+/// The cluster looks up no names of hosts. After a restart, MariaDB does not even find such an account.
+pub(super) const HAS_HOST_NAME: &str = "(host <> 'localhost' and host rlike '^[^:]*[a-z][^:]*$')";
 pub(crate) const APP: &str = "'app'@'%'";
 
 /// Where these words begin, outside of names and texts.
@@ -33,7 +35,7 @@ pub(crate) async fn read(source: &mut Session) -> MoveResult<Vec<Definition>> {
     // A role of MariaDB has no host.
     let list = format!(
         "select concat(quote(user), if(host = '', '', concat('@', quote(host)))), host = '', {HAS_PASSWORD} \
-         from mysql.user where user not rlike '{OWN_USERS}' order by 1"
+         from mysql.user where user not rlike '{OWN_USERS}' /*M! and not {HAS_HOST_NAME} */ order by 1"
     );
     let mut all = Vec::new();
     for row in source.rows(list).await? {
@@ -105,8 +107,9 @@ fn parts(grant: &str) -> Vec<Step> {
 pub(crate) async fn notes(source: &mut Session) -> MoveResult<Vec<String>> {
     source
         .texts(format!(
-            "select concat(quote(user), '@', quote(host), ' has no password, and is locked') from mysql.user \
-         where user not rlike '{OWN_USERS}' and host <> '' and not {HAS_PASSWORD} \
+            "select concat(quote(user), '@', quote(host), if({HAS_HOST_NAME}, ' is for the name of a host, \
+         and can''t log in', ' has no password, and is locked')) from mysql.user where user not rlike \
+         '{OWN_USERS}' and host <> '' and ({HAS_HOST_NAME} or not {HAS_PASSWORD}) \
          /*!80000 and account_locked = 'N' */ order by 1"
         ))
         .await

@@ -16,7 +16,7 @@ use super::statement::{Purpose, Statement};
 use super::{NO_SUCH_TABLE, OWN_DATABASES, literal, quoted};
 use crate::error::{MoveError, MoveResult, answer};
 use crate::server::Session;
-use crate::state::{Move, stranded};
+use crate::state::{Move, log, stranded};
 
 /// The source's transactions of this time share one commit, because each commit waits for a standby.
 const BATCH_TIME: Duration = Duration::from_millis(200);
@@ -263,9 +263,9 @@ impl Applier {
         {
             let mut bytes = Vec::new();
             for event in self.tables.iter().map(|(_, table)| table).chain(&std::mem::take(&mut self.rows)) {
-                write(event, self.server_id, false, &mut bytes);
+                write(event, self.server_id, false, &mut bytes)?;
             }
-            write(&last, self.server_id, true, &mut bytes);
+            write(&last, self.server_id, true, &mut bytes)?;
             self.begin().await?;
             if let Err(why) =
                 answer(self.target.run(format!("binlog '{}'", BASE64_STANDARD.encode(bytes))).await)?
@@ -286,21 +286,35 @@ impl Applier {
         // The event may name the database that it creates.
         drop(answer(session.run(format!("use {}", quoted(&statement.database))).await)?);
         session.run(format!("set {}", statement.settings.join(", "))).await?;
-        self.applied.is_defining = true;
+        self.applied.is_defining = !statement.is_maintenance();
         self.save().await?;
+        if session.is_mariadb() && statement.is_volatile() {
+            // The mark stays. Each node would compute other values than the source has.
+            let why = MoveError::failed("the log lacks the values of a new column, so the copy begins anew");
+            log(&why);
+            return Err(why);
+        }
         // MySQL logs `CREATE TABLE … SELECT` with these words, and its rows follow.
         let text = statement
             .text
             .strip_suffix(b" START TRANSACTION")
             .filter(|_| statement.text.starts_with(b"CREATE TABLE"));
-        if let Err(why) = answer(session.run(text.unwrap_or(&statement.text)).await)? {
+        let mut outcome = session.run(text.unwrap_or(&statement.text)).await;
+        // A lock was not free.
+        while outcome.as_ref().is_err_and(|error| error.has_code("1205") || error.has_code("1213")) {
+            tokio::time::sleep(BATCH_TIME).await;
+            outcome = session.run(text.unwrap_or(&statement.text)).await;
+        }
+        if let Err(why) = answer(outcome)? {
             self.applied.is_defining = false;
             self.save().await?;
             let BinlogPosition { file, offset } = &self.applied.position;
             return Err(stranded(format!("the change of the schema at {file}:{offset} fails in {why}")));
         }
-        work.rewritten.borrow_mut().extend(statement.names());
-        work.schema_changed.notify_one();
+        if self.applied.is_defining {
+            work.rewritten.borrow_mut().extend(statement.names());
+            work.schema_changed.notify_one();
+        }
         Ok(())
     }
 }

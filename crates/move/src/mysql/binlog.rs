@@ -1,5 +1,6 @@
 //! Moves a MariaDB or MySQL in: a copy of one snapshot, and then its binary log.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use tokio::process::Command;
@@ -39,8 +40,10 @@ pub(crate) struct Binlog {
     was_read_only: bool,
     /// When it has last committed although it was.
     bypassed: Option<Instant>,
-    /// After the promotion: up to where its log is known to have no change.
-    watched: Option<Applied>,
+    /// When the source has started.
+    started: Option<i64>,
+    /// After the promotion: up to where its log was applied.
+    watched: RefCell<Option<Applied>>,
 }
 
 impl Binlog {
@@ -63,8 +66,7 @@ impl Binlog {
         }
         let tables =
             format!("select 1 from information_schema.tables where {} limit 1", of_users("table_schema"));
-        if applied.is_none()
-            && !is_given_up
+        if (applied.is_none() || is_given_up)
             && source.rows(&tables).await?.len() < target.rows(&tables).await?.len()
         {
             return Err(stranded("the source has no tables any more"));
@@ -73,6 +75,12 @@ impl Binlog {
             Some(applied) => applied,
             None => Box::pin(copy(work, &mut source, &mut target, server, copies)).await?,
         };
+        // A crash may have cut commits out of its log.
+        let uptime: i64 = source.row("show global status like 'Uptime'").await?.number(1)?;
+        let started = source.row("select unix_timestamp()").await?.number::<i64>(0)? - uptime;
+        if self.started.replace(started).is_some_and(|known| known.abs_diff(started) > 2) {
+            work.void_comparison();
+        }
         (self.changes.accounts, self.was_read_only) = (true, false);
         Ok((source, target, Applier::new(work, applied).await?))
     }
@@ -119,8 +127,8 @@ impl Binlog {
             && !source.row("select false /*!80000 or @@super_read_only */").await?.is_true(0)
         {
             obstacle = Some(
-                "it has committed within the last minute although it is read-only: stop its superusers \
-                and events"
+                "it has committed within the last minute although it is read-only: stop its superusers, \
+                 and turn event_scheduler off"
                     .to_owned(),
             );
         }
@@ -176,7 +184,7 @@ async fn copy(
     copies: u64,
 ) -> MoveResult<Applied> {
     obstacles(source).await?.into_iter().next().map_or(Ok(()), |first| Err(MoveError::failed(first)))?;
-    work.begin_copy();
+    work.void_comparison();
     work.report(|report| report.is_ready = false);
     work.has_burdened.set(true);
     copy_zones(work).await?;
@@ -257,23 +265,22 @@ impl Way for Binlog {
         let (compared, ()) = tokio::join!(comparison.finish(work), sleep(TRANSACTION_LIST_AGE));
         refusal(self.catch_up(work).await?)?;
         refusal(self.changes.data.then(|| "the source has committed during the promotion".to_owned()))?;
+        self.sessions = None;
         compared.map(|()| Position::default())
     }
 
     /// The move has made nothing on the source.
-    async fn clean_up(&mut self, work: &Move) -> MoveResult {
-        self.sessions = None;
+    async fn clean_up(&self, work: &Move) -> MoveResult {
         if work.site().stage == SiteStage::Leading {
-            self.watched = open_target(work).await?.1;
+            self.watched.replace(open_target(work).await?.1);
             work.open_cluster().await?;
         }
         Ok(())
     }
 
-    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>> {
-        let (Some(watched), mut source) = (&mut self.watched, work.source.open(None).await?) else {
-            return Ok(None);
-        };
+    async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>> {
+        let Some(watched) = &({ self.watched.borrow().clone() }) else { return Ok(None) };
+        let mut source = work.source.open(None).await?;
         let (end, _) = log_end(&mut source).await?;
         // Its name may lead to the cluster by now.
         if end == watched.position || !continues(work, &mut source, watched).await? {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::accounts::{self, APP, OWN_USERS};
+use super::accounts::{self, APP, HAS_HOST_NAME, OWN_USERS};
 use super::copy::ZONE_TABLES;
 use super::schema::{Column, layouts};
 use super::{of_users, quoted, requirements};
@@ -41,10 +41,7 @@ fn normalize(kind: &str, row: &mut Row) {
 }
 
 async fn objects(session: &mut Session) -> MoveResult<Catalog> {
-    // The cluster looks up no names of hosts, so it ignores such accounts.
-    let compared = format!(
-        "user not rlike '{OWN_USERS}' and (host = 'localhost' or host not rlike '^[^:]*[a-z][^:]*$')"
-    );
+    let compared = format!("user not rlike '{OWN_USERS}' and not {HAS_HOST_NAME}");
     let mut catalog = Catalog::default();
     for (kind, query) in queries(include_str!("objects.sql")) {
         let mut parts = query.split("USERS(");
@@ -97,7 +94,8 @@ fn row_hash(columns: &[Column]) -> String {
     };
     let parts: String = columns.iter().map(part).collect();
     format!(
-        "cast(ifnull(conv(left(sha2(concat(_binary ''{parts}), 256), 15), 16, 10), crc32(@@socket)) as unsigned)"
+        "cast(ifnull(conv(left(sha2(concat(_binary ''{parts}), 256), 15), 16, 10), \
+         crc32(@@socket)) as unsigned)"
     )
 }
 
@@ -143,6 +141,13 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<(Catalog, Catalog)> {
     let (mut source, mut copy, tables) =
         tokio::try_join!(objects(&mut there), objects(&mut here), tables(&mut beside))?;
     (source.tables, source.notes) = (tables, accounts::notes(&mut there).await?);
+    let marked = format!(
+        "select concat('the source writes ? for characters such as emoji in a default or a label: check ', \
+         table_schema, '.', table_name, '.', column_name) from information_schema.columns where {} and \
+         character_set_name = 'utf8mb4' and (column_type like '%?%' or column_default like '%?%')",
+        of_users("table_schema")
+    );
+    source.notes.extend(there.texts(marked).await?);
     source.obstacles = requirements::obstacles(&mut there).await?;
     // What follows differs in each move, between the versions, or by a person's choice.
     let known = async |session: &mut Session| {

@@ -127,7 +127,8 @@ async fn snapshot(
     if source.is_mariadb() {
         let status = |name: &str| {
             format!(
-                "(select variable_value from information_schema.session_status where variable_name = '{name}')"
+                "(select variable_value from information_schema.session_status \
+                 where variable_name = '{name}')"
             )
         };
         let row = reader
@@ -198,10 +199,11 @@ async fn copy_table(
     mut count: impl FnMut(usize),
 ) -> MoveResult {
     // The cluster computes such a column itself, so it needs the zone of the source's clients.
-    let is_local = columns.iter().any(|column| column.is_generated)
-        && columns.iter().any(|column| column.kind == "timestamp");
+    let generations: String = columns.iter().filter_map(|column| column.generation.clone()).collect();
+    let is_local =
+        columns.iter().any(|column| column.kind == "timestamp" && generations.contains(&column.name));
     let zone = if is_local { "time_zone = default" } else { "time_zone = '+00:00'" };
-    let columns: Vec<&Column> = columns.iter().filter(|column| !column.is_generated).collect();
+    let columns: Vec<&Column> = columns.iter().filter(|column| column.generation.is_none()).collect();
     let (values, prefixes): (Vec<_>, Vec<_>) = columns.iter().map(|column| form(column)).unzip();
     let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
     let head = format!("insert into {} ({}) values", full_name(name), names.join(", "));

@@ -1,5 +1,6 @@
 //! Reads the events of one file of the source's binary log.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -9,7 +10,7 @@ use mysql_async::binlog::events::Event;
 use mysql_async::{BinlogStream, BinlogStreamRequest};
 use tokio::time::timeout;
 
-use super::statement::{Statement, short_text};
+use super::statement::{Statement, decompress, short_text};
 use crate::error::{MoveError, MoveResult};
 use crate::server::{Driver, Server, Session};
 
@@ -127,7 +128,7 @@ impl LogFile {
                 let (database, _, table) = (short_text(rest), rest.split_off_first(), short_text(rest));
                 Entry::Table(database.ok_or_else(malformed)?, table.ok_or_else(malformed)?, event)
             }
-            23..=25 | 30..=32 | 39 | 166..=171 => Entry::Rows(event),
+            23..=25 | 30..=32 | 39 | 166..=168 => Entry::Rows(event),
             // A GTID of MariaDB, unless it stands before a single statement.
             162 if data.get(12).is_some_and(|flags| flags & 1 == 0) => Entry::Begin,
             // Variables of a statement, its text beside its rows, GTIDs, and the wrapper of a compression.
@@ -145,19 +146,38 @@ pub(super) fn ends_statement(rows: &Event) -> bool {
     rows.data().get(6).is_some_and(|flags| flags & 1 != 0)
 }
 
+/// The kind and the data. `BINLOG` takes no compressed rows.
+fn plain(event: &Event) -> Option<(u8, Cow<'_, [u8]>)> {
+    let (kind, data) = (event.header().event_type_raw(), event.data());
+    if kind < 166 {
+        return Some((kind, data.into()));
+    }
+    let (columns, start) = match *data.get(8..)? {
+        [0xfc, low, high, ..] => (u16::from_le_bytes([low, high]), 11),
+        [count, ..] => (count.into(), 9),
+        [] => return None,
+    };
+    // An update has two lists of columns.
+    let (head, rows) =
+        data.split_at_checked(start + usize::from(columns.div_ceil(8)) * if kind == 167 { 2 } else { 1 })?;
+    Some((kind - 166 + 23, [head, &decompress(rows)?].concat().into()))
+}
+
 /// Appends an event as one of the server `id`. `ends`: they are rows, and no others follow.
-pub(super) fn write(event: &Event, id: u32, ends: bool, to: &mut Vec<u8>) {
+pub(super) fn write(event: &Event, id: u32, ends: bool, to: &mut Vec<u8>) -> MoveResult {
+    let (kind, data) = plain(event).ok_or_else(malformed)?;
     let (header, start, has_checksum) = (event.header(), to.len(), event.checksum().is_some());
-    let size = HEADER + event.data().len() + if has_checksum { 4 } else { 0 };
+    let size = HEADER + data.len() + if has_checksum { 4 } else { 0 };
     to.extend(header.timestamp().to_le_bytes());
-    to.push(header.event_type_raw());
+    to.push(kind);
     to.extend([id, size as u32, header.log_pos()].into_iter().flat_map(u32::to_le_bytes));
     to.extend([0, 0]);
-    to.extend_from_slice(event.data());
+    to.extend_from_slice(&data);
     if let Some(flags) = to.get_mut(start + HEADER + 6).filter(|_| ends) {
         *flags |= 1;
     }
     if has_checksum {
         to.extend(crc32fast::hash(to.get(start..).unwrap_or_default()).to_le_bytes());
     }
+    Ok(())
 }

@@ -78,7 +78,9 @@ select concat(ACCOUNT, ' on ', db, '.', table_name, '.', column_name), concat(db
     column_priv
 from mysql.columns_priv where COMPARED;
 select concat(ACCOUNT, ' on the ', lower(routine_type), ' ', db, '.', lower(routine_name)), proc_priv
-from mysql.procs_priv where COMPARED and USERS(db);
+from mysql.procs_priv where COMPARED and USERS(db) and cast(lower(concat(db, '.', routine_name)) as binary) in
+    (select cast(lower(concat(routine_schema, '.', r.routine_name)) as binary)
+    from information_schema.routines r);
 select concat(ACCOUNT, ' as ', proxied_user) from mysql.proxies_priv where COMPARED and proxied_user <> ''
 --- role
 /*M! select concat(quote(role), ' of ', ACCOUNT), admin_option from mysql.roles_mapping where COMPARED */

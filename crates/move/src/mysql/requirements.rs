@@ -20,6 +20,7 @@ const BEHAVIOUR: &str = "^(activate_all_roles_on_login|auto_increment_(increment
     default_week_format|div_precision_increment|explicit_defaults_for_timestamp|group_concat_max_len|\
     innodb_ft_(enable_stopword|m.._token_size)|innodb_(rollback_on_timeout|strict_mode)|lc_time_names|\
     lower_case_table_names|mandatory_roles|max_recursive_iterations|max_sp_recursion_depth|ngram_token_size|\
+    show_gipk_.*|\
     old_mode|partial_revokes|sql_generate_invisible_primary_key|sql_mode|(transaction|tx)_isolation)$";
 pub(super) const ZONE: &str = "default_time_zone";
 /// Two zones count as one if they agree at these times: in January, March, July and October of 2025.

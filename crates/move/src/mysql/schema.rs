@@ -69,7 +69,7 @@ async fn creation(source: &mut Session, object: &Row) -> MoveResult<(String, Ste
         .ok_or_else(|| MoveError::failed(format!("the source hides the {name}")))?;
     let mut settings =
         "set foreign_key_checks = 0, innodb_strict_mode = 0, sql_mode = 'ALLOW_INVALID_DATES' \
-        /*!80013 , sql_require_primary_key = 0 */"
+        /*!80013 , sql_require_primary_key = 0 */ /*!80030 , sql_generate_invisible_primary_key = 0 */"
             .to_owned();
     for variable in ["sql_mode", "time_zone", "collation_connection", "character_set_client"] {
         match shown.named(variable) {
@@ -131,7 +131,8 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) kind: String,
     pub(super) character_set: String,
-    pub(super) is_generated: bool,
+    /// The expression of a generated column.
+    pub(super) generation: Option<String>,
 }
 
 /// The stored columns of the tables with this condition, by their database and name. Small tables come first.
@@ -142,8 +143,9 @@ pub(super) async fn layouts(
     let mut columns = BTreeMap::<[String; 2], Vec<Column>>::new();
     for row in source
         .rows(format!(
-            "select table_schema, table_name, column_name, data_type, character_set_name, extra like \
-         '%STORED GENERATED%' from information_schema.columns where {condition} and extra not like \
+            "select table_schema, table_name, column_name, data_type, character_set_name, if(extra like \
+         '%STORED GENERATED%', generation_expression, null) \
+         from information_schema.columns where {condition} and extra not like \
          '%VIRTUAL%' order by ordinal_position"
         ))
         .await?
@@ -152,7 +154,7 @@ pub(super) async fn layouts(
             name: quoted(&row.text(2)),
             kind: row.text(3),
             character_set: row.text(4),
-            is_generated: row.is_true(5),
+            generation: row.bytes(5).map(|_| row.text(5)),
         };
         columns.entry(row.texts()).or_default().push(column);
     }

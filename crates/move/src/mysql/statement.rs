@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::Read as _;
 
-use trine_endpoint::mysql_tokens;
+use trine_endpoint::{has_volatile_default, mysql_tokens};
 
 use super::{OWN_DATABASES, literal};
 
@@ -42,6 +42,13 @@ pub(super) fn short_text(rest: &mut &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(rest.split_off(..usize::from(length))?).into_owned())
 }
 
+/// A part of an event that MariaDB has compressed.
+pub(super) fn decompress(part: &[u8]) -> Option<Vec<u8>> {
+    let ((header, packed), mut plain) = (part.split_first()?, Vec::new());
+    flate2::read::ZlibDecoder::new(packed.get(usize::from(header & 7)..)?).read_to_end(&mut plain).ok()?;
+    Some(plain)
+}
+
 impl Statement {
     /// `data` is the event without its header and checksum. `None`: it is malformed.
     pub(super) fn read(data: &[u8], time: u32, is_mariadb: bool, is_compressed: bool) -> Option<Self> {
@@ -52,17 +59,11 @@ impl Statement {
             String::from_utf8_lossy(rest.split_off(..usize::try_from(name_length).ok()?)?).into_owned();
         let usual = ["time_zone = default", "auto_increment_increment = 1", "auto_increment_offset = 1"];
         let mut this = Self { database, settings: usual.map(String::from).into(), ..Self::default() };
-        this.settings.push(format!("timestamp = {time}"));
+        this.settings
+            .push(format!("timestamp = {time} /*!80030 , sql_generate_invisible_primary_key = 0 */"));
         // Like a replica, it ends at the first variable that it does not know.
         while this.read_variable(status, time, is_mariadb).is_some() {}
-        match rest.get(1..)? {
-            [header, packed @ ..] if is_compressed => {
-                flate2::read::ZlibDecoder::new(packed.get(usize::from(header & 7)..)?)
-                    .read_to_end(&mut this.text)
-                    .ok()?;
-            }
-            text => this.text = text.to_vec(),
-        }
+        this.text = if is_compressed { decompress(rest.get(1..)?)? } else { rest.get(1..)?.to_vec() };
         Some(this)
     }
 
@@ -129,6 +130,15 @@ impl Statement {
             all.drain(..all.iter().position(|token| token == "for").map_or(all.len(), |at| at + 1));
         }
         all
+    }
+
+    /// Whether it changes no row, and may run twice.
+    pub(super) fn is_maintenance(&self) -> bool {
+        self.tokens().first().is_some_and(|verb| verb == "analyze" || verb == "optimize")
+    }
+
+    pub(super) fn is_volatile(&self) -> bool {
+        has_volatile_default(&self.text, self.sql_mode & NO_BACKSLASH_ESCAPES == 0)
     }
 
     /// The words that may name a table.

@@ -8,13 +8,16 @@ use crate::error::{MoveResult, answer};
 use crate::server::{Row, Server, Session};
 use crate::state::Move;
 
-/// Continues [`OF_USERS`]: the tables with rows of users, each with the condition for these rows.
-pub(super) const WITH_ROWS: &str = ", stored as (select oid, '' part from pg_class where relkind = 'r' and \
-    oid in (table rel) union all select c.oid, part from pg_extension, unnest(extconfig, extcondition) \
-    e (id, part) join pg_class c on c.oid = id where relkind = 'r')";
+/// Continues [`OF_USERS`]: all tables, each with the condition for its rows of users. NULL: an extension claims
+/// to make all rows itself.
+pub(super) const WITH_ROWS: &str = ", stored as (select c.oid, case when c.oid in (table rel) then '' else \
+    (select extcondition[array_position(extconfig, c.oid)] from pg_extension where c.oid = any (extconfig)) \
+    end part from pg_class c where relkind = 'r' and relnamespace in (table ns))";
 
 /// A key must sort by operators of the server itself, and have values that any client can read.
-const TABLES: &str = "select c.oid::regclass, relname, part, relfilenode, (select \
+const TABLES: &str = "select c.oid::regclass, relname, part, (relfilenode, relnatts, case when c.oid not in \
+    (table rel) then (pg_stat_get_tuples_inserted(c.oid), pg_stat_get_tuples_updated(c.oid), \
+    pg_stat_get_tuples_deleted(c.oid)) end), (select \
     string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute a where attrelid = c.oid and \
     attnum > 0 and not attisdropped and a.attgenerated <> 'v'), (select json_agg(quote_ident(attname) \
     order by n) from pg_index i, unnest(indkey::int2[], indclass::oid[]) with ordinality k (num, class, n), \
@@ -23,6 +26,13 @@ const TABLES: &str = "select c.oid::regclass, relname, part, relfilenode, (selec
     bool_and(opcnamespace = 11 and opcname !~ '^(record|array|enum)' and (attcollation = 0 or \
     getdatabaseencoding() <> 'SQL_ASCII')) order by indexrelid limit 1) \
     from stored join pg_class c on c.oid = stored.oid";
+
+/// A new table has the columns of its parent first.
+const REORDERED: &str = "select distinct format('%I.%s has its inherited columns first here, which changes \
+    `select *` and an insert without names', current_database(), inhrelid::regclass) from pg_inherits, \
+    pg_attribute own, pg_attribute later where own.attrelid = inhrelid and later.attrelid = inhrelid and \
+    own.attinhcount = 0 and not own.attisdropped and later.attinhcount > 0 and own.attnum between 1 and \
+    later.attnum";
 
 /// Writes out each `ACL(list, kind, owner)`. Version 17 has given a new right to those who had all.
 fn with_rights(query: &str, source_version: u32) -> String {
@@ -171,13 +181,14 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<Option<(Catalog, Catalog
         let (mut theirs, mut ours) =
             tokio::try_join!(schema(&mut there, database, version), schema(&mut here, database, version))?;
         if theirs.digest(database) != known
-            || !super::subscriptions::unpublished(work, &mut there).await?.is_empty()
+            || !super::publication::unpublished(work, &mut there).await?.is_empty()
         {
             work.is_schema_stale.set(true);
             return Ok(None);
         }
         source.sections.append(&mut theirs.sections);
         copy.sections.append(&mut ours.sections);
+        source.notes.extend(there.texts(REORDERED).await?);
         source.tables.extend(tables(&mut there, database).await?);
     }
     let mut notes = roles::notes(&mut there).await?;
@@ -203,7 +214,9 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<Option<(Catalog, Catalog
     copy.retain("the effect of", |name| {
         let is_closed =
             source.get("the effect of", name).is_none() && work.memo.borrow().logins.contains(name);
-        notes.extend(is_closed.then(|| format!("only the cluster keeps the effect of: {name}")));
+        notes.extend(
+            is_closed.then(|| format!("this login is closed on the source, and stays open here: {name}")),
+        );
         !is_closed && (name != "alter role app login" || source.get("the effect of", name).is_some())
     });
     source.retain("setting", |name| {
@@ -211,6 +224,6 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<Option<(Catalog, Catalog
     });
     copy.retain("setting", |name| source.get("setting", name).is_some());
     notes.extend(orders.excluded_databases.iter().map(|name| format!("the database {name} stays behind")));
-    source.notes = notes;
+    source.notes.extend(notes);
     Ok(Some((source, copy)))
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::catalog::{WITH_ROWS, schema};
 use super::confinement::{END_GUARD, GUARD, RELEASE, confine, search_path};
-use super::requirements::UNFIT;
+use super::publication::publish;
 use super::{OF_USERS, for_version, literal, pause, quoted};
 use crate::error::{MoveError, MoveResult, answer};
 use crate::server::{Driver, POSTGRES_SESSION, Server, Session, output, with_parameter};
@@ -85,7 +85,8 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
     let (target, name, version) = (work.target()?, &work.name, source.version);
     work.progress(format!("copying the schema of {database}"));
     let (before, path) = (schema(source, database, version).await?, search_path(source).await?);
-    let mut admin = target.open(Some("template1")).await?;
+    let home = if database == "postgres" { "template1" } else { "postgres" };
+    let mut admin = target.open(Some(home)).await?;
     let options = source.row(OPTIONS).await?;
     let provider = if options.is_true(1) && admin.version >= 150_000 { "locale_provider libc" } else { "" };
     for leftover in [NEW, OLD] {
@@ -94,16 +95,7 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
     admin.run(format!("create database {NEW} {} {provider}", options.text(0))).await?;
     admin.run(format!("revoke connect on database {NEW} from public")).await?;
     drop_slots(source, &format!("slot_name = '{slot}'")).await?;
-    source
-        .run_generated(for_version(
-            &format!(
-                "{OF_USERS}{UNFIT} select 'drop publication if exists {name}; create publication {name}' || \
-         coalesce(' for table ' || string_agg('only ' || oid::regclass, ', '), '') from pg_class where \
-         relkind = 'r' and oid in (table rel except select oid from unfit)"
-            ),
-            version,
-        ))
-        .await?;
+    publish(work, source).await?;
     let (holder, snapshot) = create_slot(work, source, database, slot).await?;
     let file = work.config.dir.join("state/move-schema.dump");
     let mut dump = work.source.tool("pg_dump", &work.source.url(Some(database)));
@@ -156,7 +148,7 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
     }
     admin.run(format!("drop database if exists {OLD} with (force)")).await?;
     // With an empty list, this gives the database its owner, rights and settings.
-    restore(&target, "template1", &file, &["--create", "--use-list=/dev/null"]).await?;
+    restore(&target, home, &file, &["--create", "--use-list=/dev/null"]).await?;
     std::fs::remove_file(file)?;
     // The source may be closed already.
     admin.run(format!("alter database {own} reset default_transaction_read_only")).await?;
@@ -257,7 +249,7 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
         "begin; {begin}; {OF_USERS}{WITH_ROWS} select c.oid::regclass, part, getdatabaseencoding(), \
          (select string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute a where \
          attrelid = c.oid and attnum > 0 and not attisdropped and a.attgenerated = ''), c.oid in (table rel) \
-         from stored join pg_class c on c.oid = stored.oid order by relpages"
+         from stored join pg_class c on c.oid = stored.oid where part is not null order by relpages"
     );
     let tables = reader.rows(for_version(&list, reader.version)).await?;
     // The subscription's own commit waits for the standbys.
@@ -270,16 +262,11 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
         let [table, filter, encoding, columns] = row.texts();
         let named = if columns.is_empty() { String::new() } else { format!("({columns})") };
         let copying = async {
-            let sink = match to
+            let sink = to
                 .copy_in::<_, bytes::Bytes>(&format!(
                     "copy {table} {named} from stdin (encoding '{encoding}')"
                 ))
-                .await
-            {
-                // The cluster may lack this extension.
-                Err(error) if !row.is_true(4) && error.code().is_some() => return Ok(()),
-                sink => sink?,
-            };
+                .await?;
             from.batch_execute(&begin).await?;
             // Only a query is planned, and may run a function of an index.
             let rows = if filter.is_empty() {
@@ -303,7 +290,11 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
             }
             Ok(sink.as_mut().finish().await.map(drop)?)
         };
-        work.source.politely(reader.id, "", copying).await.map_err(|error| error.at(&table))?;
+        match work.source.politely(reader.id, "", copying).await.map_err(|error| error.at(&table)) {
+            // The cluster may lack this extension, which the comparison names.
+            Err(error) if !row.is_true(4) && error.is_refusal() => log(&error),
+            copied => copied?,
+        }
     }
     Ok(())
 }

@@ -45,6 +45,7 @@ pub(super) async fn obstacle(
          select format('%I can still write: run there `alter database %I set default_transaction_read_only \
          = on`', session_user, datname) {} and not ({has_locked} and pg_has_role(datdba, 'usage'));
          select format('%I has a session in %I', usename, datname) from pg_stat_activity where \
+         usename is not null and \
          datname {moved} and usename not in {PROVIDERS} and (usename <> session_user or \
          backend_type <> 'walsender' and application_name not in ('{APPLICATION}', '{name}'));
          select format('%I has a prepared transaction', database) from pg_prepared_xacts where \

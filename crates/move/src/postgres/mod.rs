@@ -6,6 +6,7 @@ mod copy;
 mod fence;
 mod indexes;
 mod pause;
+mod publication;
 pub(crate) mod requirements;
 pub(crate) mod roles;
 mod streaming;
@@ -18,6 +19,7 @@ use trine_engine::postgres::move_checks::DATABASES;
 
 pub(crate) use self::catalog::catalogs;
 pub(crate) use self::confinement::search_path;
+pub(crate) use self::publication::protect;
 pub(crate) use self::streaming::Streaming;
 pub(crate) use self::subscriptions::Subscriptions;
 use crate::error::MoveResult;
@@ -82,7 +84,8 @@ async fn databases(
     // Each server has this one, and most leave it empty.
     if all.iter().any(|name| name == "postgres") {
         let used = format!(
-            "{OF_USERS} table rel union all select oid from pg_proc where pronamespace in (table ns) and \
+            "{OF_USERS} table rel union all select unnest(extconfig) from pg_extension \
+             union all select oid from pg_proc where pronamespace in (table ns) and \
              (tableoid, oid) not in (table ext) union all select oid from pg_largeobject_metadata limit 1"
         );
         let rows = match session.row("select current_database() = 'postgres'").await?.is_true(0) {

@@ -22,7 +22,8 @@ const BEHAVIOUR: &str = "array_nulls,backslash_quote,bytea_output,check_function
 
 /// Continues [`OF_USERS`]. If such a table is published, the source refuses to update it.
 pub(super) const UNFIT: &str = ", unfit as (select c.oid, case when relreplident <> 'f' and i.indkey is null \
-    then 'has no primary key: add one, or use replica identity full' else 'has a generated column in its \
+    then 'has no primary key, or a deferrable one: add a key, or use replica identity full' \
+    else 'has a generated column in its \
     replica identity: give it a primary key of plain columns, and use replica identity default' end why \
     from pg_class c left join pg_index i on indrelid = c.oid and indimmediate and (indisreplident and \
     relreplident = 'i' or indisprimary and relreplident = 'd') where c.oid in (table rel) and relkind = 'r' \

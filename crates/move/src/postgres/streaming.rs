@@ -114,12 +114,14 @@ fn offset(position: &str) -> u64 {
 
 impl Way for Streaming {
     async fn follow(&mut self, work: &Move) -> MoveResult {
-        let (node, mut witness) = (Node::of(work)?, Witness::load(work)?);
+        let node = Node::of(work)?;
+        self.obey(work, &node).await?;
+        let witness = Witness::load(work)?;
         if node.has_copy() {
             work.report(|report| (report.is_ready, report.progress) = (true, None));
             self.keep_running(work, &node)?;
         }
-        let Err(error) = self.look(work, &node, &mut witness).await else { return Ok(()) };
+        let Err(error) = self.look(work, &node, witness).await else { return Ok(()) };
         let liveness = self.liveness(work).await?;
         work.report(|report| report.obstacle = liveness.obstacle().map(str::to_owned));
         // This is a step of the switch, and clients wait.
@@ -130,13 +132,12 @@ impl Way for Streaming {
 
     async fn promote(&mut self, work: &Move, _: &mut Comparison) -> MoveResult<Position> {
         let (node, is_forced, mut replayed) = (Node::of(work)?, work.site().is_forced, None);
+        self.obey(work, &node).await?;
         if !node.has_copy() {
             return std::future::pending().await;
         }
         let why = loop {
-            if !is_forced && let Some(why) = self.liveness(work).await?.obstacle() {
-                return Err(MoveError::failed(why));
-            }
+            self.check_down(work).await?;
             // The last checkpoint may be on its way.
             work.until(|| is_forced || !self.has_process(["walreceiver", "streaming"])).await;
             self.stop().await;
@@ -155,6 +156,7 @@ impl Way for Streaming {
             let records = String::from_utf8_lossy(&records);
             let is_final = records.lines().count() == 1 && records.contains("CHECKPOINT_SHUTDOWN");
             if backup == "0/0" && (is_final || is_forced) {
+                self.check_down(work).await?;
                 match Witness::load(work)?.doubt(offset(&checkpoint), BootClock.wall_ms()) {
                     Some(why) if !is_forced => break why,
                     _ => {
@@ -179,7 +181,7 @@ impl Way for Streaming {
         )))
     }
 
-    async fn clean_up(&mut self, work: &Move) -> MoveResult {
+    async fn clean_up(&self, work: &Move) -> MoveResult {
         if work.site().stage == SiteStage::Leading {
             complete_roles(work).await?;
             return indexes::check(work).await;
@@ -195,7 +197,7 @@ impl Way for Streaming {
         source.run_generated(format!("select 'drop role trine' where {ROLE_COMMENT} = '{name}'")).await
     }
 
-    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>> {
+    async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>> {
         // Its name may lead to the cluster by now, whose role has no comment.
         let query = format!("select {ROLE_COMMENT} = '{}' and not pg_is_in_recovery()", work.name);
         let is_running = work.source.open(None).await?.row(query).await?.is_true(0);
@@ -204,8 +206,30 @@ impl Way for Streaming {
 }
 
 impl Streaming {
+    async fn check_down(&self, work: &Move) -> MoveResult {
+        let obstacle = if work.site().is_forced { None } else { self.liveness(work).await?.obstacle() };
+        obstacle.map_or(Ok(()), |why| Err(MoveError::failed(why)))
+    }
+
+    /// Sets a copy aside that a person has given up, so that it takes part in no election.
+    async fn obey(&mut self, work: &Move, node: &Node) -> MoveResult {
+        let copies = work.site().orders.copies;
+        if copies > Witness::load(work)?.copies {
+            self.stop().await;
+            if node.has_copy() {
+                remove_tree(&fresh_folder(node))?;
+                fs::rename(&node.data, fresh_folder(node))?;
+            }
+            work.report(|report| (report.is_ready, report.fresh_ms) = (false, None));
+            self.session = None;
+            Witness { copies, ..Witness::default() }.save(work)?;
+        }
+        Ok(())
+    }
+
     async fn liveness(&self, work: &Move) -> MoveResult<Liveness> {
-        let liveness = Liveness::of_source(work).await;
+        let liveness =
+            Liveness::of_source(work, BootClock.wall_ms().abs_diff(Witness::load(work)?.seen_ms)).await;
         if liveness == Liveness::Running && !self.has_process(["walreceiver", "streaming"]) {
             Witness { has_run_unseen: true, ..Witness::load(work)? }.save(work)?;
         }
@@ -213,21 +237,14 @@ impl Streaming {
     }
 
     /// Returns a session of the source, which then has the agents' role and this node's slot.
-    async fn prepare(&mut self, work: &Move, node: &Node, witness: &mut Witness) -> MoveResult<Session> {
-        let (name, slot, copies) = (&work.name, &node.name, work.site().orders.copies);
-        if let Some(session) = self.session.take().filter(|_| copies <= witness.copies) {
+    async fn prepare(&mut self, work: &Move, node: &Node) -> MoveResult<Session> {
+        let (name, slot) = (&work.name, &node.name);
+        if let Some(session) = self.session.take() {
             return Ok(session);
         }
         let mut source = work.source.open(None).await?;
-        if copies > witness.copies {
-            self.stop().await;
-            if node.has_copy() {
-                remove_tree(&fresh_folder(node))?;
-                fs::rename(&node.data, fresh_folder(node))?;
-            }
+        if !node.has_copy() {
             drop_slots(&mut source, &format!("slot_name = '{slot}'")).await?;
-            *witness = Witness { copies, ..Witness::default() };
-            witness.save(work)?;
         }
         let identity =
             source.row("select system_identifier from pg_control_system()").await?.number::<i64>(0)?;
@@ -251,8 +268,8 @@ impl Streaming {
         Ok(source)
     }
 
-    async fn look(&mut self, work: &Move, node: &Node, witness: &mut Witness) -> MoveResult {
-        let mut source = self.prepare(work, node, witness).await?;
+    async fn look(&mut self, work: &Move, node: &Node, witness: Witness) -> MoveResult {
+        let mut source = self.prepare(work, node).await?;
         let (asked, name) = (Instant::now(), &node.name);
         let since = self.sample.as_ref().map_or("0/0", |(_, end)| end);
         let row = source.row(format!(
@@ -265,14 +282,13 @@ impl Streaming {
             || witness.has_run_unseen
             || seen_ms.abs_diff(witness.seen_ms) > SWITCH_MS / 10
         {
-            Witness { end, seen_ms, has_run_unseen: false, ..*witness }.save(work)?;
+            Witness { end, seen_ms, has_run_unseen: false, ..witness }.save(work)?;
         }
         work.report(|report| {
             (report.obstacle, report.kept_bytes) =
                 (Liveness::Running.obstacle().map(str::to_owned), row.number(1).ok())
         });
         if !node.has_copy() {
-            work.report(|report| (report.is_ready, report.fresh_ms) = (false, None));
             work.has_burdened.set(true);
             self.sample = None;
             return copy(work, node, &mut source).await;

@@ -2,6 +2,7 @@
 //!
 //! No subscription carries a change of the schema. Unless a person repeats it, its database is copied again.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use trine_protocol::{Position, SiteStage};
 
 use super::confinement::{self, RELEASE, ROLE};
 use super::copy::{copy_database, drop_slots, unsubscribe};
-use super::requirements::{UNFIT, obstacles};
-use super::{OF_USERS, catalog, databases, fence, for_version, literal, pause, quoted, roles};
+use super::publication::unpublished;
+use super::requirements::obstacles;
+use super::{catalog, databases, fence, literal, pause, quoted, roles};
 use crate::compare::{Comparison, REST};
 use crate::definitions::synchronize;
 use crate::error::{MoveError, MoveResult, answer};
@@ -37,8 +39,10 @@ pub(crate) struct Subscriptions {
     databases: BTreeMap<String, Database>,
     /// A time, and where the source's log has ended then.
     sample: Option<(Instant, String)>,
+    /// Whether the schemas were looked at since a subscription has stalled.
+    has_asked: bool,
     /// The source's [statistics](fence::written_rows) at the promotion.
-    written: Option<Vec<(String, u64)>>,
+    written: RefCell<Vec<(String, u64)>>,
 }
 
 #[derive(Default)]
@@ -55,8 +59,8 @@ impl Subscriptions {
         if let Some(sessions) = self.sessions.take() {
             return Ok(sessions);
         }
-        // Any other database may be replaced.
-        let mut target = work.target()?.open(Some("template1")).await?;
+
+        let mut target = work.target()?.open(None).await?;
         target
             .run_generated(format!(
                 "select 'create role {ROLE} login bypassrls' where to_regrole('{ROLE}') is null"
@@ -75,12 +79,12 @@ impl Subscriptions {
     ) -> MoveResult<Vec<String>> {
         let (orders, identity) = (work.site().orders, source.row(IDENTITY).await?.text(0));
         if orders.copies > work.memo.borrow().copies {
-            work.begin_copy();
+            work.void_comparison();
             unsubscribe_all(work, target).await?;
             drop_slots(source, &format!("slot_name ~ '^{}'", work.name)).await?;
             work.remember(target, |memo| {
                 (memo.copies, memo.identity, memo.schemas) = (orders.copies, None, BTreeMap::new());
-                memo.is_stranded = false;
+                (memo.is_stranded, memo.replaced) = (false, BTreeMap::new());
                 memo.definitions.values_mut().for_each(|(digest, _)| *digest = 0);
             })
             .await?;
@@ -107,16 +111,21 @@ impl Subscriptions {
             memo.logins.extend(logins);
         })
         .await?;
-        let is_stale = work.is_schema_stale.take();
+        let (is_stale, subject) = (work.is_schema_stale.take(), work.subject());
+        self.databases.retain(|name, _| all.contains(name));
         for name in &all {
             let database = self.databases.entry(name.clone()).or_default();
             database.next_look = database.next_look.filter(|_| !is_stale && subscribed.contains(name));
         }
-        for (name, database) in self.databases.iter_mut().filter(|(name, _)| all.contains(name)) {
+        for (name, database) in &mut self.databases {
             if database.next_look.is_none_or(|at| at < Instant::now()) {
                 let looked = Box::pin(database.look(work, name, subscribed.contains(name))).await;
                 looked.map_err(|error| error.at(format!("in the database {name}")))?;
             }
+        }
+        // Its database may have been replaced.
+        if work.subject() != subject {
+            *target = work.target()?.open(None).await?;
         }
         work.rehearsed.set(self.databases.values().filter_map(|database| database.pause).sum());
         Ok(all)
@@ -139,12 +148,15 @@ impl Subscriptions {
             ))
             .await?;
         work.report(|report| report.kept_bytes = row.number(3).ok());
+        let waited = self.sample.as_ref().map_or(Duration::ZERO, |(time, _)| time.elapsed());
         if !row.is_true(1) {
             self.sample.replace((now, row.text(0))).into_iter().for_each(|(time, _)| work.has_all_of(time));
-        } else if row.is_true(2)
-            && self.sample.as_ref().is_some_and(|(time, _)| time.elapsed() > STALL_TIMEOUT)
-            && self.changed().is_none()
-        {
+            self.has_asked = false;
+        } else if !row.is_true(2) || waited < SCHEMA_INTERVAL || self.changed().is_some() {
+        } else if waited < STALL_TIMEOUT || !std::mem::replace(&mut self.has_asked, true) {
+            // This is the usual cause.
+            work.is_schema_stale.set(true);
+        } else {
             let log = std::fs::read(work.config.dir.join("log/database.log")).unwrap_or_default();
             let log = String::from_utf8_lossy(&log);
             let mut errors = log.lines().rev().filter_map(|line| line.split_once("worker ERROR:  "));
@@ -162,17 +174,6 @@ impl Database {
     async fn look(&mut self, work: &Move, name: &str, is_subscribed: bool) -> MoveResult {
         let (began, server) = (Instant::now(), work.target()?);
         let mut source = work.source.open(Some(name)).await?;
-        source
-            .run_generated(for_version(
-                &format!(
-                    "{OF_USERS}{UNFIT} select format('alter publication %I drop table only %s', pubname, \
-             prrelid::regclass) from unfit join pg_publication_rel on prrelid = unfit.oid join \
-             pg_publication p on p.oid = prpubid where pubname = '{}'",
-                    work.name
-                ),
-                source.version,
-            ))
-            .await?;
         if let Some(first) = obstacles(&mut source).await?.into_iter().next() {
             return Err(MoveError::failed(first));
         }
@@ -186,11 +187,17 @@ impl Database {
                 self.next_look = Some(Instant::now() + SCHEMA_INTERVAL);
                 return Ok(());
             }
-            unsubscribe(work, &mut server.open(Some(name)).await?).await?;
+            let (mut target, query) = (
+                server.open(Some(name)).await?,
+                "select oid, pg_current_wal_flush_lsn() from pg_database where datname = current_database()",
+            );
+            let state = source.row(query).await?.texts();
+            work.remember(&mut target, |memo| memo.replaced.extend([(name.to_owned(), state)])).await?;
+            unsubscribe(work, &mut target).await?;
         }
         if !is_subscribed || self.changed.is_some() {
             *self = Self::default();
-            work.begin_copy();
+            work.void_comparison();
             work.has_burdened.set(true);
             copy_database(work, name).await?;
         }
@@ -251,17 +258,6 @@ impl Database {
     }
 }
 
-pub(super) async fn unpublished(work: &Move, source: &mut Session) -> MoveResult<Vec<String>> {
-    source
-        .texts(format!(
-            "{OF_USERS} select oid::regclass from pg_class where relkind = 'r' and oid in (table rel except \
-         select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid where \
-         pubname = '{}')",
-            work.name
-        ))
-        .await
-}
-
 /// Lets the subscription run without a superuser's rights.
 async fn start(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult {
     confinement::confine(target, &confinement::search_path(source).await?).await?;
@@ -297,7 +293,11 @@ fn subscriptions(work: &Move) -> String {
 
 /// The databases with a subscription. Fails if the source does not continue one.
 async fn continued(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult<BTreeSet<String>> {
-    let mut all = BTreeSet::new();
+    let has_state = |[id, end]: &[String; 2]| {
+        format!("select from pg_database where oid = {id} and pg_current_wal_lsn() >= '{end}'")
+    };
+    let (mut all, mut queries) =
+        (BTreeSet::new(), work.memo.borrow().replaced.values().map(has_state).collect::<Vec<_>>());
     for row in target.rows(subscriptions(work)).await? {
         let [name, slot, applied] = row.texts();
         let query = format!(
@@ -305,11 +305,12 @@ async fn continued(work: &Move, source: &mut Session, target: &mut Session) -> M
              database = {} and pg_current_wal_lsn() >= '{applied}'",
             literal(&name)
         );
-        if source.rows(query).await?.is_empty() {
-            // An older state of the source would reach this place again, with other rows.
-            work.remember(target, |memo| memo.is_stranded = true).await?;
-        }
+        queries.push(query);
         all.insert(name);
+    }
+    if source.rows(queries.join(";")).await?.len() < queries.len() {
+        // An older state of the source would reach this place again, with other rows.
+        work.remember(target, |memo| memo.is_stranded = true).await?;
     }
     if work.memo.borrow().is_stranded {
         for name in target.texts(subscriptions(work) + " and subenabled").await? {
@@ -365,24 +366,17 @@ impl Way for Subscriptions {
             }
             fence::close(source, &all).await?;
             is_closed(source, &all).await?;
-            self.written = Some(fence::written_rows(work).await?);
+            self.written.replace(fence::written_rows(work).await?);
             // This commit comes after all others, and flushes them.
             let marker = source
                 .row("set synchronous_commit = local; select pg_logical_emit_message(true, 'trine', 'end')")
                 .await?;
             self.sample = Some((Instant::now(), marker.text(0)));
-            let (began, subject) = (Instant::now(), work.subject());
-            let mut has_all = false;
-            while !has_all
-                && began.elapsed() < STALL_TIMEOUT + SCHEMA_INTERVAL
-                && self.changed().is_none()
-                && work.subject() == subject
-            {
+            let (subject, mut has_all) = (work.subject(), false);
+            while !has_all && self.changed().is_none() && work.subject() == subject {
                 sleep(SCHEMA_INTERVAL / 100).await;
                 has_all = self.has_sample(work, &mut sessions.0).await?;
-                // A last change of the schema stops a subscription.
-                if !has_all && began.elapsed() > SCHEMA_INTERVAL {
-                    work.is_schema_stale.set(true);
+                if !has_all && work.is_schema_stale.get() {
                     self.reconcile(work, &mut sessions).await?;
                 }
             }
@@ -420,7 +414,7 @@ impl Way for Subscriptions {
         }
     }
 
-    async fn clean_up(&mut self, work: &Move) -> MoveResult {
+    async fn clean_up(&self, work: &Move) -> MoveResult {
         let (server, name, is_promoted) =
             (work.target()?, &work.name, work.site().stage == SiteStage::Leading);
         let mut target = server.open(None).await?;
@@ -456,14 +450,14 @@ impl Way for Subscriptions {
         Ok(())
     }
 
-    async fn late_writes(&mut self, work: &Move) -> MoveResult<Option<String>> {
+    async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>> {
         // Its name may lead to the cluster by now.
         let identity = work.source.open(None).await?.row(IDENTITY).await?.text(0);
         if work.memo.borrow().identity != Some(identity) {
             return Ok(None);
         }
         let now = fence::written_rows(work).await?;
-        let before = self.written.replace(now.clone()).unwrap_or_default();
+        let before = self.written.replace(now.clone());
         let grown = now.iter().zip(before).find(|(now, before)| now.1 > before.1);
         Ok(grown.map(|((name, _), _)| format!("has changed rows in {name}")))
     }

@@ -62,7 +62,7 @@ pub(super) enum Liveness {
 
 impl Liveness {
     /// Of the host that is the most alive.
-    pub(super) async fn of_source(work: &Move) -> Self {
+    pub(super) async fn of_source(work: &Move, unseen_ms: u64) -> Self {
         let hosts = work.source.hosts(None);
         let all = hosts.iter().map(async |host| {
             let address =
@@ -72,9 +72,15 @@ impl Liveness {
                 _ if address.starts_with('/')
                     && std::fs::exists(format!("{address}/.s.PGSQL.{}", host.get("port")))
                         .unwrap_or(true) => {}
-                Err(_) => return Self::Silent,
-                Ok(Err(_)) => return Self::Down,
                 Ok(Ok(_)) => {}
+                Ok(Err(error))
+                    if error.kind() == ErrorKind::ConnectionRefused || address.starts_with('/') =>
+                {
+                    return Self::Down;
+                }
+                // The name and the address of a container end with it.
+                Ok(Err(_)) if hosts.len() == 1 && unseen_ms < MAX_UNSEEN_MS / 10 => return Self::Down,
+                _ => return Self::Silent,
             }
             let is_standby = async {
                 Ok::<bool, MoveError>(

@@ -41,7 +41,8 @@ pub(crate) const MYSQL_SESSION: &str = "set names utf8mb4; set sql_mode = '', ti
     autocommit = 1, completion_type = 0, wait_timeout = 2000000, net_write_timeout = 86400, \
     sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, \
     sql_quote_show_create = 1, timestamp = default /*M! , max_statement_time = 0 */ \
-    /*!50708 , max_execution_time = 0 */ /*!80017 , print_identified_with_as_hex = on */";
+    /*!50708 , max_execution_time = 0 */ /*!80017 , print_identified_with_as_hex = on */ \
+    /*!80030 , show_gipk_in_create_table_and_information_schema = on */";
 
 pub(crate) const IS_READ_ONLY: &str = "select concat(@@read_only) not in ('0', 'OFF')";
 
@@ -232,7 +233,7 @@ impl Server {
         Ok(session)
     }
 
-    /// Runs `reading`, which uses the session `id`, and ends that session if it fails. A statement that waits
+    /// Runs `reading`, which uses the session `id`, and ends its statement if it fails. A statement that waits
     /// for the lock of `table` holds up all later ones, so the reading gives way to it.
     pub(crate) async fn politely<T>(
         &self,
@@ -240,20 +241,31 @@ impl Server {
         table: &str,
         reading: impl Future<Output = MoveResult<T>>,
     ) -> MoveResult<T> {
+        // After a restart of the source, the number may be that of a client.
         let (waiters, end) = match self.dialect {
             None => (
                 format!("select from pg_locks where not granted and {id} = any (pg_blocking_pids(pid))"),
-                format!("select pg_terminate_backend({id})"),
-            ),
-            Some(_) => (
                 format!(
-                    "select 1 from information_schema.processlist where state = 'Waiting for table flush' \
-                     or state = 'Waiting for table metadata lock' and id <> {id} and convert(info using \
-                     utf8mb4) rlike {}",
-                    crate::mysql::literal(&format!(r"(?i)(?<!\w)\Q{table}\E(?!\w)"))
+                    "select 'select pg_terminate_backend({id})' from pg_stat_activity where pid = {id} and \
+                     application_name = '{APPLICATION}' and state = 'active'"
                 ),
-                format!("kill {id}"),
             ),
+            Some(_) => {
+                let name = crate::mysql::literal(&format!(r"(?i)(?<!\w)\Q{table}\E(?!\w)"));
+                let named = format!(
+                    "from information_schema.processlist where convert(info using utf8mb4) rlike {name}"
+                );
+                (
+                    format!(
+                        "select 1 {named} and state = 'Waiting for table metadata lock' and id <> {id} \
+                         or state = 'Waiting for table flush'"
+                    ),
+                    format!(
+                        "select 'kill {id}' from information_schema.processlist where id = {id} and \
+                         info like 'select %' and user = substring_index(current_user(), '@', 1)"
+                    ),
+                )
+            }
         };
         let watch = async {
             sleep(YIELD_INTERVAL).await;
@@ -267,7 +279,7 @@ impl Server {
         if outcome.is_err()
             && let Ok(mut session) = self.open(None).await
         {
-            drop(session.run(end).await);
+            drop(session.run_generated(end).await);
         }
         outcome
     }

@@ -112,7 +112,7 @@ impl Session {
         Ok(self.rows(statements).await?.iter().map(|row| row.text(0)).collect())
     }
 
-    /// In PostgreSQL: runs the statements that a query returns, in one transaction.
+    /// Runs the statements that a query returns. In PostgreSQL, they are one transaction.
     pub(crate) async fn run_generated(&mut self, query: impl AsRef<[u8]>) -> MoveResult {
         let statements = self.texts(query).await?.join(";");
         self.run(statements).await

@@ -102,7 +102,10 @@ impl Site {
     /// Why a copy that has got the source's last changes may not lead.
     pub(super) fn disproof(&self, report: &SiteReport) -> Option<String> {
         let is_final = report.reached.is_some_and(|(term, _)| term == self.term) && !self.is_forced;
-        let comparison = report.comparison.as_ref().filter(|_| is_final)?;
-        (!comparison.allows(self.orders.accepted.as_deref())).then(|| comparison.text())
+        match &report.comparison {
+            _ if !is_final || self.source.is_physical() => None,
+            Some(found) => (!found.allows(self.orders.accepted.as_deref())).then(|| found.text()),
+            None => Some("the primary has not compared itself with the source: upgrade it".to_owned()),
+        }
     }
 }

@@ -221,10 +221,15 @@ impl<'a> SiteRun<'a> {
             self.begin(leader, SiteEvent::Backup)?;
         }
         self.require("clients write, and the other site follows", RECOVERY_TIMEOUT, |run| {
-// The command may have gone to a group that a returning survivor then replaces. The status asks again.
-let (is_late, other) = (run.now > settled / MS + 30_000, run.site(1 - leader));
-if is_late && other.is_idle() && other.record().is_some_and(|site| site.stage == SiteStage::Replaced) { other.command(SiteEvent::Follow, 30_000); }
-let follows =
+            // The command may have gone to a group that a returning survivor then replaces. The status asks again.
+            let (is_late, other) = (run.now > settled / MS + 30_000, run.site(1 - leader));
+            if is_late
+                && other.is_idle()
+                && other.record().is_some_and(|site| site.stage == SiteStage::Replaced)
+            {
+                other.command(SiteEvent::Follow, 30_000);
+            }
+            let follows =
                 run.site(1 - leader).copies().iter().filter(|log| log.starts_with(&before)).count() == 3;
             let serves = lock_history(&run.history).served.values().any(|asked| *asked > settled);
             (follows || is_apart) && run.site(1 - leader).is_idle() && serves && run.site(leader).is_healthy()

@@ -1,5 +1,8 @@
 //! A running server moves into a cluster, under a ledger. It runs on the clients' machine.
 
+mod generated;
+mod refusals;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -105,9 +108,34 @@ fn plain_postgres(cluster: &Cluster, folder: &Path) -> Result<String> {
     fs::write(&password, SECRET)?;
     run(postgres::program("initdb")?.args(["-N", "-E", "UTF8", "--pwfile"]).arg(password).arg(&data))?;
     fs::write(data.join("pg_hba.conf"), "host all,replication all all scram-sha-256\n")?;
-    let settings = ["-h", HOST, "-k", "", "--wal_level=logical", "--log_min_messages=fatal", "-D"];
-    start(cluster, postgres::program("postgres")?.args(settings).arg(data))?;
+    start_postgres(cluster, folder)?;
     prepare_postgres(cluster)
+}
+
+fn start_postgres(cluster: &Cluster, folder: &Path) -> Result<()> {
+    let settings = ["-h", HOST, "-k", "", "--wal_level=logical", "--log_min_messages=fatal", "-D"];
+    start(cluster, postgres::program("postgres")?.args(settings).arg(folder.join("data")))
+}
+
+fn stop_postgres(folder: &Path) -> Result<()> {
+    run(postgres::program("pg_ctl")?.args(["stop", "-D"]).arg(folder.join("data"))).map(drop)
+}
+
+/// Waits until a command ends with `code`, and says these words.
+fn says(cluster: &Cluster, command: &[&str], code: i32, words: &str) -> Result<()> {
+    wait_until(words, SOON, || {
+        let output = cluster.trine(command)?;
+        ensure!(output.status.code() == Some(code) && format!("{output:?}").contains(words), "{output:?}");
+        Ok(true)
+    })
+}
+
+fn raises_the_alarm(cluster: &Cluster) -> Result<()> {
+    let has_alarm =
+        || anyhow::Ok(format!("{:?}", cluster.trine(&["alarms", "--json"])?).contains("two-writers"));
+    wait_until("the alarm", SOON, has_alarm)?;
+    cluster.trine_ok(&["follow", "--cancel"])?;
+    wait_until("the end of the alarm", SOON, || Ok(!has_alarm()?))
 }
 
 const LEFT: &str = "select slot_name::text from pg_replication_slots where slot_name ~ 'trine|sync' union \
@@ -134,9 +162,7 @@ fn streams(cluster: &Cluster, admin: &str, shut_down: impl FnOnce() -> Result<()
 #[test]
 fn a_postgresql_moves_in_by_streaming() -> Result<()> {
     with_source(&Options::network(), |cluster, folder| {
-        streams(cluster, &plain_postgres(cluster, folder)?, || {
-            run(postgres::program("pg_ctl")?.args(["stop", "-D"]).arg(folder.join("data"))).map(drop)
-        })
+        streams(cluster, &plain_postgres(cluster, folder)?, || stop_postgres(folder))
     })
 }
 
@@ -145,53 +171,58 @@ fn a_mariadb_moves_in_by_its_binary_log() -> Result<()> {
     by_binary_log(TestDatabase::Mariadb)
 }
 
+fn plain_mysql(
+    cluster: &Cluster,
+    folder: &Path,
+    database: TestDatabase,
+    more: &[&str],
+) -> Result<NodeSession> {
+    let socket = folder.join("socket");
+    let common = |program: PathBuf| {
+        let mut command = Command::new(program);
+        command.args(["--no-defaults", "--user=mysql"]).arg(format!("--tmpdir={}", folder.display()));
+        command.arg(format!("--datadir={}/data", folder.display()));
+        command
+    };
+    let mut server = if database == TestDatabase::Mysql {
+        let program = PathBuf::from("/var/cache/trine-mysql-8.0/bin/mysqld");
+        run(common(program.clone()).arg("--initialize-insecure").args(more))?;
+        common(program)
+    } else {
+        run(common("mariadb-install-db".into())
+            .args(["--skip-test-db", "--auth-root-authentication-method=normal"]))?;
+        common("mariadbd".into())
+    };
+    server.args([
+        "--log-bin=old",
+        "--binlog-format=ROW",
+        "--server-id=77",
+        "--skip-name-resolve",
+        "--loose-mysqlx=OFF",
+    ]);
+    server.arg(format!("--socket={}", socket.display())).arg(format!("--log-error={}/log", folder.display()));
+    start(cluster, server.args(more))?;
+    let root = wait_for("the source", SOON, || NodeSession::open(&socket, "root", None).map(Some))?;
+    // RDS gives no more than this.
+    root.rows(&format!(
+        "create database app; create user shop identified by 'well-known', mover identified by '{SECRET}'; \
+         grant all on app.* to shop; grant select, show view, trigger, event, lock tables, process, \
+         replication slave, replication client on *.* to mover"
+    ))?;
+    Ok(root)
+}
+
 fn by_binary_log(database: TestDatabase) -> Result<()> {
     let options = Options::network().with(database);
     with_source(&options, |cluster, folder| {
-        let socket = folder.join("socket");
-        let common = |program: PathBuf| {
-            let mut command = Command::new(program);
-            command.args(["--no-defaults", "--user=mysql"]).arg(format!("--tmpdir={}", folder.display()));
-            command.arg(format!("--datadir={}/data", folder.display()));
-            command
-        };
-        let mut server = if database == TestDatabase::Mysql {
-            let program = PathBuf::from("/var/cache/trine-mysql-8.0/bin/mysqld");
-            run(common(program.clone()).arg("--initialize-insecure"))?;
-            common(program)
-        } else {
-            run(common("mariadb-install-db".into())
-                .args(["--skip-test-db", "--auth-root-authentication-method=normal"]))?;
-            common("mariadbd".into())
-        };
-        server.args([
-            "--log-bin=old",
-            "--binlog-format=ROW",
-            "--server-id=77",
-            "--skip-name-resolve",
-            "--loose-mysqlx=OFF",
-        ]);
-        server
-            .arg(format!("--socket={}", socket.display()))
-            .arg(format!("--log-error={}/log", folder.display()));
-        start(cluster, &server)?;
-        let root = wait_for("the source", SOON, || NodeSession::open(&socket, "root", None).map(Some))?;
-        // RDS gives no more than this.
-        root.rows(&format!(
-            "create database app; create database `my shop`; create user shop identified by 'well-known', \
-             mover \
-             identified by '{SECRET}'; grant all on app.* to shop; grant all on `my shop`.* to shop; \
-             grant select, \
-             show view, trigger, event, lock tables, process, replication slave, replication client on \
-             *.* to mover; \
-             use `my shop`; create table seen (id int primary key auto_increment, what text); create \
-             table items \
-             (id int primary key); create definer = shop trigger sees after insert on items for each row \
-             insert \
-             into seen (what) values (new.id); create definer = shop event never on schedule every 1 year \
-             starts \
-             '2037-01-01' do delete from seen"
-        ))?;
+        let (root, socket) = (plain_mysql(cluster, folder, database, &[])?, folder.join("socket"));
+        root.rows(
+            "create database `my shop`; grant all on `my shop`.* to shop; use `my shop`; \
+             create table seen (id int primary key auto_increment, what text); create table items (id int \
+             primary key); create definer = shop trigger sees after insert on items for each row insert into \
+             seen (what) values (new.id); create definer = shop event never on schedule every 1 year starts \
+             '2037-01-01' do delete from seen",
+        )?;
         root.rows(
             "create table odd (f float, g float(9, 2), d double, t text charset latin1, u text charset \
              utf8mb4, b blob, i bit(9), p point, j json, e enum('a', 'b'), at timestamp null, v int as \

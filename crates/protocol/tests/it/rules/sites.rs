@@ -143,3 +143,26 @@ fn sites_take_turns_and_share_one_log_in_any_order_of_steps() {
     }
     assert!(switches.iter().all(|count| *count > 100), "{switches:?}");
 }
+
+#[test]
+fn a_move_leads_only_with_the_differences_that_a_person_has_accepted() {
+    let state = open_cluster();
+    for (is_complete, count, accepted, leads) in [
+        (true, 0, None, true),
+        (false, 0, None, false),
+        (true, 1, None, false),
+        (true, 1, Some("other"), false),
+        (true, 1, Some("these"), true),
+        (false, 1, Some("these"), false),
+    ] {
+        let mut site =
+            Site::following("1".to_owned(), SiteSource::Binlog, None).promote(None, false).unwrap();
+        site.orders.accepted = accepted.map(str::to_owned);
+        let mut report = SiteReport::default();
+        report.reached = Some((site.term, Position::default()));
+        let found = report.comparison.insert(Default::default());
+        (found.is_complete, found.difference_count, found.digest) = (is_complete, count, "these".to_owned());
+        let Some(SiteStep::Record(next)) = site.step(&state, None, &[&report]) else { panic!("no step") };
+        assert_eq!(next.stage, if leads { SiteStage::Leading } else { SiteStage::Following });
+    }
+}

@@ -1,0 +1,144 @@
+#!/usr/bin/env python3
+"""Measures a move against a dump that is piped into the same cluster, and the pause of its promotion.
+
+Needs a user other than root, the database's programs on the path, and ten times the data's size in TMPDIR.
+Usage: bench/move.py TRINE postgres|mariadb [MEGABYTES [SMALL_TABLES]]
+"""
+
+import json
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+LARGE_TABLES = 5
+ROW_BYTES = 1000
+
+
+@dataclass
+class Source:
+    """Commands and statements. A row has 30 hashes, and a second index."""
+
+    create: str
+    serve: str
+    client: str
+    rows: str
+    follow: str
+    close: str
+    dump: str
+
+
+SOURCES = {
+    "postgres": Source(
+        create="initdb -N -U postgres -E UTF8 old",
+        serve="postgres -D old -h 127.0.0.1 -p 5599 -k . --wal_level=logical",
+        client="psql -Xq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p 5599 -U postgres",
+        rows="generate_series(1, {}) seq",
+        follow="postgresql://postgres@127.0.0.1:5599 --logical",
+        close="alter database shop set default_transaction_read_only = on",
+        dump="pg_dump -h 127.0.0.1 -p 5599 -U postgres shop",
+    ),
+    "mariadb": Source(
+        create="mariadb-install-db --no-defaults --datadir=$PWD/old --auth-root-authentication-method=normal",
+        serve="mariadbd --no-defaults --datadir=$PWD/old --socket=socket --bind-address=127.0.0.1 "
+        "--port=5599 --log-bin --binlog-format=ROW",
+        client="mariadb -h 127.0.0.1 -P 5599 -u root --init-command='set sql_log_bin = 0'",
+        rows="seq_1_to_{}",
+        follow="mysql://root@127.0.0.1:5599",
+        close="set global read_only = on",
+        dump="mariadb-dump --single-transaction -h 127.0.0.1 -P 5599 -u root shop",
+    ),
+}
+
+
+def wait(is_so: Callable[[], object]) -> None:
+    while True:
+        with suppress(subprocess.CalledProcessError):
+            if is_so():
+                return
+        time.sleep(1)
+
+
+def timed(work: Callable[[], object]) -> float:
+    began = time.monotonic()
+    work()
+    return round(time.monotonic() - began, 1)
+
+
+def worker_megabytes(agents: list[int]) -> int:
+    """The highest resident memory of the process that copies and compares."""
+    lists = (path.read_text() for pid in agents for path in Path(f"/proc/{pid}/task").glob("*/children"))
+    children = [Path("/proc", child) for text in lists for child in text.split()]
+    worker = next(child for child in children if "follow-server" in (child / "cmdline").read_text())
+    return int((worker / "status").read_text().split("VmHWM:")[1].split()[0]) // 1000
+
+
+def measure(folder: str, trine: str, source: Source, megabytes: int, tables: int) -> dict[str, float]:
+    def run(command: str, text: str = "") -> str:
+        words = ["bash", "-o", "pipefail", "-c", command]
+        return subprocess.check_output(words, cwd=folder, input=text, text=True)
+
+    @contextmanager
+    def running(command: str) -> Iterator[int]:
+        with subprocess.Popen(f"exec {command} >>log 2>&1", shell=True, cwd=folder) as process:
+            try:
+                yield process.pid
+            finally:
+                process.send_signal(signal.SIGINT if command.startswith("postgres") else signal.SIGTERM)
+
+    def status(*keys: str) -> object:
+        found = json.loads(run(f"{trine} status --json --dir new/n1 || true") or "{}")
+        for key in keys:
+            found = (found or {}).get(key)
+        return found
+
+    with ExitStack() as stack:
+        run(source.create)
+        stack.enter_context(running(source.serve))
+        wait(lambda: run(source.client, "create database shop; select 1"))
+        counts = [megabytes * 1_000_000 // ROW_BYTES // LARGE_TABLES] * LARGE_TABLES + [10] * tables
+        script = (
+            f"create table t{n} (id serial primary key, k int, body text); insert into t{n} (k, body) select "
+            f"seq % 9973, repeat(md5(concat(seq)), 30) from {source.rows.format(count)}; "
+            f"create index k{n} on t{n} (k);"
+            for n, count in enumerate(counts)
+        )
+        run(f"{source.client} shop", "\n".join(script))
+        nodes = " ".join(f"--node n{n}=127.0.9.{n},zone=z{n}" for n in (1, 2, 3))
+        shared = "--set engine.machine_percent=0 --set timing.profile=wan"
+        run(f"{trine} init --cluster new --out new {nodes} {shared} --follow {source.follow}")
+        commands = (f"{trine} agent --config new/n{n}/trine.toml" for n in (1, 2, 3))
+        agents = [stack.enter_context(running(command)) for command in commands]
+        wait(lambda: status("site", "comparison"))
+        figures = {
+            "copy_s": timed(lambda: wait(lambda: status("site", "lag_seconds") is not None)),
+            "comparison_s": timed(lambda: wait(lambda: status("site", "comparison", "is_complete"))),
+            "worker_mb": worker_megabytes(agents),
+            "estimate_s": int(str(status("site", "comparison", "pause_ms"))) / 1000,
+        }
+        run(source.client, source.close)
+        figures["pause_s"] = timed(lambda: run(f"{trine} promote --wait 1m --dir new/n1"))
+        wait(lambda: status("site") is None)
+        primary = f"--config new/{status('primary')}/trine.toml"
+        run(f"{trine} sql {primary}", "drop database shop")
+        figures["dump_s"] = timed(lambda: run(f"{source.dump} | {trine} import - {primary}"))
+        figures["ratio"] = round((figures["copy_s"] + figures["comparison_s"]) / figures["dump_s"], 2)
+        return figures
+
+
+def main(trine: str, engine: str, megabytes: str = "5000", tables: str = "0") -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        program = shlex.quote(str(Path(trine).resolve()))
+        print(json.dumps(measure(folder, program, SOURCES[engine], int(megabytes), int(tables))))
+
+
+if __name__ == "__main__":
+    if not 3 <= len(sys.argv) <= 5:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
