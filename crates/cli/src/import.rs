@@ -12,7 +12,6 @@ use trine_move::{Dump, Import};
 use crate::args::ImportArgs;
 use crate::client::node_api_url;
 use crate::create::io_failure;
-
 use crate::failure::{CliResult, Failure};
 use crate::place::Place;
 use crate::print;

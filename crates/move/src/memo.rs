@@ -32,7 +32,8 @@ pub(crate) struct Memo {
     pub(crate) spellings: BTreeSet<u64>,
     /// In PostgreSQL: the digest of each database's schema on the source, when the copy had the same.
     pub(crate) schemas: BTreeMap<String, u64>,
-    /// In PostgreSQL: the number of a database on the source, and the end of its log, when a copy lost its slot.
+    /// In PostgreSQL: the number of a database on the source, and the end of its log, when a copy lost its
+    /// slot.
     pub(crate) replaced: BTreeMap<String, [String; 2]>,
     /// In PostgreSQL: the logins that the source has allowed. Taking one away there is a part of the switch.
     pub(crate) logins: BTreeSet<String>,

@@ -11,7 +11,6 @@ use trine_store::{SiteAccess, Store, StoreUrl, StoredClaim};
 
 use crate::args::InitArgs;
 use crate::create::{ClusterPlan, create_file, create_folder, io_failure};
-
 use crate::failure::{CliResult, Failure};
 use crate::{backup, settings};
 

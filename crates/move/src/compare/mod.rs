@@ -51,8 +51,8 @@ pub(crate) struct Comparison {
     notes: Vec<String>,
     scans: BTreeMap<TableName, Scan>,
     pair: Option<Pair>,
-    /// How long the objects and the suspects have taken.
-    took: [Duration; 2],
+    /// How long the objects have taken.
+    took: Duration,
     repeats_at: Option<Instant>,
     told: Option<Instant>,
     /// Whether it only repeats the scan of a table, whose last result holds meanwhile.
@@ -78,13 +78,18 @@ impl Comparison {
                 self.pair = None;
                 let pause = backoff
                     .pause(outcome.is_err(), true)
-                    .unwrap_or(OBJECT_INTERVAL.max(REST * self.took.iter().sum::<Duration>()));
+                    .unwrap_or(OBJECT_INTERVAL.max(REST * self.effort()));
                 work.set_comparison_problem(outcome.err());
                 self.tell(work);
                 tokio::select! { () = sleep(pause) => {}, () = work.schema_changed.notified() => {} }
             };
             tokio::select! { () = round => {}, () = work.until(|| work.subject() != about) => {} }
         }
+    }
+
+    /// How long the objects and the suspects take.
+    fn effort(&self) -> Duration {
+        self.scans.values().map(|scan| scan.looked).sum::<Duration>() + self.took
     }
 
     fn renew(&mut self, work: &Move) {
@@ -154,22 +159,20 @@ impl Comparison {
             let scan = old.remove(&name).filter(is_valid).unwrap_or_else(|| Scan::new(table));
             self.scans.insert(name, scan);
         }
-        (self.notes, self.took[0]) = (source.notes, began.elapsed());
+        (self.notes, self.took) = (source.notes, began.elapsed());
         Ok(Some(found))
     }
 
     /// Reads these tables to their ends, and judges their suspects.
     async fn settle(&mut self, work: &Move, names: &[TableName], is_final: bool) -> MoveResult {
-        let (mut left, mut is_first) = (names.to_vec(), true);
+        let mut left = names.to_vec();
         while !left.is_empty() {
             let mut looking = Duration::ZERO;
             for name in std::mem::take(&mut left) {
                 looking += self.advance(work, &name, is_final).await?;
                 left.extend(self.scans.get(&name).is_some_and(|scan| !scan.is_done()).then_some(name));
             }
-            if std::mem::take(&mut is_first) {
-                self.took[1] = looking;
-            }
+
             if !is_final && !left.is_empty() {
                 sleep(looking.min(OBJECT_INTERVAL)).await;
                 work.catch_up().await;
@@ -191,10 +194,13 @@ impl Comparison {
             }
         }
         let began = Instant::now();
-        if is(self, &|scan| scan.suspects.len() > 0 && !(scan.is_costly() && scan.is_done())) {
+        if is(self, &|scan| {
+            scan.suspects.len() > 0 && !(scan.is_costly() && scan.is_done() && scan.difference().is_some())
+        }) {
             self.step(work, name, Step::Look { is_final }).await?;
         }
         if let Some(scan) = self.scans.get_mut(name) {
+            scan.looked = if scan.suspects.len() > 0 { began.elapsed() } else { Duration::ZERO };
             scan.is_unsure = scan.refusal.is_some() && refusal.is_none() && !is_final;
             if scan.is_unsure {
                 work.schema_changed.notify_one();
@@ -272,7 +278,7 @@ impl Comparison {
         found.digest = format!("{:016x}", digest(&all.keys().collect::<Vec<_>>()));
         found.notes = self.notes.iter().take(MAX_LISTED).cloned().collect();
         let again = scans().map(|scan| scan.took).sum::<Duration>().min(PAUSE_BUDGET);
-        let pause = PAUSE_BASE + again + self.took.iter().sum::<Duration>() + work.rehearsed.get();
+        let pause = PAUSE_BASE + again + self.effort() + work.rehearsed.get();
         found.pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         work.report(|report| report.comparison = Some(found.clone()));
         self.told = Some(Instant::now());

@@ -74,6 +74,14 @@ impl Table {
     }
 
     fn lookup(&self, keys: &[Key]) -> String {
+        if let [(name, literal)] = &self.key[..] {
+            return format!(
+                "select {}, {literal} from {} where {name} in ({})",
+                self.hash,
+                self.from,
+                keys.concat().join(", ")
+            );
+        }
         let terms: Vec<String> = keys.iter().map(|key| self.term(key, key.len(), "=")).collect();
         format!(
             "select {}, {} from {} where {}",
@@ -128,7 +136,8 @@ impl Pair {
     }
 
     async fn both(&mut self, table: &Table, query: &str) -> MoveResult<(Vec<Row>, Vec<Row>)> {
-        let source = self.server.politely(self.source.id, &table.name, self.source.rows(query));
+        let names = [table.name.as_str()];
+        let source = self.server.politely(self.source.id, &names, self.source.rows(query));
         let (source, copy) = tokio::join!(source, self.copy.rows(query));
         Ok((source?, copy?))
     }
@@ -148,8 +157,12 @@ pub(super) struct Scan {
     groups: u64,
     is_read: bool,
     is_cut_short: bool,
+    /// Whether the last look has cleared a suspect.
+    is_shrinking: bool,
     pub(super) rows: u64,
+    /// How long the reading has taken, and the last look at the suspects that are left.
     pub(super) took: Duration,
+    pub(super) looked: Duration,
     pub(super) suspects: Suspects,
     pub(super) refusal: Option<String>,
     /// Whether the refusal has come only once.
@@ -182,10 +195,13 @@ impl Scan {
         self.groups > 1
     }
 
-    /// Whether no more is left for the pause than a look at a limited number of rows.
+    /// Whether no more is left for the pause than a look at the rows that never rest.
     pub(super) fn is_done(&self) -> bool {
-        let is_little_left =
-            if self.is_costly() { self.suspects.len() == 0 } else { self.suspects.len() < MAX_SUSPECTS };
+        let is_little_left = if self.is_costly() {
+            self.suspects.len() == 0 || !self.is_shrinking
+        } else {
+            self.suspects.len() < MAX_SUSPECTS
+        };
         self.refusal.is_some()
             || self.is_cut_short
             || self.is_read && self.suspects.are_judged() && (is_little_left || self.differing() > 0)
@@ -263,11 +279,13 @@ impl Scan {
         } else {
             1
         };
+        let before = self.suspects.len();
         for keys in self.suspects.keys().chunks(if self.groups > 0 { usize::MAX } else { KEYS_AT_ONCE }) {
             let query =
                 if self.groups > 0 { self.table.groups(self.groups) } else { self.table.lookup(keys) };
             self.suspects.see(keys, &pair.hashes(&self.table, &query).await?, weight);
         }
+        self.is_shrinking = self.suspects.len() < before;
         self.is_cut_short = !self.is_read && self.differing() >= MAX_DIFFERENCES;
         Ok(())
     }

@@ -13,7 +13,8 @@ pub(super) const OWN_USERS: &str = "^(|trine(_admin|_replication|_import)?|mysql
     rds(admin|repladmin(_priv_checks_user)?|proxyadmin|topmgr|writeforwarduser)|azure_superuser|\
     cloudsql(applier|export|import|observabilityadmin|oneshot|replica))$";
 /// An account without a password stays locked, because it would be open to the network.
-pub(super) const HAS_PASSWORD: &str = "authentication_string not in ('', 'invalid')";
+pub(super) const HAS_PASSWORD: &str =
+    "(authentication_string not in ('', 'invalid') /*M! or password not in ('', 'invalid') */)";
 /// The cluster looks up no names of hosts. After a restart, MariaDB does not even find such an account.
 pub(super) const HAS_HOST_NAME: &str = "(host <> 'localhost' and host rlike '^[^:]*[a-z][^:]*$')";
 pub(crate) const APP: &str = "'app'@'%'";

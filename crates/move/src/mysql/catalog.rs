@@ -41,7 +41,11 @@ fn normalize(kind: &str, row: &mut Row) {
 }
 
 async fn objects(session: &mut Session) -> MoveResult<Catalog> {
-    let compared = format!("user not rlike '{OWN_USERS}' and not {HAS_HOST_NAME}");
+    // Rights outlast an account whose row was deleted.
+    let compared = format!(
+        "user not rlike '{OWN_USERS}' and not {HAS_HOST_NAME} and (user, host) in \
+         (select a.user, a.host from mysql.user a)"
+    );
     let mut catalog = Catalog::default();
     for (kind, query) in queries(include_str!("objects.sql")) {
         let mut parts = query.split("USERS(");

@@ -10,6 +10,7 @@ mod json;
 pub(crate) mod requirements;
 mod schema;
 mod statement;
+mod transfer;
 
 pub(crate) use self::binlog::Binlog;
 pub(crate) use self::catalog::catalogs;

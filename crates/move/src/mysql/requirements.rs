@@ -43,11 +43,16 @@ pub(super) async fn settings(session: &mut Session) -> MoveResult<Vec<Row>> {
     let mut rows = session
         .rows(format!("show global variables where variable_name rlike '{BEHAVIOUR}'; {}", zone_offsets()))
         .await?;
+    let is_before_utf8mb3 = session.is_mariadb() && session.version < 100_600;
     for row in &mut rows {
-        row.values = row
-            .texts::<2>()
-            .map(|text| Some(text.replace("tx_", "transaction_").replace("utf8mb3", "utf8").into()))
-            .into();
+        let [name, mut value] = row.texts();
+        if name == "old_mode" && is_before_utf8mb3 {
+            value = format!("{value},UTF8_IS_UTF8MB3").trim_start_matches(',').to_owned();
+        }
+        if value == "utf8" || value.starts_with("utf8_") {
+            value = value.replacen("utf8", "utf8mb3", 1);
+        }
+        row.values = vec![Some(name.replace("tx_", "transaction_").into()), Some(value.into())];
     }
     Ok(rows)
 }
@@ -189,6 +194,16 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
     }
     plan.settings = settings(&mut source).await?.iter().map(|row| (row.text(0), row.text(1))).collect();
     plan.settings.retain(|name, value| name != ZONE && (!value.is_empty() || name.ends_with("_mode")));
+    // Newer nodes must create tables as the source does.
+    match (dialect, own) {
+        (Dialect::MariaDb, Some(1102..)) => {
+            plan.settings.entry("character_set_collations".to_owned()).or_default();
+        }
+        (Dialect::MySql, Some(804..)) => {
+            drop(plan.settings.insert("restrict_fk_on_non_standard_key".to_owned(), "OFF".to_owned()))
+        }
+        _ => {}
+    }
     if orders.own_settings.iter().any(|name| name == "character_set_server" || name == "collation_server") {
         plan.settings.retain(|name, _| !name.ends_with("_server"));
     }

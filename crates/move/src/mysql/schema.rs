@@ -131,6 +131,9 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) kind: String,
     pub(super) character_set: String,
+    /// Whether `HANDLER` can't read it exactly: it is invisible, has an empty label, or is a part of a
+    /// sequence.
+    pub(super) needs_select: bool,
     /// The expression of a generated column.
     pub(super) generation: Option<String>,
 }
@@ -144,7 +147,8 @@ pub(super) async fn layouts(
     for row in source
         .rows(format!(
             "select table_schema, table_name, column_name, data_type, character_set_name, if(extra like \
-         '%STORED GENERATED%', generation_expression, null) \
+         '%STORED GENERATED%', generation_expression, null), extra like '%INVISIBLE%' or column_type like \
+         '%''''%' or column_name = 'next_not_cached_value' \
          from information_schema.columns where {condition} and extra not like \
          '%VIRTUAL%' order by ordinal_position"
         ))
@@ -154,6 +158,7 @@ pub(super) async fn layouts(
             name: quoted(&row.text(2)),
             kind: row.text(3),
             character_set: row.text(4),
+            needs_select: row.is_true(6),
             generation: row.bytes(5).map(|_| row.text(5)),
         };
         columns.entry(row.texts()).or_default().push(column);

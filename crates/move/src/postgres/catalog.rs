@@ -2,14 +2,14 @@
 
 use trine_engine::postgres::move_checks::DATABASES;
 
-use super::{CLUSTER_ROLES, OF_USERS, PROVIDERS, array, databases, for_version, requirements, roles};
+use super::{CLUSTER_ROLES, OF_USERS, PROVIDERS, QUOTED, array, databases, for_version, requirements, roles};
 use crate::compare::{Catalog, Table, queries};
 use crate::error::{MoveResult, answer};
 use crate::server::{Row, Server, Session};
 use crate::state::Move;
 
-/// Continues [`OF_USERS`]: all tables, each with the condition for its rows of users. NULL: an extension claims
-/// to make all rows itself.
+/// Continues [`OF_USERS`]: all tables, each with the condition for its rows of users. NULL: an extension
+/// claims to make all rows itself.
 pub(super) const WITH_ROWS: &str = ", stored as (select c.oid, case when c.oid in (table rel) then '' else \
     (select extcondition[array_position(extconfig, c.oid)] from pg_extension where c.oid = any (extconfig)) \
     end part from pg_class c where relkind = 'r' and relnamespace in (table ns))";
@@ -50,6 +50,23 @@ fn with_rights(query: &str, source_version: u32) -> String {
     })
 }
 
+/// Takes the quotes from plain words, because each version has other keywords.
+fn bare(text: &str) -> String {
+    let parts: Vec<&str> = text.split('"').collect();
+    let is_plain = |word: &str| {
+        word.starts_with(char::is_lowercase) && word.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
+    };
+    let part = |(at, part): (usize, &&str)| {
+        let follows_quote = at > 1 && parts.get(at - 1) == Some(&"");
+        if at % 2 == 0 || is_plain(part) && !follows_quote {
+            (*part).to_owned()
+        } else {
+            format!("\"{part}\"")
+        }
+    };
+    parts.iter().enumerate().map(part).collect()
+}
+
 /// The objects of the session's database.
 pub(super) async fn schema(
     session: &mut Session,
@@ -59,13 +76,19 @@ pub(super) async fn schema(
     let mut catalog = Catalog::default();
     for (kind, query) in queries(include_str!("objects.sql")) {
         let query = for_version(&with_rights(query, source_version), session.version);
-        catalog.add(database, kind, answer(session.rows(format!("{OF_USERS} {query}")).await)?);
+        let mut rows = answer(session.rows(format!("{OF_USERS} {query}")).await)?;
+        let values = rows.iter_mut().flatten().flat_map(|row| &mut row.values).flatten();
+        for value in values.filter(|value| value.contains(&b'"')) {
+            *value = bare(&String::from_utf8_lossy(value)).into();
+        }
+        catalog.add(database, kind, rows);
     }
     Ok(catalog)
 }
 
 async fn tables(source: &mut Session, database: &str) -> MoveResult<Vec<Table>> {
-    let rows = source.rows(for_version(&format!("{OF_USERS}{WITH_ROWS} {TABLES}"), source.version)).await?;
+    let rows =
+        source.rows(for_version(&format!("{QUOTED} {OF_USERS}{WITH_ROWS} {TABLES}"), source.version)).await?;
     let table = |row: &Row| {
         let [from, name, filter, version, columns] = row.texts();
         let key: Vec<String> = serde_json::from_slice(row.bytes(5).unwrap_or(b"[]"))?;
@@ -75,7 +98,7 @@ async fn tables(source: &mut Session, database: &str) -> MoveResult<Vec<Table>> 
         };
         Ok(Table {
             database: Some(database.to_owned()),
-            label: format!("{database}.{from}"),
+            label: format!("{database}.{}", bare(&from)),
             from: if filter.is_empty() {
                 format!("only {from}")
             } else {
@@ -154,7 +177,10 @@ async fn shared(
         catalog.add("", "right", answer(session.rows(query).await)?);
     }
     let mut settings = requirements::settings(server).await?;
-    settings.retain(|row| row.bytes(1).is_some());
+    // Version 12 has given this setting another meaning.
+    settings.retain(|row| {
+        row.bytes(1).is_some() && (session.version >= 120_000 || row.text(0) != "extra_float_digits")
+    });
     catalog.add("", "setting", Ok(settings));
     Ok(catalog)
 }
@@ -196,7 +222,8 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<Option<(Catalog, Catalog
         notes.extend(
             here.texts(format!(
                 "select 'the source hides the passwords, so these roles have none: ' || string_agg(\
-             quote_ident(rolname), ', ') || '. Set each with `trine user password`' from pg_authid where \
+             quote_ident(rolname), ', ') || '. Set each with `trine user password`, \
+             or an administrator''s with `trine sql`' from pg_authid where \
              rolcanlogin and rolpassword is null and rolname not in {CLUSTER_ROLES} having count(*) > 0"
             ))
             .await?,

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::catalog::{WITH_ROWS, schema};
 use super::confinement::{END_GUARD, GUARD, RELEASE, confine, search_path};
 use super::publication::publish;
-use super::{OF_USERS, for_version, literal, pause, quoted};
+use super::{OF_USERS, QUOTED, for_version, literal, pause, quoted};
 use crate::error::{MoveError, MoveResult, answer};
 use crate::server::{Driver, POSTGRES_SESSION, Server, Session, output, with_parameter};
 use crate::state::{Move, log};
@@ -150,6 +150,11 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
     // With an empty list, this gives the database its owner, rights and settings.
     restore(&target, home, &file, &["--create", "--use-list=/dev/null"]).await?;
     std::fs::remove_file(file)?;
+    // pg_cron wants the database's own name.
+    let mut renamed = target.open(Some(database)).await?;
+    for name in source.texts("select extname from pg_extension where extname = 'pg_cron'").await? {
+        answer(renamed.run(format!("create extension {name}")).await)?.err().iter().for_each(log);
+    }
     // The source may be closed already.
     admin.run(format!("alter database {own} reset default_transaction_read_only")).await?;
     let logins = work.memo.borrow().logins.clone();
@@ -246,7 +251,8 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
         literal(snapshot)
     );
     let list = format!(
-        "begin; {begin}; {OF_USERS}{WITH_ROWS} select c.oid::regclass, part, getdatabaseencoding(), \
+        "begin; {begin}; {QUOTED} \
+         {OF_USERS}{WITH_ROWS} select c.oid::regclass, part, getdatabaseencoding(), \
          (select string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute a where \
          attrelid = c.oid and attnum > 0 and not attisdropped and a.attgenerated = ''), c.oid in (table rel) \
          from stored join pg_class c on c.oid = stored.oid where part is not null order by relpages"
@@ -254,6 +260,8 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
     let tables = reader.rows(for_version(&list, reader.version)).await?;
     // The subscription's own commit waits for the standbys.
     writer.run("set synchronous_commit = off").await?;
+    // Checks and generated columns may depend on the zone.
+    writer.run(pause::client_settings(&mut reader, "", "timezone").await?).await?;
     let (Driver::Postgres(from), Driver::Postgres(to)) = (&reader.driver, &writer.driver) else {
         return Err(MoveError::failed("this is no PostgreSQL"));
     };
@@ -290,7 +298,7 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
             }
             Ok(sink.as_mut().finish().await.map(drop)?)
         };
-        match work.source.politely(reader.id, "", copying).await.map_err(|error| error.at(&table)) {
+        match work.source.politely(reader.id, &[], copying).await.map_err(|error| error.at(&table)) {
             // The cluster may lack this extension, which the comparison names.
             Err(error) if !row.is_true(4) && error.is_refusal() => log(&error),
             copied => copied?,

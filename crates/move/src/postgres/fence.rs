@@ -47,7 +47,8 @@ pub(super) async fn obstacle(
          select format('%I has a session in %I', usename, datname) from pg_stat_activity where \
          usename is not null and \
          datname {moved} and usename not in {PROVIDERS} and (usename <> session_user or \
-         backend_type <> 'walsender' and application_name not in ('{APPLICATION}', '{name}'));
+         backend_type !~* 'walsender|launcher|scheduler' \
+         and application_name not in ('{APPLICATION}', '{name}'));
          select format('%I has a prepared transaction', database) from pg_prepared_xacts where \
          database {moved};
          select format('it has the subscription %I: end the writes of the publisher, and disable it', \

@@ -1,8 +1,10 @@
 //! The two ways in which a PostgreSQL moves in.
 
+mod base_backup;
 mod catalog;
 mod confinement;
 mod copy;
+mod database;
 mod fence;
 mod indexes;
 mod pause;
@@ -36,6 +38,8 @@ const PROVIDERS: &str = "(select rolname from pg_roles where rolname in ('rdsadm
     'rdstopmgr', 'rdsproxyadmin', 'rdswriteforwarduser', 'cloudsqladmin', 'cloudsqlagent', \
     'cloudsqlimportexport', 'cloudsqlreplica', 'cloudsqlobservability', 'cloudsqlsuperuser', 'azuresu', \
     'azure_superuser') or rolname = 'replication' and to_regrole('azuresu') is not null)";
+/// Begins a query for names that the cluster reads, which may have more keywords.
+const QUOTED: &str = "set local quote_all_identifiers = on;";
 const CLUSTER_ROLES: &str = "('trine', 'trine_admin', 'trine_replication', 'trine_move')";
 
 /// The major version of the PostgreSQL that a node runs, and the folder of its programs.

@@ -34,8 +34,10 @@ from pg_class where oid in (table rel) and relkind in ('v', 'm')
 --- column
 select format('%s.%I', attrelid::regclass, attname),
     case when relkind in ('r', 'p', 'f') then attrelid::regclass end parent,
-    format_type(atttypid, atttypmod) "type", attnotnull not_null, collname "collation",
-    concat(attidentity, a.attgenerated) generation, md5(pg_get_expr(adbin, adrelid)) definition,
+    format_type(atttypid, atttypmod) "type", attnotnull not_null,
+    case when atttypid <> 'name'::regtype then collname end "collation",
+    concat(case when not relispartition then attidentity end, a.attgenerated) generation,
+    md5(pg_get_expr(adbin, adrelid)) definition,
     concat(attstorage, a.attcompression, nullif(attstattarget, -1), attoptions) "storage",
     case when cardinality(attacl) > 0 then ACL(attacl, 'c', relowner) end rights
 from pg_attribute a join pg_class c on c.oid = attrelid left join pg_collation l on l.oid = attcollation

@@ -38,6 +38,23 @@ pub(super) async fn copy_sequences(source: &mut Session, target: &mut Session) -
     Ok(())
 }
 
+/// The statements that give these settings the values that the clients of the source's database have.
+pub(super) async fn client_settings(source: &mut Session, scope: &str, names: &str) -> MoveResult<String> {
+    let query = format!(
+        "select format('set {scope} %s = %s;', name, coalesce((select quote_literal(split_part(c, '=', 2)) \
+         from pg_db_role_setting join pg_database d on d.oid = setdatabase, unnest(setconfig) c where \
+         setrole = 0 and datname = current_database() and c ilike name || '=%'), 'default')) from \
+         unnest('{{{names}}}'::text[]) name"
+    );
+    Ok(source.texts(query).await?.concat())
+}
+
+async fn view_settings(source: &mut Session) -> MoveResult<String> {
+    let names = "timezone,datestyle,intervalstyle,lc_monetary,lc_numeric,lc_time,row_security,bytea_output,\
+        default_text_search_config";
+    client_settings(source, "local", names).await
+}
+
 /// The filled materialized views, each after those that it reads.
 async fn views(session: &mut Session) -> MoveResult<Vec<String>> {
     session.texts(
@@ -51,11 +68,13 @@ async fn views(session: &mut Session) -> MoveResult<Vec<String>> {
 
 /// One that can't be filled stays empty, which the comparison names.
 pub(super) async fn fill_views(source: &mut Session, target: &mut Session) -> MoveResult {
-    let mut left = views(source).await?;
+    let (mut left, settings) = (views(source).await?, view_settings(source).await?);
     // A function hides what it reads.
     for is_last in [false, true] {
         for view in std::mem::take(&mut left) {
-            match answer(target.run(format!("refresh materialized view {view}; analyze {view}")).await)? {
+            match answer(
+                target.run(format!("{settings} refresh materialized view {view}; analyze {view}")).await,
+            )? {
                 Err(why) if is_last => log(&format!("can't fill {view} in {why}")),
                 outcome => left.extend(outcome.err().map(|_| view)),
             }
@@ -67,17 +86,17 @@ pub(super) async fn fill_views(source: &mut Session, target: &mut Session) -> Mo
 /// Refreshes views until `deadline`. Returns the statements for the others, which let readers go on if they
 /// can.
 pub(super) async fn refresh_views(
+    source: &mut Session,
     target: &mut Session,
-    path: &str,
     deadline: Instant,
 ) -> MoveResult<Vec<String>> {
-    let mut later = Vec::new();
+    let (mut later, settings) = (Vec::new(), view_settings(source).await?);
     for view in views(target).await? {
         let (refresh, left) =
             (format!("refresh materialized view {view}"), (deadline - Instant::now()).as_millis());
         if later.is_empty() && left > 0 {
             target.run(format!("set statement_timeout = {left}")).await?;
-            let is_done = target.run(&refresh).await.is_ok();
+            let is_done = target.run(format!("{settings} {refresh}")).await.is_ok();
             // The limit may end this statement, too.
             while target.run("set statement_timeout = 0").await.is_err_and(|error| error.has_code("57014")) {}
             if is_done {
@@ -87,9 +106,8 @@ pub(super) async fn refresh_views(
         later.push(format!(
             "do {}",
             literal(&format!(
-                "begin set local lock_timeout = 0; perform set_config('search_path', {}, true); begin \
-             refresh materialized view concurrently {view}; exception when others then {refresh}; end; end",
-                literal(path)
+                "begin set local lock_timeout = 0; {settings} begin \
+             refresh materialized view concurrently {view}; exception when others then {refresh}; end; end"
             ))
         ));
     }

@@ -15,7 +15,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 fn published(work: &Move) -> String {
     format!(
-        "select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid where pubname = '{}'",
+        "select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid \
+         where pubname = '{}'",
         work.name
     )
 }

@@ -132,7 +132,10 @@ async fn missing_extensions(source: &mut Session, programs: &Path, major: u32) -
         return Ok(Vec::new());
     };
     let names = source
-        .texts("select extname from pg_extension where extname !~ '^(aws|rds|apg|google|azure)_'")
+        .texts(
+            "select extname from pg_extension where extname !~ \
+             '^(aws|rds|apg|google|azure|pgaadauth)(_|$)'",
+        )
         .await?;
     let missing = names.iter().filter(|name| !folder.join(format!("{name}.control")).exists());
     Ok(missing

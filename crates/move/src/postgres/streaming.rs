@@ -4,27 +4,27 @@
 //! A standby can't create roles, so the agents' role is made on the source.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
-use trine_engine::postgres::{DEFAULTS_FILE, LOCALE, has_diverged, is_log_missing};
-use trine_engine_core::common::account::Account;
-use trine_engine_core::common::files::{remove_tree, sync_dir};
+use tokio::process::Child;
+use tokio::time::{Instant, sleep};
+use trine_engine::postgres::{has_diverged, is_log_missing};
+use trine_engine_core::common::files::remove_tree;
 use trine_engine_core::common::password_hash::scram;
-use trine_engine_core::common::{safe_fs, tool};
+use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::process_tree;
 use trine_platform::{BootClock, Clock as _};
 use trine_protocol::{Epoch, Position, SiteStage};
 
+use super::base_backup::{Node, copy, fresh_folder};
+use super::copy::drop_slots;
+use super::indexes;
 use super::witness::{Liveness, Witness};
-use super::{copy::drop_slots, indexes, requirements};
 use crate::compare::Comparison;
 use crate::error::{MoveError, MoveResult};
-use crate::server::{Session, output, with_parameter};
+use crate::server::Session;
 use crate::state::{Move, stranded};
 use crate::worker::Way;
 
@@ -61,52 +61,6 @@ pub(crate) struct Streaming {
     session: Option<Session>,
 }
 
-/// What stays the same in a round.
-struct Node {
-    account: Account,
-    programs: PathBuf,
-    data: PathBuf,
-    /// The name of this node's slot and connections.
-    name: String,
-    url: String,
-    log: PathBuf,
-}
-
-impl Node {
-    fn of(work: &Move) -> MoveResult<Self> {
-        let config = &work.config;
-        let name = format!("{}_{}", work.name, config.node.as_str().replace('-', "_"));
-        Ok(Self {
-            account: Account::find(config.engine.user.as_deref(), Some("postgres"), "engine.user")?,
-            programs: config.engine.bin_dir.clone().unwrap_or_default(),
-            data: config.data_dir(),
-            url: with_parameter(&work.source.url(None), "application_name", &name),
-            name,
-            log: config.dir.join("log/standby.log"),
-        })
-    }
-
-    /// A program that runs as the database's user.
-    fn command(&self, name: &str) -> Command {
-        let mut command = Command::new(self.programs.join(name));
-        tool::configure_command(&mut command, &self.account);
-        command.current_dir("/").stdin(Stdio::null());
-        command
-    }
-
-    fn has_copy(&self) -> bool {
-        self.data.join("PG_VERSION").exists()
-    }
-
-    /// Fields of the copy's control file.
-    async fn control<const N: usize>(&self, names: [&str; N]) -> MoveResult<[String; N]> {
-        let text = output(self.command("pg_controldata").arg(&self.data)).await?;
-        Ok(names.map(|name| {
-            text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().to_owned()
-        }))
-    }
-}
-
 fn offset(position: &str) -> u64 {
     let half = |text: &str| u64::from_str_radix(text, 16).unwrap_or(0);
     position.split_once('/').map_or(0, |(high, low)| half(high) << 32 | half(low))
@@ -118,12 +72,15 @@ impl Way for Streaming {
         self.obey(work, &node).await?;
         let witness = Witness::load(work)?;
         if node.has_copy() {
-            work.report(|report| (report.is_ready, report.progress) = (true, None));
+            work.report(|report| report.progress = None);
             self.keep_running(work, &node)?;
         }
         let Err(error) = self.look(work, &node, witness).await else { return Ok(()) };
-        let liveness = self.liveness(work).await?;
-        work.report(|report| report.obstacle = liveness.obstacle().map(str::to_owned));
+        let has_shown_end = Witness::load(work)?.seen_ms != witness.seen_ms;
+        let liveness = if has_shown_end { Liveness::Running } else { self.liveness(work).await? };
+        work.report(|report| {
+            (report.is_ready, report.obstacle) = (node.has_copy(), liveness.obstacle().map(str::to_owned))
+        });
         // This is a step of the switch, and clients wait.
         let is_switch =
             liveness <= Liveness::Changing && BootClock.wall_ms().abs_diff(witness.seen_ms) < SWITCH_MS;
@@ -293,6 +250,8 @@ impl Streaming {
             self.sample = None;
             return copy(work, node, &mut source).await;
         }
+        // Only a standby that streams would get the shutdown.
+        work.report(|report| report.is_ready |= row.is_true(2));
         if row.is_true(2) || self.sample.is_none() {
             self.sample.replace((asked, row.text(0))).into_iter().for_each(|(time, _)| work.has_all_of(time));
         }
@@ -369,63 +328,6 @@ impl Streaming {
             children.split_whitespace().filter_map(|child| process_tree::title(child.parse().ok()?));
         titles.any(|title| words.iter().all(|word| title.contains(word)))
     }
-}
-
-fn fresh_folder(node: &Node) -> PathBuf {
-    node.data.with_extension("move")
-}
-
-async fn copy(work: &Move, node: &Node, source: &mut Session) -> MoveResult {
-    let fresh = fresh_folder(node);
-    remove_tree(&fresh).and_then(|()| node.account.make_dir(&fresh))?;
-    drop(fs::remove_file(&node.log));
-    let mut command = node.command("pg_basebackup");
-    command.arg("-D").arg(&fresh).args([
-        "-d",
-        &node.url,
-        "-S",
-        &node.name,
-        "-Xstream",
-        "-cfast",
-        "-w",
-        "--no-manifest",
-    ]);
-    let mut copying = std::pin::pin!(command.envs(work.source.environment()).output());
-    let asked = format!(
-        "select pg_size_pretty(backup_streamed) || ' of ' || pg_size_pretty(backup_total) from \
-         pg_stat_progress_basebackup join pg_stat_activity using (pid) where application_name = '{}'",
-        node.name
-    );
-    let ended = loop {
-        match timeout(POLL_INTERVAL, &mut copying).await {
-            Ok(ended) => break ended.map_err(|e| MoveError::with_cause("can't start pg_basebackup", &e))?,
-            Err(_) => {
-                let done = source.texts(&asked).await.unwrap_or_default().concat();
-                work.progress(format!("{} copies the source: {done}", work.config.node));
-            }
-        }
-    };
-    if !ended.status.success() {
-        return Err(MoveError::failed(format!(
-            "can't copy the source: {}",
-            String::from_utf8_lossy(&ended.stderr).trim()
-        )));
-    }
-    // The source's configuration may be outside its data directory.
-    let mut settings = requirements::inherited(&work.source).await?;
-    settings.retain(|name, _| LOCALE.contains(&&**name));
-    settings.insert("wal_level".to_owned(), source.row("show wal_level").await?.text(0));
-    let defaults: String =
-        settings.iter().map(|(name, value)| format!("{name} = '{}'\n", value.replace('\'', "''"))).collect();
-    node.account.write(&fresh.join(DEFAULTS_FILE), defaults.as_bytes())?;
-    // The cluster's log must not get into the source's archive.
-    let altered = fresh.join("postgresql.auto.conf");
-    if let Ok(text) = safe_fs::read(&altered) {
-        let kept = text.split_inclusive(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"archive_"));
-        node.account.write(&altered, &kept.collect::<Vec<_>>().concat())?;
-    }
-    fs::rename(&fresh, &node.data)?;
-    Ok(node.data.parent().map_or(Ok(()), sync_dir)?)
 }
 
 /// On the first primary: makes what each cluster has, and the source may lack.

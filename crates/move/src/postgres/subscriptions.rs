@@ -1,6 +1,4 @@
 //! Moves a PostgreSQL in by a subscription for each database. This needs no superuser, and any newer version.
-//!
-//! No subscription carries a change of the schema. Unless a person repeats it, its database is copied again.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +10,10 @@ use trine_engine_core::common::password_hash::scram;
 use trine_protocol::{Position, SiteStage};
 
 use super::confinement::{self, RELEASE, ROLE};
-use super::copy::{copy_database, drop_slots, unsubscribe};
-use super::publication::unpublished;
-use super::requirements::obstacles;
-use super::{catalog, databases, fence, literal, pause, quoted, roles};
-use crate::compare::{Comparison, REST};
+use super::copy::{drop_slots, unsubscribe};
+use super::database::{Database, SCHEMA_INTERVAL};
+use super::{databases, fence, literal, pause, quoted, roles};
+use crate::compare::Comparison;
 use crate::definitions::synchronize;
 use crate::error::{MoveError, MoveResult, answer};
 use crate::memo::Memo;
@@ -24,10 +21,6 @@ use crate::server::Session;
 use crate::state::{Move, log, stranded};
 use crate::worker::Way;
 
-/// The least time between two looks at a database's schema.
-const SCHEMA_INTERVAL: Duration = Duration::from_secs(2);
-/// A changed schema must rest for a second for so many bytes, before they are copied again.
-const BYTES_PER_SECOND_OF_REST: u64 = 200_000_000;
 /// After this time without progress, a subscription that does not run has failed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 const IDENTITY: &str = "select system_identifier from pg_control_system()";
@@ -43,15 +36,6 @@ pub(crate) struct Subscriptions {
     has_asked: bool,
     /// The source's [statistics](fence::written_rows) at the promotion.
     written: RefCell<Vec<(String, u64)>>,
-}
-
-#[derive(Default)]
-struct Database {
-    next_look: Option<Instant>,
-    /// The digest of a schema that the copy lacks, and since when the source has it.
-    changed: Option<(u64, Instant)>,
-    /// What the pause takes here. `None`: the subscription is not started, or the pause not rehearsed.
-    pause: Option<Duration>,
 }
 
 impl Subscriptions {
@@ -170,117 +154,6 @@ impl Subscriptions {
     }
 }
 
-impl Database {
-    async fn look(&mut self, work: &Move, name: &str, is_subscribed: bool) -> MoveResult {
-        let (began, server) = (Instant::now(), work.target()?);
-        let mut source = work.source.open(Some(name)).await?;
-        if let Some(first) = obstacles(&mut source).await?.into_iter().next() {
-            return Err(MoveError::failed(first));
-        }
-        let lacking = if is_subscribed { self.lacking_schema(work, name, &mut source).await? } else { None };
-        let rest = SCHEMA_INTERVAL.max(REST * began.elapsed());
-        self.changed = lacking
-            .map(|digest| self.changed.filter(|(known, _)| *known == digest).unwrap_or((digest, began)));
-        if let Some((_, since)) = self.changed {
-            let bytes: u64 = source.row("select pg_database_size(current_database())").await?.number(0)?;
-            if since.elapsed() < SCHEMA_INTERVAL + Duration::from_secs(bytes / BYTES_PER_SECOND_OF_REST) {
-                self.next_look = Some(Instant::now() + SCHEMA_INTERVAL);
-                return Ok(());
-            }
-            let (mut target, query) = (
-                server.open(Some(name)).await?,
-                "select oid, pg_current_wal_flush_lsn() from pg_database where datname = current_database()",
-            );
-            let state = source.row(query).await?.texts();
-            work.remember(&mut target, |memo| memo.replaced.extend([(name.to_owned(), state)])).await?;
-            unsubscribe(work, &mut target).await?;
-        }
-        if !is_subscribed || self.changed.is_some() {
-            *self = Self::default();
-            work.void_comparison();
-            work.has_burdened.set(true);
-            copy_database(work, name).await?;
-        }
-        if self.pause.is_none() {
-            let mut target = server.open(Some(name)).await?;
-            start(work, &mut source, &mut target).await?;
-            let began = Instant::now();
-            pause::copy_sequences(&mut source, &mut target).await?;
-            pause::refresh_views(&mut target, "", Instant::now() + pause::VIEW_BUDGET).await?;
-            self.pause = Some(began.elapsed());
-        }
-        self.next_look = Some(Instant::now() + rest);
-        Ok(())
-    }
-
-    /// The digest of the source's schema, if the subscription can't go on with it.
-    async fn lacking_schema(
-        &mut self,
-        work: &Move,
-        name: &str,
-        source: &mut Session,
-    ) -> MoveResult<Option<u64>> {
-        let (own, version) = (&work.name, source.version);
-        let theirs = catalog::schema(source, name, version).await?;
-        let (digest, new) = (theirs.digest(name), unpublished(work, source).await?);
-        if new.is_empty() && work.memo.borrow().schemas.get(name) == Some(&digest) {
-            return Ok(None);
-        }
-        let mut target = work.target()?.open(Some(name)).await?;
-        let ours = catalog::schema(&mut target, name, version).await?;
-        // Such a table has missed changes, or is another one with the same name.
-        let has_gap = target
-            .texts("select srrelid::regclass from pg_subscription_rel")
-            .await?
-            .iter()
-            .any(|table| new.contains(table));
-        if has_gap || !theirs.differences(&ours, &work.memo.borrow().spellings).is_empty() {
-            return Ok(Some(digest));
-        }
-        self.pause = None;
-        start(work, source, &mut target).await?;
-        source
-            .run(
-                new.iter()
-                    .map(|table| format!("alter publication {own} add table only {table};"))
-                    .collect::<String>(),
-            )
-            .await?;
-        target.run(format!("alter subscription {own} refresh publication")).await?;
-        let is_copying = !target
-            .rows("select from pg_subscription_rel where srsubstate not in ('s', 'r')")
-            .await?
-            .is_empty();
-        if !is_copying {
-            work.remember(&mut target, |memo| memo.schemas.extend([(name.to_owned(), digest)])).await?;
-        }
-        Ok(None)
-    }
-}
-
-/// Lets the subscription run without a superuser's rights.
-async fn start(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult {
-    confinement::confine(target, &confinement::search_path(source).await?).await?;
-    let own = format!("alter subscription {}", work.name);
-    // From version 16 on, it runs as each table's owner, if this owner may write all rows.
-    let is_limited = "select from pg_class where relkind = 'r' and (relforcerowsecurity or not (select \
-        bool_and(has_table_privilege(relowner, oid, p)) from \
-        unnest('{select,insert,update,delete,truncate}'::text[]) p))";
-    if target.version < 160_000 || !target.rows(is_limited).await?.is_empty() {
-        let options = if target.version < 160_000 {
-            String::new()
-        } else {
-            format!("{own} set (run_as_owner, password_required = false)")
-        };
-        target
-            .run(format!(
-                "{options}; alter role {ROLE} superuser; {own} owner to {ROLE}; alter role {ROLE} nosuperuser"
-            ))
-            .await?;
-    }
-    target.run(format!("{own} enable")).await
-}
-
 /// For each database with a subscription: its name, its slot, and how much of the source's log it has.
 fn subscriptions(work: &Move) -> String {
     format!(
@@ -396,11 +269,17 @@ impl Way for Subscriptions {
                 tokio::try_join!(work.source.open(Some(name)), server.open(Some(name)))?;
             target.run(format!("alter subscription {} disable", work.name)).await?;
             pause::copy_sequences(&mut source, &mut target).await?;
-            let (path, deadline) = (confinement::search_path(&mut source).await?, Instant::now() + budget);
-            let later = pause::refresh_views(&mut target, &path, deadline).await?;
+            let deadline = Instant::now() + budget;
+            let later = pause::refresh_views(&mut source, &mut target, deadline).await?;
             budget = deadline - Instant::now();
-            opening.extend(later.into_iter().map(|statement| (Some(name.clone()), statement)));
-            target.run_generated(RELEASE).await?;
+            // The later views need their functions as they were rehearsed.
+            let (paths, now): (Vec<_>, Vec<_>) = target
+                .texts(RELEASE)
+                .await?
+                .into_iter()
+                .partition(|text| !later.is_empty() && text.ends_with("search_path"));
+            opening.extend(later.into_iter().chain(paths).map(|statement| (Some(name.clone()), statement)));
+            target.run(now.join(";")).await?;
             for statement in confinement::trigger_modes(&mut source).await? {
                 // A person may have accepted that it is missing.
                 answer(target.run(statement).await)?.err().iter().for_each(log);

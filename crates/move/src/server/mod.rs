@@ -28,7 +28,7 @@ pub(crate) const APPLICATION: &str = "trine";
 pub(crate) const POSTGRES_SESSION: &str = "set search_path = ''; set role none; set statement_timeout = 0; \
     set lock_timeout = '3s'; set row_security = off; set default_transaction_read_only = off; \
     set default_transaction_isolation = 'read committed'; set standard_conforming_strings = on; \
-    set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = postgres; set bytea_output = hex; \
+    set timezone = 'GMT'; set datestyle = 'ISO, YMD'; set intervalstyle = postgres; set bytea_output = hex; \
     set extra_float_digits = 3; set lc_monetary = 'C'; set xmloption = content; set array_nulls = on; \
     set quote_all_identifiers = off; select set_config(name, '0', false) from pg_settings where name in \
     ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout', 'jit', \
@@ -233,12 +233,12 @@ impl Server {
         Ok(session)
     }
 
-    /// Runs `reading`, which uses the session `id`, and ends its statement if it fails. A statement that waits
-    /// for the lock of `table` holds up all later ones, so the reading gives way to it.
+    /// Runs `reading`, which uses the session `id`, and ends its statement if it fails. A statement that
+    /// waits for the lock of one of `tables` holds up all later ones, so the reading gives way to it.
     pub(crate) async fn politely<T>(
         &self,
         id: u64,
-        table: &str,
+        tables: &[&str],
         reading: impl Future<Output = MoveResult<T>>,
     ) -> MoveResult<T> {
         // After a restart of the source, the number may be that of a client.
@@ -251,7 +251,8 @@ impl Server {
                 ),
             ),
             Some(_) => {
-                let name = crate::mysql::literal(&format!(r"(?i)(?<!\w)\Q{table}\E(?!\w)"));
+                let name =
+                    crate::mysql::literal(&format!(r"(?i)(?<!\w)(\Q{}\E)(?!\w)", tables.join(r"\E|\Q")));
                 let named = format!(
                     "from information_schema.processlist where convert(info using utf8mb4) rlike {name}"
                 );
@@ -262,7 +263,7 @@ impl Server {
                     ),
                     format!(
                         "select 'kill {id}' from information_schema.processlist where id = {id} and \
-                         info like 'select %' and user = substring_index(current_user(), '@', 1)"
+                         command <> 'Sleep' and user = substring_index(current_user(), '@', 1)"
                     ),
                 )
             }

@@ -45,8 +45,8 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         )
         .with_danger_accept_invalid_certs(!mode.starts_with("verify"))
         .with_danger_skip_domain_validation(mode != "verify_identity")
-// The driver skips the name only if the error's text has this word, and rustls writes only the name.
-.with_danger_tls_hostname_override((mode == "verify_ca").then_some("NotValidForName"));
+        // The driver skips the name only if the error's text has this word, and rustls writes only the name.
+        .with_danger_tls_hostname_override((mode == "verify_ca").then_some("NotValidForName"));
     let tls = Some(tls).filter(|_| mode != "disabled" && !all.contains_key("socket"));
     in_time(async {
         match Conn::new(options.clone().ssl_opts(tls)).await {

@@ -221,7 +221,8 @@ impl<'a> SiteRun<'a> {
             self.begin(leader, SiteEvent::Backup)?;
         }
         self.require("clients write, and the other site follows", RECOVERY_TIMEOUT, |run| {
-            // The command may have gone to a group that a returning survivor then replaces. The status asks again.
+            // The command may have gone to a group that a returning survivor then replaces. The status asks
+            // again.
             let (is_late, other) = (run.now > settled / MS + 30_000, run.site(1 - leader));
             if is_late
                 && other.is_idle()

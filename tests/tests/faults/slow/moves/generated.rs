@@ -123,6 +123,7 @@ fn a_postgresql_15_moves_into_18() -> Result<()> {
             "select concat(tgenabled, prosecdef, proconfig) from pg_trigger, pg_proc where tgname = 'grabs' \
              and proname = 'harmless'",
             "show timezone",
+            "table slow",
         ] {
             ensure!(new(query)? == root(query)?, "{query}");
         }
@@ -140,7 +141,7 @@ fn a_postgresql_15_moves_into_18() -> Result<()> {
 const MYSQL_DAMAGE: &str = "
     delete from items where id = 4400 => rows of all ö.items differ: 1 missing
     insert into parts (id) values (99) => rows of all ö.parts differ: 1 only in the cluster
-    update photos set body = null => rows of all ö.photos differ: 1 with other values
+    update photos set body = null where id = 1 => rows of all ö.photos differ: 1 with other values
     update extremes set f = 1234567 where id = 2 => rows of all ö.extremes differ
     update late set name = 'A' where id = 7 => rows of all ö.late differ
     delete from keyless limit 1 => rows of all ö.keyless differ

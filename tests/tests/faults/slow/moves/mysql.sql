@@ -19,6 +19,8 @@ insert into extremes (id, a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r, 
         json_object('a "b', json_array(12345678901234567.89, 1.50, 0.1e0 + 0.2e0, 1e300, 2.0e0, 1e15)),
         st_geomfromtext('linestring(1 2, 3 4)', 4326));
 insert into extremes (f /*M! , id4, id6, id16 */) values (1234567.125 /*M! , '0.0.0.0', '::1', uuid() */);
+create table visible (primary key (id)) select id, a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r, s, t,
+    u, v, x, y, z /*M! , id4, id6, id16 */ from extremes;
 set sql_mode = default;
 create table photos (id int primary key, ratio float, body longblob);
 insert into photos values (1, 0.1234567, repeat(x'ff27', 4500000));
@@ -51,6 +53,7 @@ grant select, process on *.* to rds_superuser_role;
 create user master identified by 'well-known', trinette identified by 'well-known',
     gone identified by 'well-known' with max_user_connections 9;
 create user `we'ird ACCOUNT UNLOCK` identified by 'well-known' account lock;
+grant select on app.* to gone;
 grant rds_superuser_role to master with admin option;
 set default role rds_superuser_role /*M! for */ /*!80000 to */ master;
 grant select (name), insert on items to master with grant option;

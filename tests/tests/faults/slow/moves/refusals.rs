@@ -1,4 +1,4 @@
-//! Sources whose writes have not ended, or that have lost their data.
+//! Sources whose writes have not ended, that have lost their data, or whose clients need a table.
 
 use super::*;
 
@@ -16,7 +16,13 @@ fn a_stream_takes_no_earlier_shutdown_for_the_last_and_mends_its_indexes() -> Re
             colliculocale = 'en', collcollate = null, collctype = null where collname = 'odd'",
         )?;
         cluster.follow(&Options::network(), &[&admin])?;
-        cluster.wait_site("is_well", true)?;
+        let streaming = "select count(*) from pg_stat_replication where replay_lsn is not null";
+        let all_stream = || {
+            cluster
+                .wait_site("is_well", true)
+                .and_then(|_| wait_until("the nodes", SOON, || Ok(root(streaming)? == "3")))
+        };
+        all_stream()?;
         let start_with = |lines: &str| {
             fs::write(folder.join("data/pg_hba.conf"), lines)?;
             start_postgres(cluster, folder)?;
@@ -30,9 +36,7 @@ fn a_stream_takes_no_earlier_shutdown_for_the_last_and_mends_its_indexes() -> Re
         stop_postgres(folder)?;
         says(cluster, &PROMOTE, 3, "has run after the last shutdown")?;
         start_with("host all,replication all all scram-sha-256\n")?;
-        wait_until("the nodes", SOON, || {
-            Ok(cluster.wait_site("is_well", true)?["lag_seconds"].as_f64().is_some_and(|lag| lag < 2.0))
-        })?;
+        all_stream()?;
         stop_postgres(folder)?;
         cluster.trine_ok(&["promote", "--wait", "60s"])?;
         cluster.wait_site("stage", ())?;
@@ -104,4 +108,44 @@ fn a_mariadb_that_returns_empty_leaves_the_cluster_its_copy() -> Result<()> {
         ensure!(value(cluster, &cluster.writers()?, "select i from t")? == "1");
         Ok(())
     })
+}
+
+fn gives_way(database: TestDatabase) -> Result<()> {
+    let options = Options::network().with(database);
+    with_source(&options, |cluster, folder| {
+        let root = plain_mysql(cluster, folder, database, &[])?;
+        root.rows(
+            "use app; create table small (i int primary key, f float); insert into small values (1, 1); \
+            create table big (i serial primary key, f float, t text); \
+            insert into big (t) values (repeat('x', 999))",
+        )?;
+        (0..16).try_for_each(|_| root.rows("insert into big (t) select t from big").map(drop))?;
+        root.rows("analyze table big; set lock_wait_timeout = 8")?;
+        cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
+        let new = wait_for("the primary", SOON, || NodeSession::of(cluster, &cluster.primary()?).map(Some))?;
+        // This keeps the copy within the large table.
+        wait_until("the table", SOON, || new.rows("lock table app.big write").map(|_| true))?;
+        let reader = "select id from information_schema.processlist where command = 'Execute' and time > 1";
+        let id = wait_for("the reader", SOON, || Ok(root.rows(reader)?.pop()))?;
+        root.rows("alter table small add later int")?;
+        ensure!(root.rows(reader)?.pop() == Some(id), "a copied table has ended the copy");
+        root.rows("alter table big add later int")?;
+        says(cluster, &["status", "--json"], 0, "app.big: a client of the source needs the table")?;
+        new.rows("unlock tables")?;
+        says(cluster, &["verify"], 0, "equal to the source")
+    })
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_mariadb_freezes_no_table() -> Result<()> {
+        gives_way(TestDatabase::Mariadb)
+    }
+
+    #[test]
+    fn the_copy_of_a_mysql_freezes_no_table() -> Result<()> {
+        gives_way(TestDatabase::Mysql)
+    }
 }
