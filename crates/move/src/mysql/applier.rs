@@ -87,7 +87,12 @@ impl Changes {
             Entry::Table(_, table, _) if table.starts_with("time_zone") => self.zones = true,
             Entry::Table(_, table, _) => self.accounts |= !table.contains("heartbeat"),
             Entry::Statement(statement) => match statement.purpose() {
-                Purpose::Definition => (self.data, self.schema, self.accounts) = (true, true, true),
+                Purpose::Definition => {
+                    (self.data, self.schema) = (true, true);
+                    // Rights and events come and go with these, and a right may have waited for its table.
+                    let names = statement.names();
+                    self.accounts |= ["create", "drop", "rename"].iter().any(|word| names.contains(*word));
+                }
                 Purpose::Unsupported(_) => self.data = true,
                 Purpose::Administration => self.accounts |= !statement.names().contains("rds_heartbeat2"),
                 _ => {}

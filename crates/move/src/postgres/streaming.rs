@@ -84,7 +84,7 @@ impl Way for Streaming {
         // This is a step of the switch, and clients wait.
         let is_switch =
             liveness <= Liveness::Changing && BootClock.wall_ms().abs_diff(witness.seen_ms) < SWITCH_MS;
-        if is_switch { Ok(()) } else { Err(error) }
+        if is_switch && !witness.has_run_unseen { Ok(()) } else { Err(error) }
     }
 
     async fn promote(&mut self, work: &Move, _: &mut Comparison) -> MoveResult<Position> {

@@ -23,6 +23,8 @@ use crate::worker::Way;
 
 /// After this time without progress, a subscription that does not run has failed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Before version 15, the statistics of a session may show so long after its end.
+const STATISTICS_DELAY: Duration = Duration::from_millis(700);
 const IDENTITY: &str = "select system_identifier from pg_control_system()";
 
 #[derive(Default)]
@@ -239,6 +241,9 @@ impl Way for Subscriptions {
             }
             fence::close(source, &all).await?;
             is_closed(source, &all).await?;
+            if source.version < 150_000 {
+                sleep(STATISTICS_DELAY).await;
+            }
             self.written.replace(fence::written_rows(work).await?);
             // This commit comes after all others, and flushes them.
             let marker = source
