@@ -29,6 +29,7 @@ class Source:
     serve: str
     client: str
     rows: str
+    settle: str
     follow: str
     close: str
     dump: str
@@ -40,6 +41,7 @@ SOURCES = {
         serve="postgres -D old -h 127.0.0.1 -p 5599 -k . --wal_level=logical",
         client="psql -Xq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p 5599 -U postgres",
         rows="generate_series(1, {}) seq",
+        settle="vacuum analyze; checkpoint",
         follow="postgresql://postgres@127.0.0.1:5599 --logical",
         close="alter database shop set default_transaction_read_only = on",
         dump="pg_dump -h 127.0.0.1 -p 5599 -U postgres shop",
@@ -50,6 +52,7 @@ SOURCES = {
         "--port=5599 --log-bin --binlog-format=ROW",
         client="mariadb -h 127.0.0.1 -P 5599 -u root --init-command='set sql_log_bin = 0'",
         rows="seq_1_to_{}",
+        settle="flush tables",
         follow="mysql://root@127.0.0.1:5599",
         close="set global read_only = on",
         dump="mariadb-dump --single-transaction -h 127.0.0.1 -P 5599 -u root shop",
@@ -109,7 +112,7 @@ def measure(folder: str, trine: str, source: Source, megabytes: int, tables: int
             f"create index k{n} on t{n} (k);"
             for n, count in enumerate(counts)
         )
-        run(f"{source.client} shop", "\n".join(script))
+        run(f"{source.client} shop", "\n".join([*script, source.settle]))
         nodes = " ".join(f"--node n{n}=127.0.9.{n},zone=z{n}" for n in (1, 2, 3))
         shared = "--set engine.machine_percent=0 --set timing.profile=wan"
         run(f"{trine} init --cluster new --out new {nodes} {shared} --follow {source.follow}")

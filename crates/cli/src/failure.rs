@@ -107,8 +107,8 @@ impl From<SwitchError> for Failure {
     }
 }
 
-impl From<trine_move::MoveError> for Failure {
-    fn from(e: trine_move::MoveError) -> Self {
+impl From<trine_move::MoveInError> for Failure {
+    fn from(e: trine_move::MoveInError) -> Self {
         Self {
             exit: if e.is_wrong_use { Exit::WrongUse } else { Exit::Failed },
             message: e.message,

@@ -6,13 +6,13 @@ use trine_engine_core::EngineError;
 use trine_engine_core::common::log_excerpt::without_values;
 use trine_platform::error_chain;
 
-pub(crate) type MoveResult<T = ()> = Result<T, MoveError>;
+pub(crate) type MoveResult<T = ()> = Result<T, MoveInError>;
 
 /// Why a step has failed. It quotes no value of a row, and no password.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 #[non_exhaustive]
-pub struct MoveError {
+pub struct MoveInError {
     /// What has failed.
     pub message: String,
     /// What to do.
@@ -30,7 +30,7 @@ pub(crate) enum Cause {
     Other,
 }
 
-impl MoveError {
+impl MoveInError {
     pub(crate) fn failed(message: impl Into<String>) -> Self {
         Self { message: message.into(), hint: None, is_wrong_use: false, cause: Cause::Other }
     }
@@ -74,7 +74,7 @@ pub(crate) fn answer<T>(outcome: MoveResult<T>) -> MoveResult<Result<T, String>>
     }
 }
 
-impl From<tokio_postgres::Error> for MoveError {
+impl From<tokio_postgres::Error> for MoveInError {
     fn from(error: tokio_postgres::Error) -> Self {
         let Some(said) = error.as_db_error() else { return Self::failed(error_chain(&error)) };
         let text = said.message().split(" at or near ").flat_map(|text| text.split(": \"")).next();
@@ -82,7 +82,7 @@ impl From<tokio_postgres::Error> for MoveError {
     }
 }
 
-impl From<mysql_async::Error> for MoveError {
+impl From<mysql_async::Error> for MoveInError {
     fn from(error: mysql_async::Error) -> Self {
         let mysql_async::Error::Server(said) = error else { return Self::failed(error_chain(&error)) };
         let text = format!("{} (error {})", without_values(&said.message), said.code);
@@ -92,7 +92,7 @@ impl From<mysql_async::Error> for MoveError {
 
 macro_rules! from_chain {
     ($($kind:ty),*) => {$(
-        impl From<$kind> for MoveError {
+        impl From<$kind> for MoveInError {
             fn from(error: $kind) -> Self {
                 Self::failed(error_chain(&error))
             }

@@ -9,8 +9,25 @@ use trine_engine::postgres::move_checks::{DATABASES, LIBRARIES, OF_EACH_DATABASE
 use trine_engine_core::{Finding, MoveCheck};
 use trine_protocol::MoveOrders;
 
-use crate::error::{MoveError, MoveResult};
-use crate::{MovePlan, Server};
+use crate::error::{MoveInError, MoveResult};
+use crate::plan::MovePlan;
+use crate::server::Server;
+use crate::{mysql, postgres};
+
+impl MovePlan {
+    /// Changes nothing. `is_logical`: by subscriptions, even if streaming would do.
+    ///
+    /// # Errors
+    /// The server does not answer, or this machine lacks PostgreSQL.
+    pub async fn of(server: &Server, orders: &MoveOrders, is_logical: bool) -> Result<Self, MoveInError> {
+        let mut plan = match server.dialect {
+            None => Box::pin(postgres::requirements::plan(server, orders, is_logical)).await?,
+            Some(dialect) => Box::pin(mysql::requirements::plan(server, dialect, orders)).await?,
+        };
+        plan.settings.retain(|name, _| !orders.own_settings.contains(name));
+        Ok(plan)
+    }
+}
 
 /// Runs the checks on one server, and remembers those that it refuses.
 pub(crate) struct Examination<'a> {
@@ -61,7 +78,7 @@ impl<'a> Examination<'a> {
 ///
 /// # Errors
 /// The server does not list its databases.
-pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, MoveError> {
+pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, MoveInError> {
     let mut examination = Examination::of(server).await?;
     let mut found = examination.of_data().await;
     for check in server.dialect.map_or(OF_OLD_SERVER, of_old_server) {

@@ -5,7 +5,7 @@
 //! | `server` | logins and sessions |
 //! | `examine`, `plan` | what is in the way, and which way a move takes |
 //! | `import` | restores a dump |
-//! | `worker`, `state`, `memo` | the process that an agent runs for a move, and what it remembers |
+//! | `worker`, `way`, `state`, `memo` | the process that an agent runs for a move, and what it remembers |
 //! | `postgres`, `mysql`, `definitions` | the copy, the changes after it, and the end of the writes |
 //! | `compare` | the comparison with the source |
 
@@ -20,9 +20,10 @@ mod plan;
 mod postgres;
 mod server;
 mod state;
+mod way;
 mod worker;
 
-pub use error::MoveError;
+pub use error::MoveInError;
 pub use examine::examine;
 pub use import::{Dump, Import};
 pub use plan::MovePlan;

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::error::MoveResult;
-use crate::server::{Driver, Session};
-use crate::{mysql, postgres};
+use crate::server::{Driver, NO_SUCH_TABLE, Session, mysql_literal, postgres_literal};
 
 /// If another build computes other digests, things only look changed, and are copied or listed.
 pub(crate) fn digest(value: &impl Hash) -> u64 {
@@ -37,6 +36,8 @@ pub(crate) struct Memo {
     pub(crate) replaced: BTreeMap<String, [String; 2]>,
     /// In PostgreSQL: the logins that the source has allowed. Taking one away there is a part of the switch.
     pub(crate) logins: BTreeSet<String>,
+    /// In MariaDB: whether a promotion may have made the sessions of the source read-only.
+    pub(crate) has_closed_source: bool,
     /// The statements that are due after the promotion, each with its database.
     pub(crate) opening: Vec<(Option<String>, String)>,
 }
@@ -48,7 +49,7 @@ impl Memo {
             Driver::MySql(_) => "select memo from trine.source_memo",
         };
         let text = match target.texts(query).await {
-            Err(error) if error.has_code(mysql::NO_SUCH_TABLE) => String::new(),
+            Err(error) if error.has_code(NO_SUCH_TABLE) => String::new(),
             texts => texts?.concat(),
         };
         Ok(if text.is_empty() { Self::default() } else { serde_json::from_str(&text)? })
@@ -64,9 +65,9 @@ impl Memo {
         };
         let text: String = serde_json::to_string(self)?.encode_utf16().map(ascii).collect();
         let statement = match target.driver {
-            Driver::Postgres(_) => format!("comment on role trine_move is {}", postgres::literal(&text)),
+            Driver::Postgres(_) => format!("comment on role trine_move is {}", postgres_literal(&text)),
             Driver::MySql(_) => {
-                format!("replace into trine.source_memo values (1, {})", mysql::literal(&text))
+                format!("replace into trine.source_memo values (1, {})", mysql_literal(&text))
             }
         };
         target.run(statement).await

@@ -11,7 +11,7 @@ use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_platform::{BootClock, Clock as _};
 use trine_protocol::{Position, Site, SiteReport, SourceComparison};
 
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::memo::Memo;
 use crate::server::{Server, Session};
 
@@ -77,7 +77,7 @@ impl Move {
         let _ = writeln!(std::io::stdout(), "{}", serde_json::json!(report));
     }
 
-    pub(crate) fn set_comparison_problem(&self, error: Option<MoveError>) {
+    pub(crate) fn set_comparison_problem(&self, error: Option<MoveInError>) {
         error.iter().for_each(log);
         self.comparison_problem.replace(error.map(|error| error.message));
     }
@@ -173,8 +173,8 @@ pub(crate) fn log(text: &impl ToString) {
 }
 
 /// The source does not continue the copy, which may now be the only one.
-pub(crate) fn stranded(why: impl std::fmt::Display) -> MoveError {
-    MoveError::failed(format!(
+pub(crate) fn stranded(why: impl std::fmt::Display) -> MoveInError {
+    MoveInError::failed(format!(
         "{why}. The cluster keeps its copy. If the source has all data, run `trine follow --copy-again`"
     ))
 }

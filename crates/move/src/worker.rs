@@ -12,14 +12,15 @@ use rustix::process::{Signal, kill_current_process_group};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use trine_config::{Config, read_secret_file};
-use trine_protocol::{Position, Site, SiteReport, SiteSource, SiteStage};
+use trine_protocol::{Site, SiteReport, SiteSource, SiteStage};
 
 use crate::compare::Comparison;
-use crate::error::{MoveError, MoveResult};
-use crate::mysql::Binlog;
+use crate::error::{MoveInError, MoveResult};
+use crate::mysql::{self, Binlog};
 use crate::postgres::{self, Streaming, Subscriptions};
 use crate::server::{Server, dialect_of};
 use crate::state::{Backoff, Move, log};
+use crate::way::Way;
 
 /// The pause between two rounds.
 const INTERVAL: Duration = Duration::from_millis(300);
@@ -28,30 +29,15 @@ const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs
 /// A report passes through consensus, so an error in it is cut to so many characters.
 const MAX_PROBLEM: usize = 600;
 
-/// A way in which the changes of the source arrive.
-pub(crate) trait Way {
-    /// Makes the copy, or takes further changes.
-    async fn follow(&mut self, work: &Move) -> MoveResult;
-
-    /// Makes sure that the source's writes have ended, and takes the last ones.
-    async fn promote(&mut self, work: &Move, comparison: &mut Comparison) -> MoveResult<Position>;
-
-    /// Removes what the move has made. After a promotion, it also starts what has waited for it.
-    async fn clean_up(&self, work: &Move) -> MoveResult;
-
-    /// What shows that the source has taken writes since the promotion.
-    async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>>;
-}
-
 /// Does the work for the node with this configuration. `source_file` is the name of its file with the URL.
 ///
 /// # Errors
 /// The node's files can't be read, or no agent has started the process.
-pub async fn work(config: &Path, source_file: &str) -> Result<(), MoveError> {
+pub async fn work(config: &Path, source_file: &str) -> Result<(), MoveInError> {
     let mut config = Config::load(config)?.with_stored_specification()?;
     let next = || serde_json::from_str::<Site>(&std::io::stdin().lines().next()?.ok()?).ok();
     let (told, sites) =
-        watch::channel(next().ok_or_else(|| MoveError::wrong_use("this command is started by the agent"))?);
+        watch::channel(next().ok_or_else(|| MoveInError::wrong_use("this command is started by the agent"))?);
     std::thread::spawn(move || {
         while let Some(site) = next() {
             told.send_replace(site);
@@ -81,7 +67,10 @@ fn problem<T>(outcome: &MoveResult<T>) -> Option<String> {
 }
 
 async fn run(work: &Move, mut way: impl Way) {
-    let mut comparison = Comparison::default();
+    let mut comparison = Comparison::new(|work| match work.source.dialect {
+        None => Box::pin(postgres::catalogs(work)),
+        Some(_) => Box::pin(async { mysql::catalogs(work).await.map(Some) }),
+    });
     loop {
         let site = work.site();
         // A source that has gone silent must not hold up the promotion that a person forces because of it.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 use trine_engine_core::common::safe_fs;
 use trine_protocol::SourceComparison;
@@ -21,10 +22,9 @@ use self::objects::Differences;
 pub(crate) use self::objects::{Catalog, queries};
 pub(crate) use self::rows::Table;
 use self::rows::{Pair, Scan};
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::memo::digest;
 use crate::state::{Backoff, Move};
-use crate::{mysql, postgres};
 
 /// Work that repeats rests for this multiple of its time.
 pub(crate) const REST: u32 = 20;
@@ -42,8 +42,11 @@ const LIST_FILE: &str = "differences.txt";
 /// The database, and the name in statements.
 type TableName = (Option<String>, String);
 
-#[derive(Default)]
+/// Reads the catalogs of the source and of the cluster. `None`: the copy is about to be replaced.
+type ReadCatalogs = fn(&Move) -> LocalBoxFuture<'_, MoveResult<Option<(Catalog, Catalog)>>>;
+
 pub(crate) struct Comparison {
+    catalogs: ReadCatalogs,
     /// The request and the copy that it is about.
     about: (u64, u64),
     /// `None`: they are not compared since they have changed.
@@ -66,6 +69,21 @@ enum Step {
 }
 
 impl Comparison {
+    pub(crate) fn new(catalogs: ReadCatalogs) -> Self {
+        Self {
+            catalogs,
+            about: (0, 0),
+            objects: None,
+            notes: Vec::new(),
+            scans: BTreeMap::new(),
+            pair: None,
+            took: Duration::ZERO,
+            repeats_at: None,
+            told: None,
+            is_silent: false,
+        }
+    }
+
     pub(crate) async fn run(&mut self, work: &Move) -> Infallible {
         let mut backoff = Backoff::default();
         loop {
@@ -94,7 +112,7 @@ impl Comparison {
 
     fn renew(&mut self, work: &Move) {
         if self.about != work.subject() {
-            *self = Self { about: work.subject(), ..Self::default() };
+            *self = Self { about: work.subject(), ..Self::new(self.catalogs) };
         }
         // A dropped round may have left a statement running.
         self.pair = None;
@@ -127,8 +145,12 @@ impl Comparison {
             self.repeats_at = None;
             scans.retain(|name| self.scans.get(name).is_some_and(|scan| scan.difference().is_none()));
             for name in scans {
-                let mut again =
-                    Self { about: self.about, pair: self.pair.take(), is_silent: true, ..Self::default() };
+                let mut again = Self {
+                    about: self.about,
+                    pair: self.pair.take(),
+                    is_silent: true,
+                    ..Self::new(self.catalogs)
+                };
                 again
                     .scans
                     .extend(self.scans.get(&name).map(|scan| (name.clone(), Scan::new(scan.table.clone()))));
@@ -145,11 +167,7 @@ impl Comparison {
     /// Also brings the list of the tables up to date. `None`: the copy is about to be replaced.
     async fn read_objects(&mut self, work: &Move) -> MoveResult<Option<Differences>> {
         let began = Instant::now();
-        let catalogs = match work.source.dialect {
-            None => Box::pin(postgres::catalogs(work)).await?,
-            Some(_) => Some(Box::pin(mysql::catalogs(work)).await?),
-        };
-        let Some((source, copy)) = catalogs else { return Ok(None) };
+        let Some((source, copy)) = (self.catalogs)(work).await? else { return Ok(None) };
         let found = source.differences(&copy, &work.memo.borrow().spellings);
         let (mut old, rewritten) = (std::mem::take(&mut self.scans), work.rewritten.take());
         for table in source.tables {
@@ -251,7 +269,7 @@ impl Comparison {
         work.report(|report| report.progress = None);
         let found = self.tell(work);
         let is_allowed = found.allows(work.site().orders.accepted.as_deref());
-        if is_allowed { Ok(()) } else { Err(MoveError::failed(found.text())) }
+        if is_allowed { Ok(()) } else { Err(MoveInError::failed(found.text())) }
     }
 
     fn tell(&mut self, work: &Move) -> SourceComparison {

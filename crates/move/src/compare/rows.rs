@@ -7,8 +7,7 @@ use tokio::time::Instant;
 
 use super::suspects::{Hashes, Key, LOOKS, Suspects};
 use crate::error::MoveResult;
-use crate::postgres::{literal, search_path};
-use crate::server::{Row, Server, Session};
+use crate::server::{Row, Server, Session, postgres_literal};
 
 /// How long a statement should take, and how many rows it reads.
 const CHUNK_TIME: Duration = Duration::from_millis(250);
@@ -128,7 +127,7 @@ impl Pair {
                 "set extra_float_digits = {}; set default_transaction_read_only = on; \
                  select set_config('search_path', {}, false)",
                 if source.version < 120_000 { 0 } else { 3 },
-                literal(&search_path(&mut source).await?)
+                postgres_literal(&source.search_path().await?)
             );
             tokio::try_join!(source.run(&settings), copy.run(&settings))?;
         }

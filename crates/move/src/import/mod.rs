@@ -11,7 +11,7 @@ use trine_config::{Config, SECRETS_FILE, Secrets};
 use trine_engine_core::common::adoption::APP_KEEPS_PASSWORD;
 
 use crate::definitions::{Definition, run_steps, step, steps};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::examine::Examination;
 use crate::mysql::accounts;
 use crate::postgres::roles;
@@ -49,17 +49,19 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// A server can't be reached, or refuses a statement of the dump.
-    pub async fn run(&self, dump: Dump) -> Result<Vec<String>, MoveError> {
+    pub async fn run(&self, dump: Dump) -> Result<Vec<String>, MoveInError> {
         let password = Secrets::load(&self.config.dir.join(SECRETS_FILE))?.superuser_password;
         let target = Server::of_node(self.config, "trine", &password);
         if target.dialect.is_some() && self.role.is_some() {
-            return Err(MoveError::wrong_use("--role is for PostgreSQL only: this dump names its own users"));
+            return Err(MoveInError::wrong_use(
+                "--role is for PostgreSQL only: this dump names its own users",
+            ));
         }
         let mut read = None;
         if let Some(url) = self.accounts_from {
             let source = Server::at(url, None).await?;
             if source.dialect.is_some() != target.dialect.is_some() {
-                return Err(MoveError::wrong_use(
+                return Err(MoveInError::wrong_use(
                     "--accounts-from names another kind of database than this cluster's",
                 ));
             }
@@ -109,7 +111,7 @@ impl<'a> Import<'a> {
                 .await
             }
             (Dump::Folder(path), true) => {
-                Err(MoveError::failed(format!("{} is a folder, not a dump", path.display())))
+                Err(MoveInError::failed(format!("{} is a folder, not a dump", path.display())))
             }
             (Dump::Stream(from), false) => postgres::import(&programs, database, role, from),
             (Dump::Folder(path), false) => postgres::import_folder(&programs, database, role, &path),

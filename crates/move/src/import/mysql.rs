@@ -13,7 +13,7 @@ use trine_config::EngineKind;
 use trine_engine::mysql::Dialect;
 
 use super::statements::{Statement, StatementReader};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 /// The account that restores dumps. It owns the restored objects if the dump names no other owner. Therefore
 /// it is kept, but nobody can log in with it.
@@ -64,7 +64,7 @@ pub(super) async fn import(
     from: impl BufRead,
     note: fn(&str),
 ) -> MoveResult<String> {
-    let failed = |doing: &'static str| move |e: Error| MoveError::with_cause(doing, &e);
+    let failed = |doing: &'static str| move |e: Error| MoveInError::with_cause(doing, &e);
     let mut root = login(socket, "trine", password).await.map_err(failed("can't log in to the database"))?;
     let own = format!("{:032x}", rand::random::<u128>());
     for statement in account_statements(kind, &own) {
@@ -117,7 +117,7 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> MoveResult<RestoreSu
     let mut done = RestoreSummary::default();
     let mut in_own = false;
     while let Some(statement) =
-        statements.next().map_err(|e| MoveError::with_cause("can't read the dump", &e))?
+        statements.next().map_err(|e| MoveInError::with_cause("can't read the dump", &e))?
     {
         let Statement { line, text } = &statement;
         let words = words(text);
@@ -161,7 +161,7 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> MoveResult<RestoreSu
                     Error::Server(_) => format!("{before}; correct the dump, then import it again"),
                     _ => format!("{before}; `trine status` shows the present primary"),
                 };
-                return Err(MoveError::failed(format!("line {line}: {e}: {}", excerpt(text))).hint(hint));
+                return Err(MoveInError::failed(format!("line {line}: {e}: {}", excerpt(text))).hint(hint));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 /// The first bytes of dumps that are not SQL text: the custom format (`pg_dump -Fc`), and the tar format
 /// (`-Ft`).
@@ -61,7 +61,7 @@ pub(super) fn import(
     role: Option<&str>,
     mut from: impl BufRead,
 ) -> MoveResult<String> {
-    let begin = from.fill_buf().map_err(|e| MoveError::with_cause("can't read the dump", &e))?;
+    let begin = from.fill_buf().map_err(|e| MoveInError::with_cause("can't read the dump", &e))?;
     let mut command;
     if BINARY_FORMATS.iter().any(|b| begin.starts_with(b)) {
         command = programs.program("pg_restore", database, role);
@@ -78,7 +78,7 @@ fn run(mut command: Command, mut from: impl io::Read, note: fn(&str)) -> MoveRes
     let name =
         Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut child = command.stderr(Stdio::piped()).spawn().map_err(|e| {
-        MoveError::with_cause(format!("can't start {name}"), &e)
+        MoveInError::with_cause(format!("can't start {name}"), &e)
             .hint("install PostgreSQL's client programs, or set engine.bin_dir to their folder")
     })?;
     let said = child.stderr.take();
@@ -98,17 +98,17 @@ fn run(mut command: Command, mut from: impl io::Read, note: fn(&str)) -> MoveRes
         let copied = io::copy(&mut from, &mut stdin)?;
         stdin.flush().map(|()| copied)
     });
-    let ended = child.wait().map_err(|e| MoveError::with_cause(format!("can't wait for {name}"), &e))?;
+    let ended = child.wait().map_err(|e| MoveInError::with_cause(format!("can't wait for {name}"), &e))?;
     let errors = listener.join().unwrap_or_default();
     if !ended.success() {
         let why = errors.first().cloned().unwrap_or_else(|| format!("{name} has ended with {ended}"));
-        return Err(MoveError::failed(why.replace("psql:<stdin>:", "line ")).hint(
+        return Err(MoveInError::failed(why.replace("psql:<stdin>:", "line ")).hint(
             "everything before this error was restored: drop it before you try again. If a role is \
              missing: use --accounts-from, or \
              dump with \
              --no-owner --no-acl and restore with --role app",
         ));
     }
-    given.map_err(|e| MoveError::with_cause("can't read the dump", &e))?;
+    given.map_err(|e| MoveInError::with_cause("can't read the dump", &e))?;
     Ok("the dump was restored".to_owned())
 }

@@ -9,9 +9,9 @@ use crate::server::Session;
 
 /// The users of a cluster, of the server and of the providers. An anonymous one would take the place of
 /// others.
-pub(super) const OWN_USERS: &str = "^(|trine(_admin|_replication|_import)?|mysql[.].*|mariadb[.]sys|\
+pub(super) const OWN_USERS: &str = "^(trine(_admin|_replication|_import)?|mysql[.].*|mariadb[.]sys|\
     rds(admin|repladmin(_priv_checks_user)?|proxyadmin|topmgr|writeforwarduser)|azure_superuser|\
-    cloudsql(applier|export|import|observabilityadmin|oneshot|replica))$";
+    cloudsql(applier|export|import|observabilityadmin|oneshot|replica))?$";
 /// An account without a password stays locked, because it would be open to the network.
 pub(super) const HAS_PASSWORD: &str =
     "(authentication_string not in ('', 'invalid') /*M! or password not in ('', 'invalid') */)";

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::events::{BinlogPosition, Entry, LogFile, ends_statement, write};
 use super::statement::{Purpose, Statement};
 use super::{NO_SUCH_TABLE, OWN_DATABASES, literal, quoted};
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::server::Session;
 use crate::state::{Move, log, stranded};
 
@@ -187,7 +187,7 @@ impl Applier {
         for start in starts(files, &self.applied.position, end) {
             let mut file = LogFile::open(&work.source, &start).await?;
             if start.file == self.applied.position.file && ![0, file.began].contains(&self.applied.began) {
-                return Err(MoveError::failed("the source's log was reset"));
+                return Err(MoveInError::failed("the source's log was reset"));
             }
             (self.applied.position.file, self.applied.position.offset, self.applied.began) =
                 (start.file, file.offset, file.began);
@@ -201,7 +201,7 @@ impl Applier {
         }
         let reached = &self.applied.position;
         if reached.file != end.file || reached.offset != end.offset || reached.offset > u32::MAX.into() {
-            return Err(MoveError::failed("the source's log ends early"));
+            return Err(MoveInError::failed("the source's log ends early"));
         }
         self.save().await
     }
@@ -295,7 +295,8 @@ impl Applier {
         self.save().await?;
         if session.is_mariadb() && statement.is_volatile() {
             // The mark stays. Each node would compute other values than the source has.
-            let why = MoveError::failed("the log lacks the values of a new column, so the copy begins anew");
+            let why =
+                MoveInError::failed("the log lacks the values of a new column, so the copy begins anew");
             log(&why);
             return Err(why);
         }

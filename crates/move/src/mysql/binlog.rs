@@ -8,19 +8,20 @@ use tokio::time::{Instant, sleep};
 use trine_engine_core::guard::own_program;
 use trine_protocol::{Position, SiteStage};
 
-use super::accounts::{self, OWN_USERS};
+use super::accounts;
 use super::applier::{Applied, Applier, Changes};
 use super::copy::{copy_databases, copy_zones};
 use super::events::{BinlogPosition, LogFile, log_end};
-use super::requirements::{NO_REPLICA, ZONE, obstacles, replicates, zone_offsets};
+use super::fence::{self, Fence};
+use super::requirements::{ZONE, obstacles, replicates, zone_offsets};
 use super::{catalogs, of_users, schema};
 use crate::compare::Comparison;
 use crate::definitions::{Definition, synchronize};
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::memo::Memo;
 use crate::server::{IS_READ_ONLY, Session, output};
 use crate::state::{Move, stranded};
-use crate::worker::Way;
+use crate::way::Way;
 
 /// After a commit in spite of `read_only`, the source counts as open for so long.
 const DISTRUST: Duration = Duration::from_secs(60);
@@ -36,6 +37,7 @@ pub(crate) struct Binlog {
     sessions: Option<(Session, Session, Applier)>,
     /// What the log has changed that is not brought up to date yet.
     changes: Changes,
+    fence: Fence,
     /// Whether the source was read-only at the position that is applied.
     was_read_only: bool,
     /// When it has last committed although it was.
@@ -89,11 +91,7 @@ impl Binlog {
     async fn catch_up(&mut self, work: &Move) -> MoveResult<Option<String>> {
         let (mut source, mut target, mut applier) = self.open(work).await?;
         let (began, is_read_only) = (Instant::now(), source.row(IS_READ_ONLY).await?.is_true(0));
-        let mut obstacle = if is_read_only {
-            writers(&mut source).await?
-        } else {
-            Some("stop its writers, and set read_only there".to_owned())
-        };
+        let mut obstacle = self.fence.obstacle(&mut source, is_read_only).await?;
         self.changes.data = false;
         if let Err(error) = self.apply(work, &mut source, &mut applier).await {
             drop(applier);
@@ -124,7 +122,7 @@ impl Binlog {
         self.was_read_only = is_read_only;
         self.bypassed.take_if(|at| !is_read_only || at.elapsed() > DISTRUST);
         if self.bypassed.is_some()
-            && !source.row("select false /*!80000 or @@super_read_only */").await?.is_true(0)
+            && !source.row("select false /*!50708 or @@super_read_only */").await?.is_true(0)
         {
             obstacle = Some(
                 "it has committed within the last minute although it is read-only: stop its superusers, \
@@ -183,7 +181,7 @@ async fn copy(
     server: String,
     copies: u64,
 ) -> MoveResult<Applied> {
-    obstacles(source).await?.into_iter().next().map_or(Ok(()), |first| Err(MoveError::failed(first)))?;
+    obstacles(source).await?.into_iter().next().map_or(Ok(()), |first| Err(MoveInError::failed(first)))?;
     work.void_comparison();
     work.report(|report| report.is_ready = false);
     work.has_burdened.set(true);
@@ -218,32 +216,9 @@ async fn copy(
     Ok(applied)
 }
 
-/// Who may write to a source that is read-only.
-async fn writers(source: &mut Session) -> MoveResult<Option<String>> {
-    if replicates(source).await? {
-        return Ok(Some(format!(
-            "it is a replica. End the writes of its primary, and let it catch up. {NO_REPLICA}"
-        )));
-    }
-    // The session of the person who makes the switch does not count: it has no database, or is local.
-    let all = source
-        .texts(format!(
-        "select concat('connection ', trx_mysql_thread_id, ' has an open transaction with changes') from \
-         information_schema.innodb_trx where trx_rows_modified > 0;
-         select concat(user, ' has a session, and read_only does not stop this user') from \
-         information_schema.processlist where user not rlike '{OWN_USERS}' and command not like 'Binlog%' \
-         and (db is not null and host <> 'localhost' or user not in ('root', \
-         substring_index(current_user(), '@', 1))) /*!80000 and not @@super_read_only */ and \
-         cast(quote(user) as binary) in (select cast(substring_index(grantee, '@', 1) as binary) from \
-         information_schema.user_privileges where privilege_type in ('SUPER', 'READ_ONLY ADMIN', \
-         'CONNECTION_ADMIN'))"
-    ))
-        .await?;
-    Ok(all.into_iter().next())
-}
-
 impl Way for Binlog {
     async fn follow(&mut self, work: &Move) -> MoveResult {
+        fence::reopen(work).await?;
         let obstacle = self.catch_up(work).await?;
         work.report(|report| (report.obstacle, report.progress) = (obstacle, None));
         Ok(())
@@ -254,13 +229,12 @@ impl Way for Binlog {
             let (_, applied) = open_target(work).await?;
             return applied
                 .map(|_| Position::default())
-                .ok_or_else(|| MoveError::failed("the first copy is not complete"));
+                .ok_or_else(|| MoveInError::failed("the first copy is not complete"));
         }
-        let refusal = |obstacle: Option<String>| obstacle.map_or(Ok(()), |why| Err(MoveError::failed(why)));
+        let refusal = |obstacle: Option<String>| obstacle.map_or(Ok(()), |why| Err(MoveInError::failed(why)));
         refusal(self.catch_up(work).await?)?;
-        if let Some((source, ..)) = self.sessions.as_mut().filter(|(source, ..)| !source.is_mariadb()) {
-            // This stops superusers too, and ends with `read_only`. Not each user may set it.
-            drop(answer(source.run("set global super_read_only = @@read_only").await)?);
+        if let Some((source, target, _)) = &mut self.sessions {
+            fence::close(work, source, target).await?;
         }
         let (compared, ()) = tokio::join!(comparison.finish(work), sleep(TRANSACTION_LIST_AGE));
         refusal(self.catch_up(work).await?)?;
@@ -269,13 +243,13 @@ impl Way for Binlog {
         compared.map(|()| Position::default())
     }
 
-    /// The move has made nothing on the source.
     async fn clean_up(&self, work: &Move) -> MoveResult {
+        self.watched.replace(open_target(work).await?.1);
         if work.site().stage == SiteStage::Leading {
-            self.watched.replace(open_target(work).await?.1);
-            work.open_cluster().await?;
+            work.open_cluster().await
+        } else {
+            fence::reopen(work).await
         }
-        Ok(())
     }
 
     async fn late_writes(&self, work: &Move) -> MoveResult<Option<String>> {

@@ -48,6 +48,10 @@ async fn objects(session: &mut Session) -> MoveResult<Catalog> {
     );
     let mut catalog = Catalog::default();
     for (kind, query) in queries(include_str!("objects.sql")) {
+        if kind == "check" && session.version < 80_016 {
+            catalog.add("", kind, Ok(Vec::new()));
+            continue;
+        }
         let mut parts = query.split("USERS(");
         let head = parts.next().unwrap_or_default().to_owned();
         let query = parts

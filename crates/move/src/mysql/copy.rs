@@ -10,7 +10,7 @@ use super::schema::{Schema, layouts};
 use super::transfer::{copy_table, stays_locked};
 use super::{accounts, of_users, quoted};
 use crate::definitions::{Step, run_steps, steps};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::Session;
 use crate::state::{Move, log};
 
@@ -37,7 +37,7 @@ pub(super) async fn copy_databases(work: &Move, source: &mut Session) -> MoveRes
     let position =
         snapshot(work, source, &mut reader, tables.iter().map(|(name, _)| full_name(name)).collect()).await?;
     if Changes::between(work, source, &before, &position).await?.schema {
-        return Err(MoveError::failed("the source's schema has changed while the copy began"));
+        return Err(MoveInError::failed("the source's schema has changed while the copy began"));
     }
     let mut writer = work.target()?.open(None).await?;
     writer.run("delete from trine.source; set foreign_key_checks = 0").await?;
@@ -60,7 +60,7 @@ pub(super) async fn copy_databases(work: &Move, source: &mut Session) -> MoveRes
     }
     let errors = run_steps(&mut writer, named(&schema.tables)).await?;
     writer.run("create database if not exists app").await?;
-    errors.first().map_or(Ok(()), |first| Err(MoveError::failed(first)))?;
+    errors.first().map_or(Ok(()), |first| Err(MoveInError::failed(first)))?;
     let (mut bytes, mut told) = (0, Instant::now());
     let locked = tables.iter().filter(|(_, columns)| stays_locked(&reader, columns));
     let (id, locked): (_, Vec<&str>) = (reader.id, locked.map(|([_, table], _)| table.as_str()).collect());
@@ -161,7 +161,7 @@ async fn snapshot(
     .await;
     drop(source.run(format!("kill {id}")).await);
     locked.unwrap_or_else(|_| {
-        Err(MoveError::failed("the source's writers have left no moment for the snapshot"))
+        Err(MoveInError::failed("the source's writers have left no moment for the snapshot"))
     })
 }
 

@@ -11,7 +11,7 @@ use mysql_async::{BinlogStream, BinlogStreamRequest};
 use tokio::time::timeout;
 
 use super::statement::{Statement, decompress, short_text};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::{Driver, Server, Session};
 
 const HEADER: usize = 19;
@@ -61,15 +61,15 @@ pub(super) struct LogFile {
     pub(super) offset: u64,
 }
 
-fn malformed() -> MoveError {
-    MoveError::failed("the source's log has a damaged event")
+fn malformed() -> MoveInError {
+    MoveInError::failed("the source's log has a damaged event")
 }
 
 async fn next_event(stream: &mut BinlogStream) -> MoveResult<Option<Event>> {
     let next = timeout(EVENT_TIMEOUT, stream.next())
         .await
-        .map_err(|_| MoveError::failed("the source sends no log"))?;
-    next.transpose().map_err(|error| MoveError::from(error).at("the source's log"))
+        .map_err(|_| MoveInError::failed("the source sends no log"))?;
+    next.transpose().map_err(|error| MoveInError::from(error).at("the source's log"))
 }
 
 impl LogFile {

@@ -6,6 +6,7 @@ mod binlog;
 mod catalog;
 mod copy;
 mod events;
+mod fence;
 mod json;
 pub(crate) mod requirements;
 mod schema;
@@ -14,20 +15,14 @@ mod transfer;
 
 pub(crate) use self::binlog::Binlog;
 pub(crate) use self::catalog::catalogs;
-use crate::server::Session;
+use crate::server::{NO_SUCH_TABLE, Session, mysql_literal as literal};
 
 /// The databases that each server has for itself.
 const OWN_DATABASES: [&str; 5] = ["mysql", "sys", "trine", "information_schema", "performance_schema"];
-pub(crate) const NO_SUCH_TABLE: &str = "1146";
 
 /// The condition for the databases of users.
 fn of_users(column: &str) -> String {
     format!("cast({column} as binary) not in ('{}')", OWN_DATABASES.join("', '"))
-}
-
-/// Means the same in each SQL mode and character set.
-pub(crate) fn literal(text: &str) -> String {
-    format!("_utf8mb4 x'{}'", text.bytes().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
 pub(crate) fn quoted(name: &str) -> String {

@@ -8,11 +8,14 @@ select concat(table_schema, '.', table_name), table_type, engine, table_collatio
 from information_schema.tables where USERS(table_schema) and table_type <> 'VIEW'
 --- column
 select concat(table_schema, '.', table_name, '.', column_name), concat(table_schema, '.', table_name) parent,
-    ordinal_position, is_nullable, collation_name, extra, column_comment,
+    ordinal_position, is_nullable, collation_name, column_comment,
+    trim(replace(extra, 'DEFAULT_GENERATED', '')) extra,
     if(data_type rlike '^((tiny|small|medium|big)?int|year)$',
         concat(data_type, column_type like '%unsigned%', column_type like '%zerofill%'), column_type) type,
-    if(extra like 'DEFAULT_GENERATED%', '', column_default) `default`,
-    if(extra like 'DEFAULT_GENERATED%', column_default, generation_expression) definition
+    if(extra like 'DEFAULT_GENERATED%' and column_default not like 'CURRENT_TIMESTAMP%',
+        '', column_default) `default`,
+    if(extra like 'DEFAULT_GENERATED%' and column_default not like 'CURRENT_TIMESTAMP%',
+        column_default, generation_expression) definition
 from information_schema.columns where USERS(table_schema)
 --- index
 select concat(table_schema, '.', table_name, '.', index_name, ', column ', seq_in_index),
@@ -62,8 +65,9 @@ from information_schema.events where USERS(event_schema)
 select ACCOUNT, u.* from mysql.user u where COMPARED and user not in ('app', 'PUBLIC')
 --- login of
 select ACCOUNT, plugin, authentication_string password, ssl_type, x509_subject, max_user_connections,
-    password_expired, /*!80000 account_locked */ /*M! (select coalesce(json_value(priv, '$.account_locked'),
-    0) in ('1', 'true') from mysql.global_priv g where (g.user, g.host) = (u.user, u.host)) */ `lock`
+    password_expired, false /*!50706 or account_locked = 'Y' */ /*M!100402 or (select
+    coalesce(json_value(priv, '$.account_locked'), 0) in ('1', 'true') from mysql.global_priv g
+    where (g.user, g.host) = (u.user, u.host)) */ `lock`
 from mysql.user u where COMPARED and user <> 'app' and authentication_string not in ('', 'invalid')
 --- global right
 select concat(privilege_type, ' of ', grantee), is_grantable from information_schema.user_privileges

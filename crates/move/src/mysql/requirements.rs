@@ -49,6 +49,10 @@ pub(super) async fn settings(session: &mut Session) -> MoveResult<Vec<Row>> {
         if name == "old_mode" && is_before_utf8mb3 {
             value = format!("{value},UTF8_IS_UTF8MB3").trim_start_matches(',').to_owned();
         }
+        if name == "sql_mode" && !session.is_mariadb() {
+            value =
+                value.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect::<Vec<_>>().join(",");
+        }
         if value == "utf8" || value.starts_with("utf8_") {
             value = value.replacen("utf8", "utf8mb3", 1);
         }
@@ -167,7 +171,7 @@ async fn zone(source: &mut Session) -> MoveResult<Result<Option<String>, String>
 
 pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders) -> MoveResult<MovePlan> {
     let mut source = server.open(None).await?;
-    let (engine, oldest) = if dialect == Dialect::MySql { ("mysql", 80_017) } else { ("mariadb", 100_400) };
+    let (engine, oldest) = if dialect == Dialect::MySql { ("mysql", 50_708) } else { ("mariadb", 100_200) };
     let mut plan = MovePlan {
         engine,
         source: SiteSource::Binlog,
@@ -181,7 +185,7 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
         installed_server(dialect, server.bin_dir.as_deref()).ok().map(|(text, _)| series(&text));
     plan.obstacles = match source.version {
         version if version < oldest => {
-            vec!["it is older than MySQL 8.0.17 or MariaDB 10.4: upgrade it, or import a dump".to_owned()]
+            vec!["it is older than MySQL 5.7 or MariaDB 10.2: upgrade it, or import a dump".to_owned()]
         }
         version if own.is_some_and(|own| own < version / 100) => {
             vec!["it is newer than the nodes: install its version, or set engine.bin_dir".to_owned()]

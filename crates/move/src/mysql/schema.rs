@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::accounts::find;
 use super::{literal, of_users, quoted};
 use crate::definitions::{Definition, Step};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::{Row, Session};
 
 /// What is created before the rows, and what after them.
@@ -40,7 +40,7 @@ impl Schema {
             for row in source.rows(lists.join(";")).await? {
                 all.push(creation(source, &row).await?);
             }
-            Ok::<_, MoveError>(all)
+            Ok::<_, MoveInError>(all)
         };
         Ok(Self { tables: read(tables).await?, code: read(code).await? })
     }
@@ -66,7 +66,7 @@ async fn creation(source: &mut Session, object: &Row) -> MoveResult<(String, Ste
         .position(|column| column.starts_with("create ") || column == "sql original statement");
     let text = text
         .and_then(|at| shown.bytes(at))
-        .ok_or_else(|| MoveError::failed(format!("the source hides the {name}")))?;
+        .ok_or_else(|| MoveInError::failed(format!("the source hides the {name}")))?;
     let mut settings =
         "set foreign_key_checks = 0, innodb_strict_mode = 0, sql_mode = 'ALLOW_INVALID_DATES' \
         /*!80013 , sql_require_primary_key = 0 */ /*!80030 , sql_generate_invisible_primary_key = 0 */"
@@ -106,7 +106,7 @@ pub(super) async fn events(source: &mut Session) -> MoveResult<(Vec<Definition>,
             let end = ["COMMENT", "DO"].iter().filter_map(|word| find(text, &[word])).min();
             let status = find(text, &["PRESERVE"]).zip(end).filter(|(start, end)| start < end);
             let (start, end) =
-                status.ok_or_else(|| MoveError::failed(format!("can't find the status of the {name}")))?;
+                status.ok_or_else(|| MoveInError::failed(format!("can't find the status of the {name}")))?;
             text.splice(start..end, *b"PRESERVE DISABLE ");
         }
         let definer = row.text(3);

@@ -90,7 +90,8 @@ impl Statement {
             }
             1 => {
                 self.sql_mode = number(status, 8)?;
-                settings.push(format!("sql_mode = {}", self.sql_mode));
+                // MySQL 8.0 has removed these modes.
+                settings.push(format!("sql_mode = {} /*!80011 & ~0x1003ff00 */", self.sql_mode));
             }
             3 => set(&["auto_increment_increment", "auto_increment_offset"], 2)?,
             4 => set(&["character_set_client", "collation_connection", "collation_server"], 2)?,

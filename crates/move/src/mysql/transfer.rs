@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use super::json::exact_numbers;
 use super::quoted;
 use super::schema::Column;
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::{Driver, Session};
 
 const INSERT_BYTES: usize = 1 << 20;
@@ -57,7 +57,7 @@ pub(super) async fn copy_table(
     };
     reader.run(format!("set character_set_results = binary, {zone}; {begin}")).await?;
     writer.run(format!("{WRITER}, {zone}")).await?;
-    let Driver::MySql(from) = &mut reader.driver else { return Err(MoveError::failed("this is no MySQL")) };
+    let Driver::MySql(from) = &mut reader.driver else { return Err(MoveInError::failed("this is no MySQL")) };
     let (sender, mut inserts) = mpsc::channel::<Vec<u8>>(1);
     let reading = async move {
         let statement = from.prep(query).await?;
@@ -74,7 +74,7 @@ pub(super) async fn copy_table(
                 push(
                     &mut insert,
                     column,
-                    value.ok_or_else(|| MoveError::failed(format!("{} is gone", column.name)))?,
+                    value.ok_or_else(|| MoveInError::failed(format!("{} is gone", column.name)))?,
                 );
             }
             insert.push(b')');
@@ -83,7 +83,7 @@ pub(super) async fn copy_table(
             }
         }
         drop(sender.send(insert).await);
-        Ok::<_, MoveError>(from.close(statement).await?)
+        Ok::<_, MoveInError>(from.close(statement).await?)
     };
     let writing = async {
         while let Some(insert) = inserts.recv().await.filter(|insert| !insert.is_empty()) {

@@ -13,7 +13,7 @@ use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::{safe_fs, tool};
 
 use super::requirements;
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::{Session, output, with_parameter};
 use crate::state::Move;
 
@@ -92,7 +92,9 @@ pub(super) async fn copy(work: &Move, node: &Node, source: &mut Session) -> Move
     );
     let ended = loop {
         match timeout(REPORT_INTERVAL, &mut copying).await {
-            Ok(ended) => break ended.map_err(|e| MoveError::with_cause("can't start pg_basebackup", &e))?,
+            Ok(ended) => {
+                break ended.map_err(|e| MoveInError::with_cause("can't start pg_basebackup", &e))?;
+            }
             Err(_) => {
                 let done = source.texts(&asked).await.unwrap_or_default().concat();
                 work.progress(format!("{} copies the source: {done}", work.config.node));
@@ -100,7 +102,7 @@ pub(super) async fn copy(work: &Move, node: &Node, source: &mut Session) -> Move
         }
     };
     if !ended.status.success() {
-        return Err(MoveError::failed(format!(
+        return Err(MoveInError::failed(format!(
             "can't copy the source: {}",
             String::from_utf8_lossy(&ended.stderr).trim()
         )));

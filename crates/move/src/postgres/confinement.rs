@@ -78,8 +78,3 @@ pub(super) async fn confine(target: &mut Session, path: &str) -> MoveResult {
         .await?;
     target.run(statements.join(";")).await
 }
-
-/// The search path of the clients of the session's database.
-pub(crate) async fn search_path(source: &mut Session) -> MoveResult<String> {
-    Ok(source.row("select reset_val from pg_settings where name = 'search_path'").await?.text(0))
-}

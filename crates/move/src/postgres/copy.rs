@@ -14,10 +14,10 @@ use tokio::process::Child;
 use tokio::time::{Instant, timeout};
 
 use super::catalog::{WITH_ROWS, schema};
-use super::confinement::{END_GUARD, GUARD, RELEASE, confine, search_path};
+use super::confinement::{END_GUARD, GUARD, RELEASE, confine};
 use super::publication::publish;
 use super::{OF_USERS, QUOTED, for_version, literal, pause, quoted};
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::server::{Driver, POSTGRES_SESSION, Server, Session, output, with_parameter};
 use crate::state::{Move, log};
 
@@ -84,7 +84,7 @@ pub(super) async fn copy_database(work: &Move, database: &str) -> MoveResult {
 async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &str) -> MoveResult {
     let (target, name, version) = (work.target()?, &work.name, source.version);
     work.progress(format!("copying the schema of {database}"));
-    let (before, path) = (schema(source, database, version).await?, search_path(source).await?);
+    let (before, path) = (schema(source, database, version).await?, source.search_path().await?);
     let home = if database == "postgres" { "template1" } else { "postgres" };
     let mut admin = target.open(Some(home)).await?;
     let options = source.row(OPTIONS).await?;
@@ -184,7 +184,7 @@ async fn create_slot(
         .stdin
         .as_mut()
         .zip(child.stdout.take())
-        .ok_or_else(|| MoveError::failed("psql has no pipes"))?;
+        .ok_or_else(|| MoveInError::failed("psql has no pipes"))?;
     let script = format!(
         "{POSTGRES_SESSION}; set lock_timeout = 0;\n\
          CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput EXPORT_SNAPSHOT \\gset\n\\echo :snapshot_name\n"
@@ -196,7 +196,7 @@ async fn create_slot(
         match timeout(REPORT_INTERVAL, lines.next_line()).await {
             Ok(Ok(Some(snapshot))) => return Ok((child, snapshot)),
             Ok(_) => {
-                return Err(MoveError::failed(
+                return Err(MoveInError::failed(
                     String::from_utf8_lossy(&child.wait_with_output().await?.stderr).trim(),
                 ));
             }
@@ -263,16 +263,21 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
     // Checks and generated columns may depend on the zone.
     writer.run(pause::client_settings(&mut reader, "", "timezone").await?).await?;
     let (Driver::Postgres(from), Driver::Postgres(to)) = (&reader.driver, &writer.driver) else {
-        return Err(MoveError::failed("this is no PostgreSQL"));
+        return Err(MoveInError::failed("this is no PostgreSQL"));
     };
     let (mut bytes, mut told) = (0, Instant::now());
     for (done, row) in tables.iter().enumerate() {
         let [table, filter, encoding, columns] = row.texts();
         let named = if columns.is_empty() { String::new() } else { format!("({columns})") };
         let copying = async {
+            // Frozen rows spare their first reader to write each page once more, also to the log. The table
+            // of an extension has rows of its own.
+            let freeze = row.is_true(4);
+            to.batch_execute(&if freeze { format!("begin; truncate only {table}") } else { String::new() })
+                .await?;
             let sink = to
                 .copy_in::<_, bytes::Bytes>(&format!(
-                    "copy {table} {named} from stdin (encoding '{encoding}')"
+                    "copy {table} {named} from stdin (encoding '{encoding}', freeze {freeze})"
                 ))
                 .await?;
             from.batch_execute(&begin).await?;
@@ -296,7 +301,8 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
                     ));
                 }
             }
-            Ok(sink.as_mut().finish().await.map(drop)?)
+            sink.as_mut().finish().await?;
+            Ok(to.batch_execute(if freeze { "commit" } else { "" }).await?)
         };
         match work.source.politely(reader.id, &[], copying).await.map_err(|error| error.at(&table)) {
             // The cluster may lack this extension, which the comparison names.

@@ -11,7 +11,7 @@ use super::publication::unpublished;
 use super::requirements::obstacles;
 use super::{catalog, pause};
 use crate::compare::REST;
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::Session;
 use crate::state::Move;
 
@@ -34,7 +34,7 @@ impl Database {
         let (began, server) = (Instant::now(), work.target()?);
         let mut source = work.source.open(Some(name)).await?;
         if let Some(first) = obstacles(&mut source).await?.into_iter().next() {
-            return Err(MoveError::failed(first));
+            return Err(MoveInError::failed(first));
         }
         let lacking = if is_subscribed { self.lacking_schema(work, name, &mut source).await? } else { None };
         let rest = SCHEMA_INTERVAL.max(REST * began.elapsed());
@@ -119,7 +119,7 @@ impl Database {
 
 /// Lets the subscription run without a superuser's rights.
 async fn start(work: &Move, source: &mut Session, target: &mut Session) -> MoveResult {
-    confinement::confine(target, &confinement::search_path(source).await?).await?;
+    confinement::confine(target, &source.search_path().await?).await?;
     let own = format!("alter subscription {}", work.name);
     // From version 16 on, it runs as each table's owner, if this owner may write all rows.
     let is_limited = "select from pg_class where relkind = 'r' and (relforcerowsecurity or not (select \

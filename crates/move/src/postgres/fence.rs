@@ -3,7 +3,7 @@
 //! A person locks the roles out. A superuser and the move's role can't be locked out, so the promotion makes
 //! the databases read-only, and then makes sure that no older session is left.
 
-use super::{PROVIDERS, array, quoted, roles};
+use super::{CLUSTER_ROLES, PROVIDERS, array, quoted, roles};
 use crate::error::MoveResult;
 use crate::server::{APPLICATION, Session};
 use crate::state::Move;
@@ -41,11 +41,12 @@ pub(super) async fn obstacle(
         .texts(format!(
         "select format('%I can still log in to %I', rolname, datname) from pg_roles r, pg_database d where \
          rolcanlogin and not rolsuper and rolname <> session_user and rolname not in {PROVIDERS} and \
+         rolname not in {CLUSTER_ROLES} and \
          datname {moved} and has_database_privilege(r.oid, d.oid, 'connect') limit 1;
          select format('%I can still write: run there `alter database %I set default_transaction_read_only \
          = on`', session_user, datname) {} and not ({has_locked} and pg_has_role(datdba, 'usage'));
          select format('%I has a session in %I', usename, datname) from pg_stat_activity where \
-         usename is not null and \
+         usename is not null and (usename, application_name) <> ('trine', 'trine_agent') and \
          datname {moved} and usename not in {PROVIDERS} and (usename <> session_user or \
          backend_type !~* 'walsender|launcher|scheduler' \
          and application_name not in ('{APPLICATION}', '{name}'));

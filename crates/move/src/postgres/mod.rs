@@ -20,12 +20,11 @@ use std::path::{Path, PathBuf};
 use trine_engine::postgres::move_checks::DATABASES;
 
 pub(crate) use self::catalog::catalogs;
-pub(crate) use self::confinement::search_path;
 pub(crate) use self::publication::protect;
 pub(crate) use self::streaming::Streaming;
 pub(crate) use self::subscriptions::Subscriptions;
 use crate::error::MoveResult;
-use crate::server::Session;
+use crate::server::{Server, Session, postgres_literal as literal};
 
 /// Begins a query. It names the users' schemas, the members of extensions, and the users' relations.
 const OF_USERS: &str = "with ns as (select oid from pg_namespace where nspname !~ \
@@ -47,10 +46,6 @@ pub(crate) fn programs(bin_dir: Option<&Path>, data: &Path) -> MoveResult<(u32, 
     let (version, server) = trine_engine::postgres::installed_server(bin_dir, data)?;
     let major = version.chars().map_while(|digit| digit.to_digit(10)).fold(0, |sum, digit| sum * 10 + digit);
     Ok((major, server.with_file_name("")))
-}
-
-pub(crate) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 
 fn quoted(name: &str) -> String {
@@ -76,11 +71,7 @@ fn for_version(query: &str, version: u32) -> String {
 }
 
 /// The databases that move. One that the move can't log in to is an error later.
-async fn databases(
-    server: &crate::Server,
-    session: &mut Session,
-    excluded: &[String],
-) -> MoveResult<Vec<String>> {
+async fn databases(server: &Server, session: &mut Session, excluded: &[String]) -> MoveResult<Vec<String>> {
     let templates =
         "select datname::text from pg_database where datistemplate and datname !~ '^template[01]$'";
     let mut all = session.texts(format!("{DATABASES}; {templates} and datallowconn")).await?;

@@ -23,10 +23,10 @@ use super::copy::drop_slots;
 use super::indexes;
 use super::witness::{Liveness, Witness};
 use crate::compare::Comparison;
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::server::Session;
 use crate::state::{Move, stranded};
-use crate::worker::Way;
+use crate::way::Way;
 
 /// These override what `alter system` has left in the copy.
 const SETTINGS: [&str; 14] = [
@@ -108,8 +108,11 @@ impl Way for Streaming {
                 .await?;
             let mut dump = node.command("pg_waldump");
             dump.args(["-n2", "-s", &checkpoint, "-t", &timeline, "-p"]).arg(node.data.join("pg_wal"));
-            let records =
-                dump.output().await.map_err(|e| MoveError::with_cause("can't start pg_waldump", &e))?.stdout;
+            let records = dump
+                .output()
+                .await
+                .map_err(|e| MoveInError::with_cause("can't start pg_waldump", &e))?
+                .stdout;
             let records = String::from_utf8_lossy(&records);
             let is_final = records.lines().count() == 1 && records.contains("CHECKPOINT_SHUTDOWN");
             if backup == "0/0" && (is_final || is_forced) {
@@ -133,7 +136,7 @@ impl Way for Streaming {
             self.keep_running(work, &node)?;
             sleep(2 * POLL_INTERVAL).await;
         };
-        Err(MoveError::failed(format!(
+        Err(MoveInError::failed(format!(
             "{why}: start the source, wait until the lag is small, and shut it down cleanly"
         )))
     }
@@ -165,7 +168,7 @@ impl Way for Streaming {
 impl Streaming {
     async fn check_down(&self, work: &Move) -> MoveResult {
         let obstacle = if work.site().is_forced { None } else { self.liveness(work).await?.obstacle() };
-        obstacle.map_or(Ok(()), |why| Err(MoveError::failed(why)))
+        obstacle.map_or(Ok(()), |why| Err(MoveInError::failed(why)))
     }
 
     /// Sets a copy aside that a person has given up, so that it takes part in no election.
@@ -263,7 +266,7 @@ impl Streaming {
         } else if let Some(error) =
             log.lines().rfind(|line| line.contains("FATAL")).filter(|_| row.bytes(2).is_none())
         {
-            return Err(MoveError::failed(format!("its standby does not stream: {error}")));
+            return Err(MoveInError::failed(format!("its standby does not stream: {error}")));
         }
         self.session = Some(source);
         Ok(())
@@ -306,9 +309,9 @@ impl Streaming {
         command
             .envs(work.source.environment())
             .stdout(Stdio::null())
-            .stderr(log.map_err(|e| MoveError::with_cause(node.log.display(), &e))?);
+            .stderr(log.map_err(|e| MoveInError::with_cause(node.log.display(), &e))?);
         self.standby =
-            Some(command.spawn().map_err(|e| MoveError::with_cause("can't start PostgreSQL", &e))?);
+            Some(command.spawn().map_err(|e| MoveInError::with_cause("can't start PostgreSQL", &e))?);
         Ok(())
     }
 

@@ -15,11 +15,11 @@ use super::database::{Database, SCHEMA_INTERVAL};
 use super::{databases, fence, literal, pause, quoted, roles};
 use crate::compare::Comparison;
 use crate::definitions::synchronize;
-use crate::error::{MoveError, MoveResult, answer};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::memo::Memo;
 use crate::server::Session;
 use crate::state::{Move, log, stranded};
-use crate::worker::Way;
+use crate::way::Way;
 
 /// After this time without progress, a subscription that does not run has failed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -80,8 +80,9 @@ impl Subscriptions {
         }
         let subscribed = continued(work, source, target).await?;
         let all = databases(&work.source, source, &orders.excluded_databases).await?;
-        synchronize(work, target, &roles::read(source).await?, false).await?;
+        // In this order, a role that is created meanwhile exists here before it gets its login.
         let (logins, known) = (source.texts(roles::logins(&all)).await?, work.memo.borrow().logins.clone());
+        synchronize(work, target, &roles::read(source).await?, false).await?;
         for login in logins.iter().filter(|login| !known.contains(*login) || subscribed.is_empty()) {
             // A database that is missing gets its rights with its copy.
             drop(answer(target.run(login).await)?);
@@ -229,7 +230,7 @@ impl Way for Subscriptions {
     async fn promote(&mut self, work: &Move, comparison: &mut Comparison) -> MoveResult<Position> {
         let mut sessions = self.open(work).await?;
         let is_closed = async |source: &mut Session, all: &[String]| {
-            fence::obstacle(work, source, all).await?.map_or(Ok(()), |why| Err(MoveError::failed(why)))
+            fence::obstacle(work, source, all).await?.map_or(Ok(()), |why| Err(MoveInError::failed(why)))
         };
         let all = loop {
             let all = self.reconcile(work, &mut sessions).await?;
@@ -293,7 +294,7 @@ impl Way for Subscriptions {
         work.remember(&mut sessions.1, |memo| memo.opening = opening).await?;
         is_closed(&mut sessions.0, &all).await?;
         match self.late_writes(work).await? {
-            Some(what) => Err(MoveError::failed(format!("the source {what} although it is closed"))),
+            Some(what) => Err(MoveInError::failed(format!("the source {what} although it is closed"))),
             None => Ok(Position::default()),
         }
     }

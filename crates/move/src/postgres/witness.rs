@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use trine_engine_core::common::safe_fs;
 
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 use crate::state::Move;
 
 const FILE: &str = "state/source-seen.json";
@@ -83,7 +83,7 @@ impl Liveness {
                 _ => return Self::Silent,
             }
             let is_standby = async {
-                Ok::<bool, MoveError>(
+                Ok::<bool, MoveInError>(
                     host.connect()
                         .await?
                         .query_one("select pg_catalog.pg_is_in_recovery()", &[])

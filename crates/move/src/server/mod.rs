@@ -2,6 +2,7 @@
 
 mod mysql;
 mod postgres;
+mod quoting;
 mod session;
 
 use std::path::{Path, PathBuf};
@@ -15,8 +16,9 @@ use trine_config::{Config, EngineKind};
 use trine_engine::mysql::Dialect;
 
 pub(crate) use self::postgres::Parameters;
+pub(crate) use self::quoting::{mysql_literal, postgres_literal};
 pub(crate) use self::session::{Driver, Row, Session};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client of the source may wait for a table that the move reads.
@@ -44,6 +46,7 @@ pub(crate) const MYSQL_SESSION: &str = "set names utf8mb4; set sql_mode = '', ti
     /*!50708 , max_execution_time = 0 */ /*!80017 , print_identified_with_as_hex = on */ \
     /*!80030 , show_gipk_in_create_table_and_information_schema = on */";
 
+pub(crate) const NO_SUCH_TABLE: &str = "1146";
 pub(crate) const IS_READ_ONLY: &str = "select concat(@@read_only) not in ('0', 'OFF')";
 
 /// A server and the login to it. Has no `Debug`, because of the password.
@@ -67,8 +70,8 @@ fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-fn wrong_url() -> MoveError {
-    MoveError::wrong_use("this is not the URL of a server")
+fn wrong_url() -> MoveInError {
+    MoveInError::wrong_use("this is not the URL of a server")
         .hint("write postgresql://USER@HOST:PORT or mysql://USER@HOST:PORT, with %40 for an @ in a name")
 }
 
@@ -87,7 +90,7 @@ fn section(file: &Path, name: &str) -> Vec<(String, String)> {
 }
 
 async fn in_time<T>(login: impl Future<Output = MoveResult<T>>) -> MoveResult<T> {
-    timeout(CONNECT_TIMEOUT, login).await.unwrap_or_else(|_| Err(MoveError::failed("it does not answer")))
+    timeout(CONNECT_TIMEOUT, login).await.unwrap_or_else(|_| Err(MoveInError::failed("it does not answer")))
 }
 
 /// Takes the password out of a URL. One of libpq may have several hosts, which no parser of URLs accepts.
@@ -122,7 +125,7 @@ impl Server {
     ///
     /// # Errors
     /// The URL is wrong, or the login fails.
-    pub async fn at(url: &str, bin_dir: Option<&Path>) -> Result<Self, MoveError> {
+    pub async fn at(url: &str, bin_dir: Option<&Path>) -> Result<Self, MoveInError> {
         let mut this = Self::unchecked(url, bin_dir)?;
         let mut session = this.open(None).await.map_err(|error| {
             error.hint("check the address and the password, which can be in PGPASSWORD or MYSQL_PWD")
@@ -183,7 +186,7 @@ impl Server {
     /// A session with the settings that any client gets.
     pub(crate) async fn open_plain(&self, database: Option<&str>) -> MoveResult<Session> {
         let place = if self.node_user.is_some() { "the cluster" } else { "the source" };
-        let failed = |error: MoveError| error.at(format!("can't log in to {place}"));
+        let failed = |error: MoveInError| error.at(format!("can't log in to {place}"));
         if self.dialect.is_some() {
             let connection =
                 Box::pin(mysql::connect(&self.url, self.password.as_deref())).await.map_err(failed)?;
@@ -197,7 +200,7 @@ impl Server {
                 version,
             });
         }
-        let (hosts, mut last) = (self.hosts(database), MoveError::failed("none of its hosts is a primary"));
+        let (hosts, mut last) = (self.hosts(database), MoveInError::failed("none of its hosts is a primary"));
         for host in &hosts {
             let client = Box::pin(host.connect()).await.map_err(|error| last = error);
             let Ok(client) = client else { continue };
@@ -228,7 +231,7 @@ impl Server {
             .await?;
         // The superuser of MariaDB can write to a standby. A primary that loses its role ends all sessions.
         if self.dialect.is_some() && self.node_user.is_some() && session.row(IS_READ_ONLY).await?.is_true(0) {
-            return Err(MoveError::failed("this node is not the primary"));
+            return Err(MoveInError::failed("this node is not the primary"));
         }
         Ok(session)
     }
@@ -251,10 +254,11 @@ impl Server {
                 ),
             ),
             Some(_) => {
-                let name =
-                    crate::mysql::literal(&format!(r"(?i)(?<!\w)(\Q{}\E)(?!\w)", tables.join(r"\E|\Q")));
+                let name = mysql_literal(&format!(r"(?i)(?<!\w)(\Q{}\E)(?!\w)", tables.join(r"\E|\Q")));
+                // MySQL 5.7 has no such patterns, so any table counts there.
                 let named = format!(
-                    "from information_schema.processlist where convert(info using utf8mb4) rlike {name}"
+                    "from information_schema.processlist where true /*!80000 and {0} */ /*M! and {0} */",
+                    format_args!("convert(info using utf8mb4) rlike {name}")
                 );
                 (
                     format!(
@@ -274,7 +278,9 @@ impl Server {
             while session.rows(&waiters).await?.is_empty() {
                 sleep(YIELD_INTERVAL).await;
             }
-            Err(MoveError::failed("a client of the source needs the table for itself, so the move gives way"))
+            Err(MoveInError::failed(
+                "a client of the source needs the table for itself, so the move gives way",
+            ))
         };
         let outcome = tokio::select! { outcome = reading => outcome, outcome = watch => outcome };
         if outcome.is_err()
@@ -298,10 +304,11 @@ pub(crate) fn dialect_of(kind: EngineKind) -> Option<Dialect> {
 pub(crate) async fn output(command: &mut Command) -> MoveResult<String> {
     let name =
         Path::new(command.as_std().get_program()).file_name().unwrap_or_default().display().to_string();
-    let ran = command.output().await.map_err(|e| MoveError::with_cause(format!("can't start {name}"), &e))?;
+    let ran =
+        command.output().await.map_err(|e| MoveInError::with_cause(format!("can't start {name}"), &e))?;
     if !ran.status.success() {
         let said = String::from_utf8_lossy(&ran.stderr);
-        return Err(MoveError::failed(format!("{name} has failed: {}", said.trim())));
+        return Err(MoveInError::failed(format!("{name} has failed: {}", said.trim())));
     }
     Ok(String::from_utf8_lossy(&ran.stdout).into_owned())
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use mysql_async::{ClientIdentity, Conn, Error, OptsBuilder, SslOpts};
 
 use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, section, wrong_url};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Conn> {
     let url = url::Url::parse(url).map_err(|_| wrong_url())?;
@@ -26,6 +26,7 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         .tcp_keepalive(u32::try_from(CONNECT_TIMEOUT.as_millis()).ok())
         .max_allowed_packet(Some(1 << 30));
     let is_on = |key: &str| get(key).map(|value| !["0", "off", "false"].contains(&&*value.to_lowercase()));
+    let options = options.enable_cleartext_plugin(is_on("enablecleartextplugin") == Some(true));
     let implied = match (is_on("ssl"), is_on("sslverifyservercert"), get("sslca")) {
         (Some(false), ..) => "disabled",
         (_, Some(true), _) => "verify_identity",
@@ -34,7 +35,7 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
     };
     let mode = get("sslmode").map_or(implied.to_owned(), |mode| mode.to_lowercase());
     if !["disabled", "preferred", "required", "verify_ca", "verify_identity"].contains(&&*mode) {
-        return Err(MoveError::wrong_use(format!("{mode} is no ssl-mode")));
+        return Err(MoveInError::wrong_use(format!("{mode} is no ssl-mode")));
     }
     let file = |key: &str| get(key).map(|path| PathBuf::from(path).into());
     let tls = SslOpts::default()

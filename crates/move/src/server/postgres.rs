@@ -15,7 +15,7 @@ use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{CONNECT_TIMEOUT, decoded, home_file, section};
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 /// The parameters that the driver reads itself, and those that it leaves to its user.
 const OF_DRIVER: [&str; 9] = [
@@ -121,10 +121,11 @@ impl Parameters {
             "" | "allow" | "prefer" => SslMode::Prefer,
             "disable" => SslMode::Disable,
             "require" | "verify-ca" | "verify-full" => SslMode::Require,
-            other => return Err(MoveError::wrong_use(format!("{other} is no sslmode"))),
+            other => return Err(MoveInError::wrong_use(format!("{other} is no sslmode"))),
         };
         let tls = MakeRustlsConnect::new(
-            self.tls().map_err(|e| MoveError::with_cause("can't use sslrootcert, sslcert or sslkey", &*e))?,
+            self.tls()
+                .map_err(|e| MoveInError::with_cause("can't use sslrootcert, sslcert or sslkey", &*e))?,
         );
         let (client, connection) = super::in_time(async {
             match config.ssl_mode(mode).connect(tls.clone()).await {

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Value};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::error::{MoveError, MoveResult};
+use crate::error::{MoveInError, MoveResult};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Row {
@@ -40,7 +40,9 @@ impl Row {
 
     pub(crate) fn number<T: FromStr>(&self, at: usize) -> MoveResult<T> {
         let name = self.names.get(at).map_or("", String::as_str);
-        self.text(at).parse().map_err(|_| MoveError::failed(format!("the server gives no number for {name}")))
+        self.text(at)
+            .parse()
+            .map_err(|_| MoveInError::failed(format!("the server gives no number for {name}")))
     }
 }
 
@@ -104,12 +106,20 @@ impl Session {
 
     /// The last row.
     pub(crate) async fn row(&mut self, statements: impl AsRef<[u8]>) -> MoveResult<Row> {
-        self.rows(statements).await?.pop().ok_or_else(|| MoveError::failed("a row is missing").at(self.place))
+        self.rows(statements)
+            .await?
+            .pop()
+            .ok_or_else(|| MoveInError::failed("a row is missing").at(self.place))
     }
 
     /// The first column.
     pub(crate) async fn texts(&mut self, statements: impl AsRef<[u8]>) -> MoveResult<Vec<String>> {
         Ok(self.rows(statements).await?.iter().map(|row| row.text(0)).collect())
+    }
+
+    /// In PostgreSQL: the search path of the clients of this database.
+    pub(crate) async fn search_path(&mut self) -> MoveResult<String> {
+        Ok(self.row("select reset_val from pg_settings where name = 'search_path'").await?.text(0))
     }
 
     /// Runs the statements that a query returns. In PostgreSQL, they are one transaction.

@@ -110,6 +110,26 @@ fn a_mariadb_that_returns_empty_leaves_the_cluster_its_copy() -> Result<()> {
     })
 }
 
+#[test]
+fn an_idle_superuser_of_mariadb_can_not_write_after_the_promotion() -> Result<()> {
+    let options = Options::network().with(TestDatabase::Mariadb);
+    with_source(&options, |cluster, folder| {
+        let root = plain_mysql(cluster, folder, TestDatabase::Mariadb, &[])?;
+        root.rows("create table app.t (i serial primary key); grant all on *.* to shop")?;
+        let write =
+            || value(cluster, &format!("mysql://shop:well-known@{HOST}:3306/app"), "insert t values ()");
+        write()?;
+        cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
+        cluster.wait_site("is_well", true)?;
+        root.rows("set global read_only = on")?;
+        says(cluster, &PROMOTE, 3, "read_only does not stop shop")?;
+        root.rows("grant super on *.* to mover")?;
+        cluster.trine_ok(&["promote", "--wait", "60s"])?;
+        ensure!(format!("{:?}", write()).contains("READ ONLY transaction"));
+        Ok(())
+    })
+}
+
 fn gives_way(database: TestDatabase) -> Result<()> {
     let options = Options::network().with(database);
     with_source(&options, |cluster, folder| {
