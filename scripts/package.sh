@@ -7,6 +7,7 @@
 #   DIST       the folder for the packages (default: dist)
 #   ENGINE     the image's database: postgres (default) or mariadb
 #   SUITE      the image's release of Debian, which decides the database's version (default: trixie)
+#   PACKAGES   further packages of Debian for the image, such as postgresql-17-pgvector
 set -euo pipefail
 umask 022
 program=${TRINE_BIN:+$(realpath -e "$TRINE_BIN")}
@@ -116,14 +117,18 @@ build_oci() {
         *) echo "error: there is no image for $ENGINE: use postgres or mariadb" >&2; exit 2 ;;
     esac
     # The image must have no database of Debian's, no private key, and nothing about this machine.
+    # initdb would try huge pages, which ends with a bus error in a container that has none.
     # shellcheck disable=SC2016 # mmdebstrap gives each hook the root folder as $1.
-    mmdebstrap --quiet --variant=apt --include="$packages,ca-certificates,curl,locales,tini" \
+    mmdebstrap --quiet --variant=apt --include="$packages,ca-certificates,curl,jq,locales,tini" \
+        ${PACKAGES:+--include="$PACKAGES"} \
         --setup-hook='mkdir -p "$1/etc/postgresql-common/createcluster.d"' \
         --setup-hook='echo create_main_cluster=false >"$1/etc/postgresql-common/createcluster.d/trine.conf"' \
         --customize-hook="upload '$dist/$name.deb' /trine.deb" \
         --customize-hook='chroot "$1" dpkg -i /trine.deb' \
         --customize-hook='chroot "$1" useradd --uid 6432 --user-group --home-dir /tmp trine' \
         --customize-hook='chroot "$1" localedef -i en_US -f UTF-8 en_US.UTF-8' \
+        --customize-hook='find "$1/usr/share" -name postgresql.conf.sample \
+            -exec sed -i "s/^#huge_pages = try/huge_pages = off/" {} +' \
         --customize-hook='rm -rf "$1"/var/lib/mysql/*' \
         --customize-hook='cd "$1" && rm -f trine.deb etc/hostname etc/resolv.conf etc/ssl/*/*snakeoil*' \
         "${SUITE:-trixie}" "$work/layer.tar" </dev/null

@@ -21,7 +21,13 @@ make_draft() {
     write "$etc/settings.toml" "$config" 644
     rm -rf "$draft"
     local output
-    output=$(trine init --out "$draft" --node-dir "$dir" "${node_args[@]}" 2>&1) || die "$output"
+    if output=$(trine init --out "$draft" --node-dir "$dir" "${node_args[@]}" 2>&1); then
+        write "$etc/draft.toml" "$(<"$draft/${node:-solo}/trine.toml")"
+    else
+        # A node that has run keeps its earlier settings.
+        [[ $role = node && -e $etc/draft.toml ]] || die "$output"
+        say "warning: $output"
+    fi
 }
 
 mount_store() {
@@ -113,7 +119,7 @@ systemctl start --no-block trine-watch.timer
 if provides notice; then systemctl start --no-block trine-notices; fi
 step 'checking the settings' make_draft
 step 'fetching the variables' fetch_variables
-step 'installing the database' "$here/software.sh" "$draft/${node:-solo}/trine.toml"
+step 'installing the database' "$here/software.sh" "$etc/draft.toml"
 step 'mounting the store' mount_store
 case $role in
     solo) step 'fetching the key' prepare_solo; end_founding ;;

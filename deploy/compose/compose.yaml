@@ -17,6 +17,7 @@ x-node: &node
       trine node prepare "$$@" --secrets /secrets --cluster demo --engine "${TRINE_ENGINE:-postgres}" \
           --node n1=n1,zone=a --node n2=n2,zone=b --node n3=n3,zone=c --address db --address localhost \
           --set engine.machine_percent=0 --set timing.profile=wan
+      (tail -n0 -F /var/lib/trine/log/database.log 2>/dev/null &)
       exec trine agent --config /var/lib/trine/trine.toml
     - sh
   healthcheck:

@@ -190,6 +190,17 @@ class Launch(unittest.TestCase):
         shutil.move(self.top / "b/var", self.top / "c")
         self.script("c", "boot", fails="belongs to n1")
 
+    def test_a_node_that_has_run_boots_with_its_earlier_settings(self) -> None:
+        self.machine("a", "node", "--node=n1", *MEMBERS)
+        self.script("a", "boot")
+        before = self.get("a/var/lib/trine/trine.toml")
+        launch = json.loads(self.get("a/etc/trine/launch.json"))
+        launch["set"].append("timing.lease_ms=soon")
+        self.put("a/etc/trine/launch.json", json.dumps(launch))
+        self.script("a", "boot")
+        self.assertEqual(self.get("a/var/lib/trine/trine.toml"), before)
+        self.assertIn("soon", self.get("a/var/lib/trine/refused-settings"))
+
     def test_only_a_blank_volume_is_formatted(self) -> None:
         self.machine("a", "node", "--node=n1", *MEMBERS, '--command=volume-attach=echo "$T/disk $READS"')
         disk, args = self.top / "disk", ("a", "volume", "main", f"{self.top}/a/volume")

@@ -114,8 +114,10 @@ pub fn run_with(
     Box::pin(async move {
         // The certificates may be on the disk that fails.
         let identity = identity(&config).ok().filter(|_| claim.is_none());
+        crate::observe::make_room(&config);
         let ended =
             run_on_this_machine(open_engine, config.clone(), heartbeat, claim, shutdown.clone()).await;
+        let ended = ended.map_err(|error| crate::rollout::fall_back_to_file(&config.dir, error));
         let Some(identity) = identity.filter(|_| ended.is_err()) else { return ended };
         match shutdown.run_until_cancelled(disk_wait::outlast_failed_state(config, identity)).await {
             Some(true) => Err(AgentError::Restart(RestartReason::Ordered)),
@@ -417,6 +419,8 @@ async fn start_on(
     }
     let is_real = host_root.is_some();
     if is_real {
+        task("file", Box::pin(never_ends(crate::rollout::judge_file(node.clone()))));
+        task("addresses", Box::pin(crate::peers::run_address_checks(node.clone(), disk.clone())));
         task("crashes", Box::pin(crate::observe::run_crash_reports(node.clone())));
     }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config())));

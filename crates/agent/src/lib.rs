@@ -90,9 +90,11 @@ pub use incarnation::{
 };
 pub use installed::InstalledPrograms;
 pub use node::{Host, StoreClaim};
+pub use observe::make_room;
 pub use preflight::preflight;
 pub use replacement::unusable_spares;
 pub use restart::RestartReason;
+pub use rollout::{PROVEN_CONFIG_FILE, REFUSAL_FILE};
 pub use site::{SOURCE_FILE, site_in};
 pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{

@@ -53,8 +53,8 @@ pub(crate) use operate::{
 };
 pub(crate) use replica::ReplicaArgs;
 pub(crate) use rotate::{IssuerArgs, NewSecretArgs, PasswordOwner, RotateCommand};
-pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec, PrepareArgs};
-pub(crate) use site::{FollowArgs, PromoteArgs, SiteArgs};
+pub(crate) use setup::{AdoptArgs, AgentArgs, CertArgs, InitArgs, NodeSpec, PrepareArgs, SecretsArgs};
+pub(crate) use site::{FollowArgs, PromoteArgs, SiteArgs, SourceArgs};
 pub(crate) use solo::SoloArgs;
 pub(crate) use specification::{ApplyArgs, SetArgs, SettingsArgs, SettingsChangeArgs, UnsetArgs};
 pub(crate) use store::{

@@ -3,12 +3,16 @@
 use crate::args::{InitArgs, NodeSpec};
 use crate::create::{ClusterPlan, ClusterSpec, io_failure, last_steps};
 use crate::failure::CliResult;
-use crate::follow::Source;
+use crate::follow::{Source, check_engine};
 use crate::{print, settings};
 
 pub(crate) async fn init(args: &InitArgs) -> CliResult {
     let out = std::path::absolute(&args.out).map_err(|e| io_failure("use", &args.out, &e))?;
-    let source = Source::examine(args).await?;
+    let source = Source::examine(&args.source, args.config.as_deref(), &args.set).await?;
+    // The default can't be told from a choice.
+    if let Some(source) = source.as_ref().filter(|_| args.engine != "postgres") {
+        check_engine(&source.engine, &args.engine)?;
+    }
     let mut overrides = settings::overrides(None, source.as_ref().map_or(&[], |source| &source.settings))?;
     settings::merge(&mut overrides, settings::overrides(args.config.as_deref(), &args.set)?);
     let wanted = ClusterSpec {

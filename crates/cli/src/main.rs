@@ -180,7 +180,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Node(NodeCommand::Add(args)) => members::add(&args).await,
         CliCommand::Node(NodeCommand::Move(args)) => members::move_node(&args).await,
         CliCommand::Node(NodeCommand::Join(args)) => members::join(&args).await,
-        CliCommand::Node(NodeCommand::CreateSecrets { out }) => prepare::create_secrets(&out),
+        CliCommand::Node(NodeCommand::CreateSecrets(args)) => prepare::create_secrets(&args).await,
         CliCommand::Node(NodeCommand::Prepare(args)) => prepare::prepare(&args).await,
         CliCommand::Node(NodeCommand::Remove(args)) => members::remove(&args).await,
         CliCommand::Agent(_)

@@ -5,21 +5,26 @@
 //!   its disks waits, and never begins again with an empty database.
 //! - `trine.toml` comes last, and marks a complete folder. The agent may have rotated the secrets in such a
 //!   folder, so they are copied only once.
+//! - A complete folder never loses the settings with which it has run, until its database runs with newer
+//! ones.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE};
-use trine_store::Keyring;
+use trine_agent::{PROVEN_CONFIG_FILE, REFUSAL_FILE, SOURCE_FILE};
+use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, SPECIFICATION_FILE, STORE_KEY_FILE, Secrets};
+use trine_store::{Descriptor, Keyring};
 use trine_transport::Authority;
 
-use crate::args::PrepareArgs;
+use crate::args::{PrepareArgs, SecretsArgs};
 use crate::create::{self, ClusterPlan, ClusterSpec, create_file, io_failure, rename_durably};
 use crate::failure::{CliResult, Failure};
+use crate::follow::{Origin, Source, check_engine};
 use crate::{print, settings};
 
 const ID_FILE: &str = "cluster-id";
+const ORIGIN_FILE: &str = "source.json";
 /// A platform may keep these up to date, for a node that comes after a rotation or a restore in place.
 const OPTIONAL_FILES: [&str; 2] = ["secrets-history.json", "incarnation"];
 
@@ -46,7 +51,19 @@ fn remove(path: &Path) -> CliResult {
         .map_err(|e| io_failure("delete", path, &e))
 }
 
-pub(crate) fn create_secrets(out: &Path) -> CliResult {
+fn read_password(path: &Path) -> CliResult<String> {
+    let text = trine_config::typed::read_text(path).map_err(|e| io_failure("read", path, &e))?;
+    let password = Some(text.trim_end_matches(['\r', '\n'])).filter(|password| Secrets::allows(password));
+    password.map(str::to_owned).ok_or_else(|| {
+        Failure::wrong_use(format!(
+            "the password in {} needs at least 8 bytes, and no control characters",
+            path.display()
+        ))
+    })
+}
+
+pub(crate) async fn create_secrets(args: &SecretsArgs) -> CliResult {
+    let out = &args.out;
     if out.join(ID_FILE).exists() {
         print::line(format!("{} has the secrets of a cluster, and they stay", out.display()));
         return Ok(());
@@ -55,18 +72,34 @@ pub(crate) fn create_secrets(out: &Path) -> CliResult {
     if let Some(entry) = create::list_entries(out)?.first().filter(|_| !out.join("seed").exists()) {
         return Err(create::already_contains(out, entry));
     }
-    let (id, secrets, path) =
+    let (id, mut secrets, path) =
         (uuid::Uuid::new_v4().to_string(), create::new_secrets(), out.join(SECRETS_FILE));
+    let password = args.password_file.as_deref().map(read_password).transpose()?;
+    secrets.app_password = password.clone().unwrap_or(secrets.app_password);
+    let source = Source::examine(&args.source, args.config.as_deref(), &args.set).await?;
+    let keys = source.as_ref().map_or(Ok(None), |source| source.share_secrets(&mut secrets))?;
+    if password.is_some_and(|given| given != secrets.app_password) {
+        return Err(Failure::wrong_use(
+            "a second site has the password of the first, and the given one differs",
+        ));
+    }
     let authority = Authority::create(&id).map_err(|e| Failure::with_cause("can't create the CA", &e))?;
     let (certificate, key) = authority.to_pem();
     create::create_folder(out, 0o700)?;
     put(&out.join("seed"), &id, 0o600)?;
-    drop(fs::remove_file(&path));
+    for name in [SECRETS_FILE, ORIGIN_FILE, SOURCE_FILE] {
+        drop(fs::remove_file(out.join(name)));
+    }
+    if let Some(source) = &source {
+        put(&out.join(ORIGIN_FILE), &serde_json::json!(source.origin(id.clone())).to_string(), 0o600)?;
+        source.url().map_or(Ok(()), |url| put(&out.join(SOURCE_FILE), url, 0o600))?;
+        print::line(&source.effect);
+    }
     secrets.create(&path).map_err(|e| io_failure("write", &path, &e))?;
     for (name, text) in [
         ("ca.pem", certificate),
         ("ca.key", key),
-        (STORE_KEY_FILE, Keyring::generate()?.to_file()),
+        (STORE_KEY_FILE, keys.unwrap_or(Keyring::generate()?.to_file())),
         ("app-password", secrets.app_password),
         (ID_FILE, id),
     ] {
@@ -79,10 +112,16 @@ pub(crate) fn create_secrets(out: &Path) -> CliResult {
     Ok(())
 }
 
-pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
-    let dir = std::path::absolute(&args.dir).map_err(|e| io_failure("use", &args.dir, &e))?;
-    let id = required(args, ID_FILE)?.trim().to_owned();
-    let overrides = settings::overrides(args.config.as_deref(), &args.set)?;
+/// The node's configuration and its text, if its database accepts them.
+async fn plan(
+    args: &PrepareArgs,
+    id: &str,
+    dir: &Path,
+    origin: Option<&Origin>,
+) -> CliResult<(Config, String)> {
+    origin.map_or(Ok(()), |origin| check_engine(&origin.engine, &args.engine))?;
+    let mut overrides = settings::overrides(None, origin.map_or(&[], |origin| &origin.settings))?;
+    settings::merge(&mut overrides, settings::overrides(args.config.as_deref(), &args.set)?);
     let wanted = ClusterSpec {
         cluster: &args.cluster,
         engine: &args.engine,
@@ -91,11 +130,46 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
         file: args.config.as_deref(),
         is_local: false,
     };
-    let plan = ClusterPlan::with_id(&wanted, id.clone(), |_| dir.clone())?;
+    let plan = ClusterPlan::with_id(&wanted, id.to_owned(), |_| dir.to_owned())?;
     let (config, text) =
         plan.node(&args.name).ok_or_else(|| Failure::wrong_use(format!("no --node names {}", args.name)))?;
-    crate::check::check_planned(config).await?;
-    let is_complete = is_complete(config)?;
+    if read_if_any(&dir.join(CONFIG_FILE))?.as_deref() != Some(text) {
+        // The values of `trine set` must fit too.
+        config.clone().with_stored_specification()?;
+        crate::check::check_on_node(config).await?;
+    }
+    Ok((config.clone(), text.to_owned()))
+}
+
+/// Keeps the way back for the agent.
+fn replace_settings(dir: &Path, text: &str) -> CliResult {
+    let (path, proven) = (dir.join(CONFIG_FILE), dir.join(PROVEN_CONFIG_FILE));
+    let old = read_if_any(&path)?;
+    if old.as_deref() != Some(text) {
+        old.filter(|_| !proven.exists()).map_or(Ok(()), |old| put(&proven, &old, 0o644))?;
+        put(&path, text, 0o644)?;
+    }
+    drop(fs::remove_file(dir.join(REFUSAL_FILE)));
+    Ok(())
+}
+
+pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
+    let dir = std::path::absolute(&args.dir).map_err(|e| io_failure("use", &args.dir, &e))?;
+    let id = required(args, ID_FILE)?.trim().to_owned();
+    let origin =
+        read_if_any(&args.secrets.join(ORIGIN_FILE))?.map(|text| serde_json::from_str::<Origin>(&text));
+    let origin =
+        origin.transpose().map_err(|e| Failure::with_cause(format!("can't read {ORIGIN_FILE}"), &e))?;
+
+    let present = Config::load(&dir.join(CONFIG_FILE)).ok();
+    present.iter().for_each(trine_agent::make_room);
+    let (config, text) = match (plan(args, &id, &dir, origin.as_ref()).await, &present) {
+        (Ok((config, text)), _) => (config, Ok(text)),
+        (Err(refusal), Some(present)) => (present.clone(), Err(refusal)),
+        (Err(refusal), None) => return Err(refusal),
+    };
+    let config = &config;
+    let is_complete = is_complete(args, &id, config)?;
     let has_id = |path: &Path| CliResult::Ok(read_if_any(path)?.is_some_and(|text| text.trim() == id));
     if !is_complete {
         create::create_folder(&dir, 0o755)?;
@@ -103,6 +177,7 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
             remove(&config.seed_marker())?;
         }
         fill(args, config)?;
+        origin.map_or(Ok(()), |origin| trine_agent::hand_down(&dir, &origin.specification(config)))?;
     }
     if let Some(seed) = args.seed.as_ref().filter(|seed| seed.exists()) {
         if !has_id(seed)? {
@@ -111,7 +186,12 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
                 seed.display()
             )));
         }
-        if !config.state_dir().exists() {
+        if create::list_entries(&config.state_dir())?.iter().all(|name| name == SPECIFICATION_FILE) {
+            // A copy of the seed may have been used before.
+            let original = args.secrets.join("seed");
+            if original.exists() && original.canonicalize().ok() != seed.canonicalize().ok() {
+                check_no_backups(config).await?;
+            }
             put(&config.seed_marker(), &id, 0o644)?;
         }
         remove(seed)?;
@@ -122,13 +202,37 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
     if let Some(keys) = read_if_any(&args.secrets.join(STORE_KEY_FILE))?.filter(is_newer) {
         put(&dir.join(STORE_KEY_FILE), &keys, 0o600)?;
     }
-    put(&dir.join(CONFIG_FILE), text, 0o644)?;
+    match text.and_then(|text| replace_settings(&dir, &text)) {
+        Err(refusal) if present.is_some() => {
+            print::note(format!("warning: {} keeps its earlier settings: {}", config.node, refusal.message));
+            // A full disk may take only the file's name, which is enough.
+            drop(fs::write(dir.join(REFUSAL_FILE), refusal.message));
+        }
+        replaced => replaced?,
+    }
     let state = match (config.seed_marker().exists(), is_complete) {
         (true, _) => "founds the cluster",
         (false, true) => "goes on with its folder",
         (false, false) => "is empty, and joins when a majority of the other nodes runs",
     };
     print::line(format!("{} {state}", config.node));
+    Ok(())
+}
+
+/// An empty database must not write to the series of the one that it would replace.
+async fn check_no_backups(config: &Config) -> CliResult {
+    let Some(store) = &config.store else { return Ok(()) };
+    if Descriptor::list(&*store.url.bucket()?)
+        .await?
+        .iter()
+        .any(|old| config.incarnation_of(&old.series).is_some())
+    {
+        return Err(Failure::not_safe(format!(
+            "{} has backups of this cluster, so it does not begin empty",
+            store.url
+        ))
+        .hint("restore it, or make new secrets"));
+    }
     Ok(())
 }
 
@@ -140,7 +244,7 @@ fn required(args: &PrepareArgs, name: &str) -> CliResult<String> {
 }
 
 /// Refuses the folder of another node.
-fn is_complete(config: &Config) -> CliResult<bool> {
+fn is_complete(args: &PrepareArgs, id: &str, config: &Config) -> CliResult<bool> {
     let path = config.dir.join(CONFIG_FILE);
     let Some(text) = read_if_any(&path)? else { return Ok(false) };
     // The settings may be of another version.
@@ -150,7 +254,7 @@ fn is_complete(config: &Config) -> CliResult<bool> {
         |value: Option<&toml::Value>| value.and_then(toml::Value::as_str).unwrap_or_default().to_owned();
     let kind = word(old.get("engine").and_then(|engine| engine.get("kind")));
     let found = format!("{} of {} ({kind})", word(old.get("node")), word(old.get("cluster_id")));
-    let wanted = format!("{} of {} ({})", config.node, config.cluster_id, config.engine.kind.as_str());
+    let wanted = format!("{} of {id} ({})", args.name, config.engine.kind.as_str());
     if found != wanted {
         let message = format!("{} belongs to {found}, not to {wanted}", config.dir.display());
         return Err(Failure::not_safe(message).hint("check the volume and the secrets; nothing was changed"));
@@ -161,7 +265,7 @@ fn is_complete(config: &Config) -> CliResult<bool> {
 fn fill(args: &PrepareArgs, config: &Config) -> CliResult {
     let (authority, tls) = (create::load_ca(&args.secrets)?, config.dir.join("tls"));
     put(&config.dir.join(SECRETS_FILE), &required(args, SECRETS_FILE)?, 0o600)?;
-    for name in OPTIONAL_FILES {
+    for name in OPTIONAL_FILES.into_iter().chain([SOURCE_FILE]) {
         read_if_any(&args.secrets.join(name))?
             .map_or(Ok(()), |text| put(&config.dir.join(name), &text, 0o600))?;
     }

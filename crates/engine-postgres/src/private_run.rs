@@ -208,6 +208,8 @@ impl PrivateRun<'_> {
             ("log_destination", "stderr"),
             ("lc_messages", "C"),
             ("ssl", "off"),
+            // In a container without a share of them, the first use is a bus error.
+            ("huge_pages", "off"),
             // With a lower level, PostgreSQL refuses data that has a logical slot.
             ("wal_level", "logical"),
             // A subscription would take changes from its publisher that the copy in use then lacks.

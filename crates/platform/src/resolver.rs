@@ -23,6 +23,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an attempt to connect has before the host's next address is tried at the same time.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(50);
 
+/// For so long, the caches of name servers may lack an address at which a host has answered.
+const PROOF_LIFETIME: Duration = Duration::from_secs(120);
+
 /// Finds the IP addresses of hosts, and connects to them. A clone has the same knowledge.
 ///
 /// Each use of a name begins a new lookup, but does not wait for it: the last good answer is used. So a slow
@@ -50,6 +53,8 @@ struct Answer {
     addresses: Vec<IpAddr>,
     /// Why the latest lookup has failed.
     error: Option<String>,
+    /// Where and when the host has proved who it is.
+    proof: Option<(IpAddr, Instant)>,
 }
 
 impl Resolver {
@@ -108,6 +113,20 @@ impl Resolver {
         Ok(stream)
     }
 
+    /// Puts an address first at which the host has just proved who it is.
+    pub fn confirm(&self, name: &str, ip: IpAddr) {
+        self.look_up(name).send_modify(|known| {
+            known.addresses.retain(|other| *other != ip);
+            known.addresses.insert(0, ip);
+            known.proof = Some((ip, Instant::now()));
+        });
+    }
+
+    /// Lets the next answer of the name server decide again.
+    pub fn doubt(&self, name: &str) {
+        self.look_up(name).send_modify(|known| known.proof = None);
+    }
+
     async fn try_address(&self, to: SocketAddr, delay: Duration) -> io::Result<(BoxStream, IpAddr)> {
         if !delay.is_zero() {
             sleep(delay).await;
@@ -151,7 +170,11 @@ impl Answer {
         let before = self.addresses.first().copied();
         match found {
             Ok(addresses) if !addresses.is_empty() => {
-                *self = Self { addresses, error: None };
+                let proof =
+                    self.proof.filter(|(ip, at)| before == Some(*ip) && at.elapsed() < PROOF_LIFETIME);
+                let missing = proof.map(|(ip, _)| ip).filter(|ip| !addresses.contains(ip));
+                *self =
+                    Self { addresses: missing.into_iter().chain(addresses).collect(), error: None, proof };
                 let Some(before) = before else { return };
                 // The order may differ from answer to answer. Nobody has to reconnect because of that.
                 move_to_front(&mut self.addresses, before);

@@ -62,7 +62,7 @@ pub use lease::Lease;
 pub use member_step::{Machines, MemberStep, votes_for};
 pub use operations::{
     AuthorityRotation, Disruption, DisruptionPermit, Obstacle, OperationKind, OperationStage,
-    PlannedOperation, Readiness, UpgradeOrder, UpgradeStage, admit, upgrade_order,
+    PlannedOperation, Readiness, UpgradeOrder, UpgradeStage, admit, admit_outside_stop, upgrade_order,
 };
 pub use patience::{LeaseChoice, Patience, longest_lease};
 pub use record::Record;

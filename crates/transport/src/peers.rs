@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
-use trine_platform::{BootClock, BoxStream, Clock, HostPort, Network, Resolver};
+use trine_platform::{BootClock, BoxStream, Clock, HostAddress, HostPort, Network, Resolver};
 use trine_protocol::NodeName;
 
 use crate::errors::{CallError, CallRefused, ConnectError};
@@ -156,6 +156,35 @@ impl Peers {
                 Err(_) => Err(ConnectError::Deadline(self.clock.patient(CONNECT_TIMEOUT))),
             };
         found.map_err(|e| peer.unreachable(Arc::new(e)))
+    }
+
+    /// Takes `ip` for the address of a node with a host name, if the node shows its certificate there, and
+    /// not at the known address. A caller's address alone may be that of a proxy. Returns whether `ip` is now
+    /// in use.
+    pub async fn try_address(&self, node: &NodeName, ip: IpAddr) -> bool {
+        let Ok(peer) = self.peer(node) else { return false };
+        let HostAddress::Name(name) = &peer.address.host else { return false };
+        let answers = |ip: IpAddr, limit: Duration| {
+            let at = HostPort { host: ip.into(), port: peer.address.port };
+            let open = async move {
+                let stream = self.resolver.connect(&at).await?;
+                Ok::<_, ConnectError>(
+                    self.identity.current().encrypt_as_client(stream, node, &[ALPN_GREETING]).await?,
+                )
+            };
+            async move { matches!(timeout(self.clock.patient(limit), open).await, Ok(Ok(_))) }
+        };
+        if let Ok(known) = self.ip_address(node).await
+            && known != ip
+            && answers(known, CONNECT_TIMEOUT).await
+        {
+            return false;
+        }
+        let is_there = answers(ip, OPEN_STREAM_TIMEOUT).await;
+        if is_there {
+            self.resolver.confirm(name, ip);
+        }
+        is_there
     }
 
     /// Calls `method` on `node` and waits for its answer until `deadline` from now, connecting included.
@@ -360,6 +389,9 @@ impl Peer {
         let clock = peers.clock.clone();
         runtime.spawn(async move {
             let outcome = peer.connect(&resolver, &identity, clock).await.map_err(Arc::new);
+            if let (Err(_), HostAddress::Name(name)) = (&outcome, &peer.address.host) {
+                resolver.doubt(name);
+            }
             *peer.state() = match &outcome {
                 Ok(connection) => State::Up(connection.clone()),
                 Err(_) => State::Down,

@@ -217,6 +217,9 @@ impl Shared {
         let issued = result.as_ref().map_or(0, |(_, _, tls)| issued_ms(tls.get_ref().1.peer_certificates()));
         match result {
             Ok((node, Purpose::Calls, tls)) => {
+                if !self.identity.revocations().contains(&node, issued) {
+                    self.service.connected(&node, from.ip().to_canonical());
+                }
                 // The stream is wrapped here, and not in the new task: it records the runtime that it leaves.
                 self.tasks
                     .spawn_on(self.clone().serve(node, issued, MigratingStream::new(tls)), &self.runtime);

@@ -1,5 +1,7 @@
 //! The service that answers the calls of other nodes.
 
+use std::net::IpAddr;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::Serialize;
@@ -24,6 +26,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// Serves a raw stream, which begins after its preface. The connection closes when `stream` is dropped.
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream);
+
+    /// Learns that `from` has opened a connection for calls, from this address.
+    fn connected(&self, _from: &NodeName, _ip: IpAddr) {}
 }
 
 /// Reads a call's body.

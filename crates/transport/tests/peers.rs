@@ -458,6 +458,18 @@ async fn a_node_with_a_host_name_is_found_wherever_it_is() {
     wait_answer(&peers).await;
     assert_eq!(peers.ip_address(&name("n1")).await.unwrap(), second.ip());
     server.stop().await;
+
+    // The name server's answer is old, and leads to another node.
+    let other = TestServer::start(identity(&ca, "n3"), second).await;
+    assert!(!peers.try_address(&name("n1"), second.ip()).await);
+    let server = TestServer::start(identity(&ca, "n1"), first).await;
+    assert!(peers.try_address(&name("n1"), first.ip()).await);
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        assert_eq!(peers.ip_address(&name("n1")).await.unwrap(), first.ip());
+    }
+    wait_answer(&peers).await;
+    tokio::join!(server.stop(), other.stop());
 }
 
 /// Forwards connections. When it is cut, it discards all bytes without closing a connection, like a lost

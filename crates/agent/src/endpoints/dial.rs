@@ -59,7 +59,10 @@ impl NodeDialer {
     async fn is_member(&self, ip: IpAddr) -> bool {
         let own =
             join_all(self.node.state().members.keys().map(|name| self.node.peers.ip_address(name))).await;
-        ip.is_loopback() || own.into_iter().flatten().any(|own| own == ip)
+        // The clients of a sidecar come from a loopback address too. Nodes do so only if they have one.
+        own.into_iter()
+            .flatten()
+            .any(|own| own == ip || own.is_loopback() && ip == std::net::Ipv4Addr::LOCALHOST)
     }
 
     async fn open(

@@ -11,6 +11,8 @@ use trine_protocol::{NodeName, NodeProblem, Values};
 pub(crate) struct FileComparison {
     /// This node's file at the agent's start.
     pub(crate) started_with: OnceLock<Values>,
+    /// Why the node has not taken the newer file of a platform.
+    pub(crate) refusal: OnceLock<String>,
     /// Whether that is a file on this machine. In a simulation it is not.
     pub(crate) is_on_disk: OnceLock<bool>,
     /// The members' addresses according to each other node. A node that this one
@@ -40,6 +42,8 @@ pub(crate) enum Mismatch {
     Start,
     /// The same, in a key that the specification owns. This does no harm.
     Overridden,
+    /// The settings that a platform has given to this node.
+    Refused,
 }
 
 impl FileComparison {

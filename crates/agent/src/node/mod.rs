@@ -255,6 +255,14 @@ pub(crate) struct ReconcilerState {
 }
 
 impl ReconcilerState {
+    /// Why the database does not start. One failure proves nothing: the start may have met the end of the
+    /// process before it.
+    pub(crate) fn start_failure(&self) -> Option<String> {
+        self.problem.clone().filter(|_| self.is_start_failure && self.is_repeated)
+    }
+}
+
+impl ReconcilerState {
     /// The two kinds of `work` that make a new copy.
     pub(crate) const COPIES_PRIMARY: &str = "copying the primary's data";
     pub(crate) const COPIES_STORE: &str = "copying the data from the store";

@@ -94,14 +94,16 @@ pub(crate) struct PathTable {
     verdicts: watch::Sender<PathVerdicts>,
     /// The lost nodes that do not call this node either. Each forwarded session waits for this.
     silent: watch::Sender<BTreeSet<NodeName>>,
+    /// From where the members with host names have last called.
+    pub(crate) callers: watch::Sender<BTreeMap<NodeName, std::net::IpAddr>>,
     /// See [`trine_protocol::ServiceReport::successors`].
     pub(crate) successors: watch::Sender<BTreeSet<NodeName>>,
 }
 
 impl PathTable {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let (peers, announced, verdicts, silent, successors) = Default::default();
-        Self { clock, peers, announced, verdicts, silent, successors }
+        let (peers, announced, verdicts, silent, successors, callers) = Default::default();
+        Self { clock, peers, announced, verdicts, silent, successors, callers }
     }
 
     pub(crate) fn begin(&self, to: &NodeName, kind: PathKind) {
@@ -148,6 +150,12 @@ impl PathTable {
 
     pub(crate) fn record_heard(&self, from: &NodeName, now: Moment) {
         self.peers().entry(from.clone()).or_default().heard = Some(now);
+    }
+
+    /// Whether the pings of `from` arrive.
+    pub(crate) fn is_reached_by(&self, from: &NodeName) -> bool {
+        let heard = self.peers().get(from).and_then(|peer| peer.heard);
+        heard.is_some_and(|at| self.clock.now().since(at) < self.clock.patient(CLOSED_AFTER + PING_INTERVAL))
     }
 
     /// Forgets the other nodes. The verdicts follow with the next attempt, or now if no node is left.

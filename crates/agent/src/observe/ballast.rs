@@ -3,9 +3,10 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use trine_config::Config;
 use trine_platform::FreeSpace;
 
@@ -17,6 +18,9 @@ const SHARE: u64 = 50;
 
 /// The space that must stay free beside a new ballast, in bytes. So it does not return during a cleanup.
 const MIN_LEFT: u64 = 512 << 20;
+
+/// What an agent needs for its start.
+const START_BYTES: u64 = 8 << 20;
 
 pub(super) fn path(config: &Config) -> PathBuf {
     config.data_home().join("ballast")
@@ -33,6 +37,21 @@ pub(super) fn keep(config: &Config) {
     let most = if config.me.address.is_loopback() { MIN_BYTES } else { MAX_BYTES };
     if let Err(error) = create(&path, &config.data_home(), most) {
         tracing::debug!(%error, "can't create the ballast");
+    }
+}
+
+/// On a disk that is too full for an agent to start, gives up a small part of the ballast. Blocks.
+pub fn make_room(config: &Config) {
+    let is_full = || FreeSpace::at(&config.data_home()).is_ok_and(|room| room.free < START_BYTES / 2);
+    if is_full()
+        && let Ok(file) =
+            File::options().write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path(config))
+    {
+        drop(
+            file.metadata()
+                .and_then(|found| file.set_len(found.len().saturating_sub(START_BYTES)))
+                .and_then(|()| file.sync_all()),
+        );
     }
 }
 

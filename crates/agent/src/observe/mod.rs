@@ -20,6 +20,7 @@ mod tests;
 mod view_history;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
+pub use ballast::make_room;
 pub(crate) use clone_progress::{clone_finding, run_clone_monitor};
 pub(crate) use crashes::run_crash_reports;
 pub(crate) use disk_presence::{known_disks, layout_findings, require_disks, watch_disks};

@@ -1,11 +1,13 @@
 //! Answers health checks. Everything is read from memory at the moment of the request, so that a task that
 //! hangs can neither delay an answer nor make it wrong.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
-use trine_api::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth};
+use trine_api::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};
 use trine_endpoint::{Destination, Route, Target};
 use trine_engine_core::{Inspection, ProcessState, Role};
-use trine_protocol::{NodeName, Position};
+use trine_protocol::{CopyState, NodeName, Obstacle, Position, admit_outside_stop};
 
 use super::control::NodeControl;
 use super::patroni;
@@ -17,6 +19,10 @@ use crate::observe::is_readable;
 impl NodeHealth for NodeControl {
     fn health(&self) -> HealthView {
         health(&self.0)
+    }
+
+    fn platform(&self) -> PlatformView {
+        platform(&self.0)
     }
 
     fn patroni(&self, document: PatroniDocument) -> Value {
@@ -50,6 +56,38 @@ fn health(node: &Node) -> HealthView {
         reader_leads: is_open
             && leads(node, &node.routes.reader.borrow(), || is_primary() || is_readable(node)),
     }
+}
+
+fn platform(node: &Node) -> PlatformView {
+    let (state, me, mut view) = (node.state(), node.me(), PlatformView::default());
+    let (mut answering, mut following) = (BTreeSet::new(), BTreeSet::new());
+    let mut is_reached = true;
+    {
+        let cluster = node.cluster_view.borrow();
+        for (name, full) in cluster.reports.iter().filter(|_| cluster.is_recent(&*node.clock)) {
+            answering.insert(name.clone());
+            following.extend(full.site.iter().filter(|site| site.is_ready).map(|_| name.clone()));
+            // The first release sends no pings.
+            is_reached &= name == me || full.service.is_none() || node.paths.is_reached_by(name);
+        }
+    }
+    view.is_unreached = !is_reached || answering.is_empty();
+    view.follows_source = state.holds_elections() && node.site.report.borrow().is_ready;
+    view.has_refused_settings = node.files.refusal.get().is_some();
+    // Such a node has no vote, unless it is about to found the cluster.
+    let is_empty = state.members.is_empty() && node.inspection.borrow().copy == CopyState::Missing;
+    let is_idle = is_empty || node.reconciler.borrow().start_failure().is_some();
+    view.stop = Some(
+        match admit_outside_stop(&state, &node.readiness(&state), [&answering, &following], me, is_idle) {
+            Ok(()) if is_idle || state.holds_elections() && !view.follows_source => (true, "idle"),
+            Ok(()) => (true, "spare"),
+            Err(Obstacle::Paused) => (false, "paused"),
+            Err(Obstacle::Cautious(_)) => (false, "cautious"),
+            Err(Obstacle::UnderWay(_) | Obstacle::PrimaryChanges | Obstacle::RuleChanges) => (false, "busy"),
+            Err(_) => (false, "needed"),
+        },
+    );
+    view
 }
 
 fn standby_health(node: &Node, seen: &Inspection) -> StandbyHealth {

@@ -110,6 +110,12 @@ impl Service for NodeService {
         }
     }
 
+    fn connected(&self, from: &NodeName, ip: std::net::IpAddr) {
+        if self.node.config().member(from).is_some_and(|member| member.address.ip().is_none()) {
+            self.node.paths.callers.send_if_modified(|all| all.insert(from.clone(), ip) != Some(ip));
+        }
+    }
+
     async fn stream(&self, from: NodeName, preface: serde_json::Value, stream: BoxStream) {
         if !self.node.peers.knows(&from) {
             return;

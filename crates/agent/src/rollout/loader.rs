@@ -253,10 +253,7 @@ impl Loader {
 
     /// A database that does not start with untried values rejects them.
     fn start_failure(&self, state: &ClusterState) -> Option<LoadError> {
-        let reconciler = self.node.reconciler.borrow().clone();
-        // One failure proves nothing: the start may have met the end of the process before it.
-        let problem = reconciler.problem.filter(|_| reconciler.is_repeated)?;
         let is_untried = state.specification.ahead.contains_key(self.node.me());
-        (is_untried && reconciler.is_start_failure).then_some(LoadError::Rejected(problem))
+        self.node.reconciler.borrow().start_failure().filter(|_| is_untried).map(LoadError::Rejected)
     }
 }

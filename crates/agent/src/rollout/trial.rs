@@ -52,14 +52,19 @@ impl RevisionTrial {
     }
 }
 
-/// Turns an error that untried values may have caused into one restart with the settled values.
-pub(crate) fn fall_back(disk: &dyn Disk, error: AgentError) -> AgentError {
+/// Whether a setting may be the cause.
+pub(super) fn is_of_start(error: &AgentError) -> bool {
     use AgentError::{Api, Config, DnsKey, DnsName, Engine, Listen, ListenDns};
-    let is_of_start = matches!(
+    matches!(
         error,
         Api(_) | Config(_) | DnsKey { .. } | DnsName(_) | Engine(_) | Listen { .. } | ListenDns { .. }
-    );
-    let Some(mut trial) = RevisionTrial::read(disk).filter(|t| is_of_start && t.failure.is_none()) else {
+    )
+}
+
+/// Turns an error that untried values may have caused into one restart with the settled values.
+pub(crate) fn fall_back(disk: &dyn Disk, error: AgentError) -> AgentError {
+    let Some(mut trial) = RevisionTrial::read(disk).filter(|t| is_of_start(&error) && t.failure.is_none())
+    else {
         return error;
     };
     let why = format!("the agent does not start: {}", error_chain(&error));

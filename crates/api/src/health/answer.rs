@@ -4,7 +4,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{Method, Uri, header};
 
-use super::check::check_health;
+use super::check::check_node;
 use super::view::{NodeHealth, PatroniDocument};
 
 /// HAProxy's `option httpchk` sends OPTIONS, and other load balancers send HEAD.
@@ -29,7 +29,8 @@ pub(crate) fn respond(
         "/cluster" => PatroniDocument::Cluster,
         "/history" => PatroniDocument::History,
         path => {
-            let (status, word) = check_health(path, uri.query().unwrap_or_default(), &node.health())?;
+            let (status, word) =
+                check_node(path, uri.query().unwrap_or_default(), &node.health(), &|| node.platform())?;
             return Some((status, headers, format!("{word}\n")).into_response());
         }
     };

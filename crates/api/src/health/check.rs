@@ -4,7 +4,7 @@ use http::StatusCode;
 
 use super::conditions::Conditions;
 use super::description::CHECKS;
-use super::view::{HealthView, ServingRole};
+use super::view::{HealthView, PlatformView, ServingRole};
 
 /// The answer to a check: the status code, and one word for people.
 type Answer = (StatusCode, &'static str);
@@ -14,6 +14,15 @@ type Answer = (StatusCode, &'static str);
 /// As in Patroni, `/is_primary` and `/read_only` mean the same as `/primary` and `/read-only`.
 #[must_use]
 pub fn check_health(path: &str, query: &str, view: &HealthView) -> Option<Answer> {
+    check_node(path, query, view, &PlatformView::default)
+}
+
+pub(super) fn check_node(
+    path: &str,
+    query: &str,
+    view: &HealthView,
+    platform: &dyn Fn() -> PlatformView,
+) -> Option<Answer> {
     let name = path.strip_prefix('/')?.replace('_', "-");
     let name = name.strip_prefix("is-").unwrap_or(&name);
     CHECKS.iter().find(|(names, ..)| names.contains(&name))?;
@@ -29,7 +38,9 @@ pub fn check_health(path: &str, query: &str, view: &HealthView) -> Option<Answer
         "sync" | "synchronous" | "quorum" => standby(false, Some(true)),
         "read-only-sync" | "read-only-synchronous" | "read-only-quorum" => standby(true, Some(true)),
         "async" | "asynchronous" => standby(false, Some(false)),
-        "readiness" => check_readiness(query, view),
+        "readiness" => check_readiness(query, view, &platform()),
+        "stoppable" => platform().stop.map_or(unavailable("unknown"), |(may, word)| answer(may, word, word)),
+        "configured" => answer(!platform().has_refused_settings, "accepted", "refused"),
         "health" => answer(view.database_runs, "running", "stopped"),
         "liveness" => answer(view.is_alive, "alive", "stuck"),
         "healthz" => answer(true, "ok", ""),
@@ -61,10 +72,12 @@ fn check_standby(query: &str, view: &HealthView, or_primary: bool, sync: Option<
 
 /// Checks that the node is the primary, or a standby that could soon be one. Readers need not be able to use
 /// this standby: on a volume, it runs no database.
-fn check_readiness(query: &str, view: &HealthView) -> Answer {
+fn check_readiness(query: &str, view: &HealthView, platform: &PlatformView) -> Answer {
     let Some(conditions) = Conditions::parse(query) else { return INVALID };
     match &view.role {
         ServingRole::Primary => (StatusCode::OK, "primary"),
+        _ if platform.is_unreached => unavailable("unreached"),
+        _ if platform.follows_source => (StatusCode::OK, "following"),
         ServingRole::Standby(standby) if !conditions.match_stream(standby) => unavailable("detached"),
         ServingRole::Standby(standby) => answer(conditions.match_lag(standby), "standby", "lagging"),
         ServingRole::None => unavailable("none"),
@@ -152,6 +165,15 @@ mod tests {
                 assert!(states.iter().all(|state| matches!(code(check, state), 200 | 503)), "{check}");
             }
         }
+    }
+
+    #[test]
+    fn a_standby_is_ready_only_if_its_peers_reach_it() {
+        let unreached = || PlatformView { is_unreached: true, ..PlatformView::default() };
+        assert_eq!(
+            check_node("/readiness", "", &standby(|_| {}), &unreached),
+            Some(unavailable("unreached"))
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ mod description;
 mod view;
 
 pub use check::check_health;
-pub use view::{HealthView, NodeHealth, PatroniDocument, ServingRole, StandbyHealth};
+pub use view::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};
 
 pub(crate) use answer::{is_allowed, respond};
 pub(crate) use description::describe;

@@ -12,6 +12,25 @@ pub trait NodeHealth: Send + Sync + 'static {
 
     /// Returns a document with the fields of Patroni's REST API.
     fn patroni(&self, document: PatroniDocument) -> Value;
+
+    /// Returns what a platform that starts and stops this node must know.
+    fn platform(&self) -> PlatformView {
+        PlatformView::default()
+    }
+}
+
+/// The part of a node's state that is about its place in the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PlatformView {
+    /// Whether another node runs, and its calls do not arrive here.
+    pub is_unreached: bool,
+    /// Whether the node has a copy of the source that its cluster follows without a primary.
+    pub follows_source: bool,
+    /// Whether the node has refused new settings, and runs with the earlier ones.
+    pub has_refused_settings: bool,
+    /// Whether it may be stopped, and one word that says why. `None`: unknown.
+    pub stop: Option<(bool, &'static str)>,
 }
 
 /// The state of one node at one instant.

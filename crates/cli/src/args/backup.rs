@@ -183,6 +183,9 @@ pub(crate) struct RestoreArgs {
     /// Set the cluster itself back. Later commits are then only in the old data and in the store
     #[arg(long)]
     pub(crate) in_place: bool,
+    /// Refuse a --cluster that a later restore in place has replaced
+    #[arg(long, requires = "in_place")]
+    pub(crate) newest_only: bool,
     /// Confirm --in-place with the cluster's name
     #[arg(long, value_name = "CLUSTER", requires = "in_place")]
     pub(crate) yes: Option<String>,

@@ -129,11 +129,7 @@ pub(crate) enum NodeCommand {
     /// Give a node another machine (--address), or let it join again after its state was lost
     Replace(NewMachineArgs),
     /// Create the secrets of a new cluster whose nodes use `trine node prepare`
-    CreateSecrets {
-        /// The folder for the files. If it has a cluster's secrets, they stay
-        #[arg(long, value_name = "DIR")]
-        out: std::path::PathBuf,
-    },
+    CreateSecrets(super::SecretsArgs),
     /// Fill a node's folder from read-only settings and secrets, before each start of its agent
     Prepare(super::PrepareArgs),
 }

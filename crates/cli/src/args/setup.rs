@@ -38,6 +38,24 @@ pub(crate) struct InitArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SecretsArgs {
+    /// The folder for the files. If it has a cluster's secrets, they stay
+    #[arg(long, value_name = "DIR")]
+    pub(crate) out: PathBuf,
+    /// A file with the password of app [default: a random one]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) source: super::site::SourceArgs,
+    /// With --follow: the file with settings that `trine node prepare` will get
+    #[arg(long, value_name = "FILE", requires = "follow")]
+    pub(crate) config: Option<PathBuf>,
+    /// With --follow: a setting that it will get; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "follow")]
+    pub(crate) set: Vec<String>,
+}
+
+#[derive(Debug, Args)]
 #[command(override_usage = "trine node prepare NAME --cluster NAME --node NODE --secrets DIR")]
 pub(crate) struct PrepareArgs {
     /// This node's name

@@ -9,7 +9,7 @@ mod report;
 
 use std::net::UdpSocket;
 
-use trine_config::{Config, ConfigError, typed};
+use trine_config::{Config, ConfigError, EngineKind, typed};
 
 use crate::args::CheckArgs;
 use crate::failure::{CliResult, Failure};
@@ -53,6 +53,23 @@ pub(crate) async fn check(args: &CheckArgs) -> CliResult {
         }
     }
     report.finish(path, args.json)
+}
+
+/// Tries the database's settings on the node's own machine.
+pub(crate) async fn check_on_node(config: &Config) -> CliResult {
+    if config.engine.parameters.is_empty() && config.engine.hba.is_empty() {
+        return Ok(());
+    }
+    let mut errors = Vec::new();
+    for refusal in refusals(config, Some(&config.dir)).await {
+        match refusal.cause {
+            Cause::Certain | Cause::Value => errors.push(refusal.message),
+            // In MariaDB and MySQL, the data may name a plugin that has the setting.
+            Cause::UnknownName if config.engine.kind == EngineKind::Postgres => errors.push(refusal.message),
+            _ => print::note(format!("warning: {}", refusal.message)),
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(Failure::wrong_use(errors.join("\n"))) }
 }
 
 /// Tries the database's settings for `trine init`. This machine may have another version of the database

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use trine_agent::{SOURCE_FILE, fit_specification, hand_down};
-use trine_config::STORE_KEY_FILE;
+use trine_config::{Config, STORE_KEY_FILE, Secrets};
 use trine_move::{MovePlan, Server};
 use trine_protocol::{MoveOrders, NodeSpecification, Record, Site, SiteSource, Values};
 use trine_store::{SiteAccess, Store, StoreUrl, StoredClaim};
 
-use crate::args::InitArgs;
+use crate::args::SourceArgs;
 use crate::create::{ClusterPlan, create_file, create_folder, io_failure};
 use crate::failure::{CliResult, Failure};
 use crate::{backup, settings};
@@ -25,8 +25,33 @@ pub(crate) struct Source {
     /// The first values of the specification.
     values: Values,
     /// What the cluster will do, for people.
-    effect: String,
+    pub(crate) effect: String,
     place: Place,
+}
+
+/// What the nodes need to know of their source. `trine node create-secrets` stores it.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) engine: String,
+    pub(crate) settings: Vec<String>,
+    first: NodeSpecification,
+}
+
+impl Origin {
+    /// The first specification, without the values that do not suit this node.
+    pub(crate) fn specification(mut self, config: &Config) -> NodeSpecification {
+        for (key, why) in fit_specification(config, &mut self.first).1 {
+            crate::print::note(format!("! drops        {key}: {why}"));
+        }
+        self.first
+    }
+}
+
+pub(crate) fn check_engine(of_source: &str, wanted: &str) -> CliResult {
+    if trine_config::engine_name(wanted) == of_source {
+        return Ok(());
+    }
+    Err(Failure::wrong_use(format!("the source's engine is {of_source}, not {wanted}")))
 }
 
 enum Place {
@@ -41,30 +66,35 @@ enum Place {
 
 impl Source {
     /// Changes nothing. `None`: the cluster follows nothing.
-    pub(crate) async fn examine(args: &InitArgs) -> CliResult<Option<Self>> {
-        let Some(url) = args.source.follow.as_deref().map(str::trim) else { return Ok(None) };
+    pub(crate) async fn examine(
+        args: &SourceArgs,
+        config: Option<&Path>,
+        set: &[String],
+    ) -> CliResult<Option<Self>> {
+        let Some(url) = args.follow.as_deref().map(str::trim) else { return Ok(None) };
         let is_server = url
             .split_once("://")
             .is_some_and(|(scheme, _)| ["postgres", "postgresql", "mysql", "mariadb"].contains(&scheme));
-        let this =
-            if is_server { Self::of_server(args, url).await? } else { Self::of_store(args, url).await? };
-        // The default can't be told from a choice.
-        if args.engine != "postgres" && trine_config::engine_name(&args.engine) != this.engine {
-            return Err(Failure::wrong_use(format!(
-                "the source's engine is {}, not {}",
-                this.engine, args.engine
-            )));
+        let own = settings::overrides(config, set)?;
+        if is_server {
+            Self::of_server(args, &own, url).await.map(Some)
+        } else {
+            Self::of_store(args, &own, set, url).await.map(Some)
         }
-        Ok(Some(this))
     }
 
-    async fn of_store(args: &InitArgs, text: &str) -> CliResult<Self> {
-        let key_file = args.source.key_file.clone().ok_or_else(|| {
+    async fn of_store(
+        args: &SourceArgs,
+        own: &toml::Table,
+        own_set: &[String],
+        text: &str,
+    ) -> CliResult<Self> {
+        let key_file = args.key_file.clone().ok_or_else(|| {
             Failure::wrong_use("a store needs --key-file")
                 .hint("the URL of a server begins with postgresql:// or mysql://")
         })?;
         let url = text.parse::<StoreUrl>().map_err(|e| Failure::wrong_use(format!("--follow: {e}")))?;
-        let all = backup::open_all(&url, &key_file, args.source.source_cluster.as_deref()).await?;
+        let all = backup::open_all(&url, &key_file, args.source_cluster.as_deref()).await?;
         let (store, newest) = shared_series(all).await?;
         let old = store.descriptor();
         if !newest.claim.is_in(&url.storage_names(&old.series)) {
@@ -72,11 +102,10 @@ impl Source {
                 "! this is a copy of the store, so the new site can be promoted only by force",
             );
         }
-        let own = settings::overrides(args.config.as_deref(), &args.set)?;
         let describes_database = own.contains_key("database") || own.contains_key("preset");
         let mut set = if describes_database { Vec::new() } else { backup::with_preset(old, &[])? };
-        let (kept, values) = backup::with_original((&store, u64::MAX), &args.set, None).await?;
-        set.extend(kept.into_iter().filter(|setting| !args.set.contains(setting)));
+        let (kept, values) = backup::with_original((&store, u64::MAX), own_set, None).await?;
+        set.extend(kept.into_iter().filter(|setting| !own_set.contains(setting)));
         set.push(format!("store.url={}", toml::Value::from(text)));
         if old.counts_transactions() {
             set.push(format!("engine.server_id_offset={}", rand::random::<u32>() >> 1));
@@ -90,17 +119,16 @@ impl Source {
         })
     }
 
-    async fn of_server(args: &InitArgs, url: &str) -> CliResult<Self> {
-        let own = settings::overrides(args.config.as_deref(), &args.set)?;
+    async fn of_server(args: &SourceArgs, own: &toml::Table, url: &str) -> CliResult<Self> {
         let bin_dir = own.get("engine").and_then(|engine| engine.get("bin_dir")?.as_str()).map(Path::new);
         let url = Server::complete_url(url);
         let (server, mut orders) = (Server::at(&url, bin_dir).await?, MoveOrders::default());
         let chosen = own.get("engine").and_then(|engine| engine.get("parameters")?.as_table());
         orders.own_settings =
             chosen.into_iter().flatten().map(|(name, _)| name.to_lowercase().replace('-', "_")).collect();
-        orders.excluded_databases.clone_from(&args.source.exclude_database);
+        orders.excluded_databases.clone_from(&args.exclude_database);
         let MovePlan { engine, source, way, settings, obstacles, .. } =
-            MovePlan::of(&server, &orders, args.source.logical).await?;
+            MovePlan::of(&server, &orders, args.logical).await?;
         let settings = settings
             .into_iter()
             .map(|(name, value)| format!("engine.parameters.{name}={}", toml::Value::from(value)))
@@ -121,40 +149,50 @@ impl Source {
         })
     }
 
-    /// Writes the files of the cluster. Returns what it will do.
-    pub(crate) fn write(self, plan: &mut ClusterPlan, out: &Path) -> CliResult<String> {
-        let id = plan.cluster_id.clone();
+    /// Gives a second site the passwords of the first, and returns the keys of their store.
+    pub(crate) fn share_secrets(&self, secrets: &mut Secrets) -> CliResult<Option<String>> {
+        let Place::Store { key_file, access, .. } = &self.place else { return Ok(None) };
+        secrets.superuser_password.clone_from(&access.superuser);
+        secrets.app_password.clone_from(&access.app);
+        trine_config::typed::read_text(key_file).map(Some).map_err(|e| io_failure("read", key_file, &e))
+    }
+
+    /// That of a server, with its password.
+    pub(crate) fn url(&self) -> Option<&str> {
+        if let Place::Server(_, url, _) = &self.place { Some(url) } else { None }
+    }
+
+    /// With what the nodes of the cluster `id` begin.
+    pub(crate) fn origin(&self, id: String) -> Origin {
         let site = match &self.place {
-            Place::Store { series, key_file, access } => {
-                plan.secrets.superuser_password.clone_from(&access.superuser);
-                plan.secrets.app_password.clone_from(&access.app);
-                let key =
-                    trine_config::typed::read_text(key_file).map_err(|e| io_failure("read", key_file, &e))?;
-                create_folder(&out.join("ca"), 0o700)?;
-                create_file(&out.join("ca").join(STORE_KEY_FILE), &key, 0o600)?;
-                Site::following(id, SiteSource::Store, Some(series.clone()))
-            }
+            Place::Store { series, .. } => Site::following(id, SiteSource::Store, Some(series.clone())),
             Place::Server(source, _, orders) => {
                 let mut site = Site::following(id, *source, None);
                 site.orders.clone_from(orders);
                 site
             }
         };
-        plan.write(out)?;
         let (key, record) = site.entry();
-        let mut first = NodeSpecification {
-            values: self.values,
+        let first = NodeSpecification {
+            values: self.values.clone(),
             records: [(key, record.unwrap_or_default())].into(),
             ..Default::default()
         };
-        for (key, why) in fit_specification(plan.seed_config()?.0, &mut first).1 {
-            crate::print::note(format!("! drops        {key}: {why}"));
+        Origin { engine: self.engine.clone(), settings: self.settings.clone(), first }
+    }
+
+    /// Writes the files of the cluster. Returns what it will do.
+    pub(crate) fn write(self, plan: &mut ClusterPlan, out: &Path) -> CliResult<String> {
+        if let Some(key) = self.share_secrets(&mut plan.secrets)? {
+            create_folder(&out.join("ca"), 0o700)?;
+            create_file(&out.join("ca").join(STORE_KEY_FILE), &key, 0o600)?;
         }
+        plan.write(out)?;
+        let first = self.origin(plan.cluster_id.clone()).specification(plan.seed_config()?.0);
         for folder in plan.configs().map(|config| out.join(config.node.as_str())) {
             hand_down(&folder, &first)?;
-            if let Place::Server(_, url, _) = &self.place {
-                create_file(&folder.join(SOURCE_FILE), &format!("{url}\n"), 0o600)?;
-            }
+            self.url()
+                .map_or(Ok(()), |url| create_file(&folder.join(SOURCE_FILE), &format!("{url}\n"), 0o600))?;
         }
         Ok(self.effect)
     }

@@ -41,6 +41,16 @@ fn a_cluster_is_founded_once_and_a_folder_keeps_its_secrets_but_takes_new_settin
     assert_eq!(prepare(top, "n1 --set timing.lease_ms=2000").0, 0);
     assert_eq!(Config::load(&own("trine.toml")).unwrap().timing.lease.as_millis(), 2000);
     assert!(["secrets.toml", "store.key"].iter().all(|name| fs::read_to_string(own(name)).unwrap() == keys));
+    let good = fs::read(own("trine.toml")).unwrap();
+    for bad in ["timing.lease_ms=soon", "engine.parameters.work_mem=64Mi", "engine.parameters.nothing=1"] {
+        assert!(
+            matches!(prepare(top, &format!("n1 --set {bad}")), (0, said) if said.contains("earlier")),
+            "{bad}"
+        );
+        assert!(fs::read(own("trine.toml")).unwrap() == good && own("refused-settings").exists());
+    }
+    assert_eq!(prepare(top, "n1").0, 0);
+    assert!(!own("refused-settings").exists());
     for other in ["n2", "n1 --engine mariadb"] {
         assert!(matches!(prepare(top, other), (3, said) if said.contains("belongs to n1")));
     }

@@ -4,6 +4,7 @@
 
 mod gate;
 mod obstacle;
+mod outside_stop;
 mod readiness;
 mod upgrade;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use gate::{Disruption, DisruptionPermit, admit};
 pub use obstacle::Obstacle;
+pub use outside_stop::admit_outside_stop;
 pub use readiness::Readiness;
 pub use upgrade::{UpgradeOrder, UpgradeStage, upgrade_order};
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use trine_config::{Config, ConfigError};
 use trine_engine_core::{Finding, Severity};
 use trine_platform::Blocking;
-use trine_protocol::{NodeName, NodeSpecification, Values};
+use trine_protocol::{NodeName, NodeProblem, NodeSpecification, ProblemKind, Values};
 use trine_transport::Peers;
 
 use self::comparison::Comparison;
@@ -72,6 +72,15 @@ async fn compare(node: &Node) {
     };
     let state = node.state();
     let mut comparison = Comparison { config: &config, state: &state, found: Vec::new() };
+    comparison.found.extend(files.refusal.get().map(|why| FileFinding {
+        from: Mismatch::Refused,
+        problem: NodeProblem {
+            kind: ProblemKind::Settings,
+            other: None,
+            text: format!("it has refused new settings, and runs with the earlier ones ({why})"),
+        },
+        cure: "correct them, and start the node again".to_owned(),
+    }));
     comparison.with_member_lists(&files.addresses.borrow());
     if !state.members.is_empty() {
         comparison.with_own_file(started_with(files, &config), now);
@@ -131,6 +140,7 @@ fn finding(FileFinding { from, problem, cure }: FileFinding) -> Finding {
         Mismatch::Start => {
             ("trine.toml has changed since the agent's start", "An agent reads it only when it starts.")
         }
+        Mismatch::Refused => ("new settings are refused", "A node with an empty disk would not start."),
         Mismatch::Overridden => ("an edit of trine.toml has no effect", "`trine set` overrides the file."),
     };
     Finding {

@@ -83,7 +83,7 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     let mut all = Descriptor::list(&*url.bucket()?).await?;
     let chosen = cluster.trim_end_matches('/');
     let later = seed.later_series(seed.incarnation_of(chosen).unwrap_or(seed.incarnation), &all);
-    if args.cluster.is_none() && !later.is_empty() {
+    if (args.cluster.is_none() || args.newest_only) && !later.is_empty() {
         // The new incarnation would be the highest, and would replace the later history on all nodes.
         return Err(Failure::not_safe(format!(
             "{} would restore {chosen}/, but the cluster was restored in place since then:{}",

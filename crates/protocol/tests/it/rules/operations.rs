@@ -184,3 +184,36 @@ fn a_forecast_has_the_steps_of_the_rollout_and_what_stops_it() {
             .ends_with("rehearses the upgrade to PostgreSQL 18 on a copy")
     );
 }
+
+#[test]
+fn a_platform_stops_only_a_node_that_can_be_spared() {
+    let may_stop = |state: &ClusterState, broken: usize, silent: usize, is_idle: bool| {
+        let without = |away| (1..=3).filter(|i| *i != away).map(name).collect();
+        trine_protocol::admit_outside_stop(
+            state,
+            &readiness(state, broken),
+            [&without(silent), &without(broken)],
+            &name(3),
+            is_idle,
+        )
+        .is_ok()
+    };
+    let mut following = cluster();
+    let site = trine_protocol::Site::following(
+        following.cluster_id.clone(),
+        trine_protocol::SiteSource::Store,
+        None,
+    );
+    following.specification.records.insert(site.entry().0, site.entry().1.unwrap());
+    for state in [cluster(), following] {
+        assert!(may_stop(&state, 0, 0, false) && may_stop(&state, 3, 0, true));
+        assert!(!may_stop(&state, 2, 0, false), "the copy is needed");
+        assert!(!may_stop(&state, 3, 2, true), "the vote is needed");
+    }
+    for what in ["settings", "restart", "switchover", "pause"] {
+        let mut state = cluster();
+        let change = begin(&state, what, 2);
+        apply_ok(&mut state, change);
+        assert!(!may_stop(&state, 0, 0, false), "{what}");
+    }
+}
