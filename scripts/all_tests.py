@@ -59,6 +59,7 @@ def parts(is_long: bool = False) -> Iterator[Part]:
     yield Part("aws", "make test-aws")
     for engine in ["postgres", "mariadb"]:
         yield Part(f"kubernetes-{engine}", f"make demo-kubernetes ENGINE={engine}")
+    yield Part("chart", "bash scripts/test-chart.sh")
     yield Part("fuzz", "make fuzz")
 
 

@@ -15,13 +15,16 @@ grep -q "trine:$version}" deploy/compose/compose.yaml || die "the Compose file m
 all=engine=mariadb,spread=zones,store.url=file:///mnt/store/a,store.claim=a,store.envSecret=a
 all+=',restore.from=s3://a,restore.keySecret=a,storage.className=a'
 all+=',image.pullSecrets={a},monitoring.public=true'
-for values in spread=preferred "$all"; do
+all+=',enabled=true,nameOverride=x,commonLabels.a=1,podAnnotations.b=true,service.type=NodePort'
+all+=',sidecars[0].name=a,sidecars[0].image=a,podSecurityContext.runAsUser=50000,secrets.app=a'
+for values in spread=preferred follow.urlSecret=a follow.store=s3://a,follow.keySecret=a "$all"; do
     "$helm" lint --quiet --strict $chart --set "$values" || exit 1
     "$helm" template db $chart --set "$values" >"$objects" || exit 1
     said=$("${XDG_CACHE_HOME:-$HOME/.cache}/trine/lint/bin/kubernetes-validate" --strict "$objects") ||
         die "$said"
 done
-for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3://a; do
+for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3://a follow.store=s3://a \
+    fullnameOverride=A; do
     said=$("$helm" template db $chart --set $mistake 2>&1) && die "the chart takes $mistake"
     [[ $said = *"${mistake%%[.=]*}"* ]] || die "the chart does not name the mistake $mistake: $said"
 done

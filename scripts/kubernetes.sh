@@ -2,6 +2,8 @@
 # Runs a Kubernetes of one node in namespaces of its own, without a route out. Needs root and cgroup v1.
 # Usage: kubernetes.sh up FOLDER IMAGE.oci.tar     an image of `make package`; it becomes localhost/own:own
 #        kubernetes.sh run FOLDER COMMAND…         runs kubectl or helm there
+#        kubernetes.sh load FOLDER IMAGE NAME      a further image, as localhost/NAME:own
+#        kubernetes.sh enter FOLDER COMMAND…       runs a command as the kubelet's root
 #        kubernetes.sh down FOLDER
 #
 # The kubelet tries to change settings of the kernel. Its root is an ordinary user here, so it can't.
@@ -23,7 +25,7 @@ up() {
     bash "${self%/*}/install.sh" kubernetes
     [ -x $tools/bin/kubelet ] ||
         micromamba create -qy -p $tools -c conda-forge kubernetes-{server,node,client}=1.34 coredns
-    mkdir "$work" "$work"/{lib,log,cni,image} "$work"/volume-{1..16}
+    mkdir "$work" "$work"/{lib,log,cni,image} "$work"/volume-{own-{1..60},memory-{1..3}}
     cp "$self" "$work/self.sh"
     tar -C "$work/image" -xf "$1"
     chown -R $owner:$owner "$work"
@@ -70,6 +72,7 @@ isolate() {
     mount --bind resolv.conf /etc/resolv.conf
     mount --bind lib /var/lib
     mount --bind log /var/log
+    for volume in volume-memory-*; do mount -t tmpfs -o size=2g,mode=755 tmpfs "$volume"; done
     mount --make-rshared /
     ip link set lo up
     ip link add cni0 address 02:00:0a:f4:00:01 up type bridge
@@ -121,17 +124,19 @@ evictionHard: {memory.available: 10Mi}
 authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 authorization: {mode: AlwaysAllow}
 END
-    printf '%s\n' '. {' "bind $node" 'kubernetes cluster.local {' "kubeconfig $KUBECONFIG own" '}' '}' \
-        >Corefile
+    printf '%s\n' '. {' "bind $node" 'cache 30' 'kubernetes cluster.local {' 'ttl 30' \
+        "kubeconfig $KUBECONFIG own" '}' '}' >Corefile
 }
 
 add_volumes() {
     echo '{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,
+        allowVolumeExpansion: true,
         metadata: {name: own, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}'
     for volume in volume-*; do
         echo "---
-{apiVersion: v1, kind: PersistentVolume, metadata: {name: $volume}, spec: {storageClassName: own,
- capacity: {storage: 10Gi}, accessModes: [ReadWriteOnce, ReadWriteMany], local: {path: $work/$volume},
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: $volume}, spec: {
+ storageClassName: $(cut -d - -f 2 <<<"$volume"),
+ capacity: {storage: 20Gi}, accessModes: [ReadWriteOnce, ReadWriteMany], local: {path: $work/$volume},
  nodeAffinity: {required: {nodeSelectorTerms: [
   {matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}}}"
     done
@@ -165,6 +170,17 @@ inside() {
     wait
 }
 
+enter() { nsenter --user --mount --net --pid --target "$(pgrep -P "$(<"$work/pid")")" "$@"; }
+
+load() {
+    mkdir "$work/image-$2"
+    cd "$work/image-$2"
+    tar -xf -
+    umoci tag --image ".:$(umoci list --layout .)" own
+    tar -c . | enter ctr -n k8s.io images import --base-name "localhost/$2" -
+    rm -r "$PWD"
+} <"$1"
+
 down() {
     [ -e "$work/self.sh" ] || return 0
     # The end of this process ends its namespace, with all processes and mounts.
@@ -179,6 +195,8 @@ case $1 in
     up) up "$3" ;;
     inside) inside ;;
     run) exec nsenter --net --target "$(<"$work/pid")" env no_proxy=$node NO_PROXY=$node "${@:3}" ;;
+    load) load "$3" "$4" ;;
+    enter) enter "${@:3}" ;;
     down) down ;;
     *) die "see the first lines of $0" ;;
 esac

@@ -14,7 +14,7 @@ resources:
   requests: {cpu: 250m, memory: 1Gi}
   limits: {memory: 1Gi}
 
-# Kubernetes lets neither change through an upgrade. To grow a volume, edit its claim.
+# The size can grow. The class can't change.
 storage:
   size: 10Gi
   className: ""
@@ -34,7 +34,25 @@ store:
   # A ReadWriteMany claim, which is mounted at /mnt/store.
   claim: ""
 
-# Only the first installation looks at these.
+# Secrets of your own, which must exist. Otherwise NAME-app and NAME-cluster are used, and made if they are missing.
+secrets:
+  app: ""
+  cluster: ""
+
+# A new cluster can follow a source until `trine promote`.
+follow:
+  # To move in: a Secret whose key `url` has the running server's URL, with its password.
+  urlSecret: ""
+  # As `--logical` and `--exclude-database` of `trine init`.
+  logical: false
+  excludeDatabases: []
+  # For a second site: the store of the first, and a Secret with its store.key.
+  store: ""
+  keySecret: ""
+  # Its name, if the store has several clusters.
+  cluster: ""
+
+# Only a cluster without data is restored.
 restore:
   # The store of the old cluster.
   from: ""
@@ -60,3 +78,35 @@ priorityClassName: ""
 # For the pods' account, such as a role that may use the bucket.
 serviceAccountAnnotations: {}
 clusterDomain: cluster.local
+
+# NAME is the release's name, RELEASE-nameOverride, or fullnameOverride. It can't change later.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects but the claims, and for the three pods.
+commonLabels: {}
+commonAnnotations: {}
+podLabels: {}
+podAnnotations: {}
+
+# The writer's and the reader's Service. Each also takes labels, annotations, nodePort, loadBalancerClass,
+# loadBalancerIP, loadBalancerSourceRanges and externalTrafficPolicy.
+service: {type: ClusterIP}
+readerService: {type: ClusterIP}
+
+# Their keys replace those of the chart. runAsUser is 6432, except on OpenShift, and is also the default of
+# runAsGroup and fsGroup.
+podSecurityContext: {}
+securityContext: {}
+# These are added to the pods, in the forms of Kubernetes.
+affinity: {}
+initContainers: []
+sidecars: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# For the Jobs NAME-setup and NAME-rollout. They refuse the sidecars of Istio and Linkerd, which would never end.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
+  resources: {}

@@ -1,19 +1,11 @@
+{{- define "trine.nodeRules" -}}
+{{- $name := include "trine.name" . -}}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-new], verbs: [get, delete]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-origin], verbs: [get, patch]}
+{{- end }}
+{{- include "trine.account" (dict "top" . "suffix" "" "rules" "trine.nodeRules" "own" .Values.serviceAccountAnnotations) }}
+---
+# The pods write to it: see files/prepare.sh.
 apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: {{ .Release.Name }}
-  annotations: {{ toJson .Values.serviceAccountAnnotations }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: {{ .Release.Name }}
-rules:
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ .Release.Name }}-new], verbs: [get, delete]}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ .Release.Name }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}}
-subjects: [{kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ quote .Release.Namespace }}}]
+kind: ConfigMap
+metadata: {{ include "trine.metadata" (dict "top" . "suffix" "-origin") }}

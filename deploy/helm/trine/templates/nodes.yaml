@@ -1,5 +1,6 @@
 {{- define "trine.node" -}}
 {{ include "trine.container" . }}
+resources: {{ toJson .Values.resources }}
 {{- with .Values.store.envSecret }}
 envFrom: [{secretRef: {name: {{ quote . }}}}]
 {{- end }}
@@ -8,64 +9,60 @@ volumeMounts:
   - {name: data, mountPath: /var/lib/trine, subPath: node}
   - {name: tmp, mountPath: /tmp}
   - {name: shm, mountPath: /dev/shm}
-  {{- if .Values.store.claim }}
-  - {name: store, mountPath: /mnt/store}
-  {{- end }}
+  - {name: tmp, mountPath: /etc/passwd, subPath: passwd}
+  {{- include "trine.ownMounts" . | indent 2 }}
 {{- end }}
-{{- $selector := dict "matchLabels" (include "trine.selector" . | fromYaml) | toJson }}
-{{- $keys := dict "machines" "kubernetes.io/hostname" "zones" "topology.kubernetes.io/zone" }}
+{{- define "trine.affinity" -}}
+{{- $selector := printf "{matchLabels: %s}" (include "trine.selector" .) }}
+{{- $keys := dict "machines" "kubernetes.io/hostname" "zones" "topology.kubernetes.io/zone" -}}
+preferredDuringSchedulingIgnoredDuringExecution:
+  {{- range $key := $keys }}
+  - {weight: 100, podAffinityTerm: {topologyKey: {{ $key }}, labelSelector: {{ $selector }}}}
+  {{- end }}
+{{- with get $keys .Values.spread }}
+requiredDuringSchedulingIgnoredDuringExecution:
+  - {topologyKey: {{ . }}, labelSelector: {{ $selector }}}
+{{- end }}
+{{- end }}
+{{- include "trine.checks" . }}
+{{- $name := include "trine.name" . }}
+{{- $selector := printf "{matchLabels: %s}" (include "trine.selector" .) }}
+{{- $notes := dict "trine/fixed" (include "trine.fixed" .) "trine/values" (include "trine.values" .) "trine/chart" .Template.BasePath }}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "trine.selector" . | nindent 4 }}
-  annotations:
-    trine/fixed: {{ include "trine.fixed" . | quote }}
+metadata: {{ include "trine.metadata" (dict "top" . "suffix" "" "annotations" $notes) }}
 spec:
   replicas: 3
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ $name }}-nodes
   podManagementPolicy: Parallel
-  # A standby that has just caught up needs a moment to enter the sync rule.
-  minReadySeconds: 5
+  # files/rollout.sh replaces the pods. Kubernetes would stop one while another is away.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector: {{ $selector }}
   template:
-    metadata:
-      labels:
-        {{- include "trine.selector" . | nindent 8 }}
-      annotations:
-        kubectl.kubernetes.io/default-container: trine
-        checksum/settings: {{ include (print .Template.BasePath "/settings.yaml") . | sha256sum }}
+    {{- $notes = merge (dict "kubectl.kubernetes.io/default-container" "trine") (.Values.podAnnotations | default dict) }}
+    metadata: {{ include "trine.metadata" (dict "top" . "labels" .Values.podLabels "annotations" $notes) }}
     spec:
       {{- include "trine.pod" . | nindent 6 }}
-      serviceAccountName: {{ .Release.Name }}
+      serviceAccountName: {{ quote $name }}
       terminationGracePeriodSeconds: 120
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range $key := $keys }}
-            - {weight: 100, podAffinityTerm: {topologyKey: {{ $key }}, labelSelector: {{ $selector }}}}
-            {{- end }}
-          {{- with get $keys .Values.spread }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: {{ . }}, labelSelector: {{ $selector }}}
-          {{- end }}
+      affinity: {{ mergeOverwrite (dict "podAntiAffinity" (include "trine.affinity" . | fromYaml)) (.Values.affinity | default dict) | toJson }}
       initContainers:
+        {{- range .Values.initContainers }}
+        - {{ toJson . }}
+        {{- end }}
         - name: folder
           {{- include "trine.container" . | nindent 10 }}
-          command: [install, -d, -m, "00755", /volume/node]
-          volumeMounts: [{name: data, mountPath: /volume}]
+          resources: {{ toJson .Values.resources }}
+          command: [bash, -c, {{ .Files.Get "files/folder.sh" | include "trine.literal" }}]
+          volumeMounts: [{name: data, mountPath: /volume}, {name: tmp, mountPath: /tmp}]
         - name: prepare
-          command: [bash, /settings/prepare.sh]
-          env:
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: RELEASE, value: {{ quote .Release.Name }}}
-            - {name: NAMESPACE, value: {{ quote .Release.Namespace }}}
-            - {name: RESTORE_FROM, value: {{ quote .Values.restore.from }}}
-            - {name: RESTORE_TO, value: {{ quote .Values.restore.to }}}
-            - {name: RESTORE_CLUSTER, value: {{ quote .Values.restore.cluster }}}
+          {{- $restore := .Values.restore }}
+          {{- $folder := regexFind "^(file:/*)?/mnt/store/.*" .Values.store.url | regexFind "/mnt/store/.*" | urlParse }}
+          {{- $env := dict "POD" (dict "fieldRef" (dict "fieldPath" "metadata.name")) "STORE_FOLDER" $folder.path
+                "RESTORE_FROM" $restore.from "RESTORE_TO" $restore.to "RESTORE_CLUSTER" $restore.cluster
+                "ROUND" (toJson $restore | sha256sum | trunc 8) }}
+          {{- include "trine.script" (dict "top" . "file" "files/prepare.sh" "env" $env) | nindent 10 }}
           {{- include "trine.node" . | nindent 10 }}
-            - {name: settings, mountPath: /settings}
             - {name: secrets, mountPath: /secrets}
             - {name: token, mountPath: /token}
             {{- if .Values.restore.from }}
@@ -74,6 +71,17 @@ spec:
       containers:
         - name: trine
           {{- include "trine.node" . | nindent 10 }}
+          command:
+            - tini
+            - --
+            - sh
+            - -c
+            - |
+              (tail -n0 -F /var/lib/trine/log/database.log 2>/dev/null &)
+              exec trine agent --config /var/lib/trine/trine.toml
+          {{- with .Values.extraEnv }}
+          env: {{ toJson . }}
+          {{- end }}
           ports:
             - {name: writer, containerPort: 6432}
             - {name: reader, containerPort: 6433}
@@ -83,7 +91,7 @@ spec:
           lifecycle: {preStop: {exec: {command: [sleep, "2"]}}}
           # A pod stays ready for as long as its endpoints hold clients, so no election empties the Services.
           readinessProbe:
-            httpGet: {port: health, path: "/readiness?mode=write&lag={{ eq .Values.engine "postgres" | ternary "16MB" "1000" }}"}
+            httpGet: {port: health, path: "/{{ include "trine.readiness" . }}"}
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 30
@@ -91,15 +99,21 @@ spec:
             httpGet: {port: health, path: /liveness}
             timeoutSeconds: 5
             failureThreshold: 12
+        {{- range .Values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: shm, emptyDir: {medium: Memory}}
-        - {name: settings, configMap: {name: {{ .Release.Name }}-settings}}
-        - {name: secrets, secret: {secretName: {{ .Release.Name }}-cluster}}
-        - {{ include "trine.token" . | indent 10 | trim }}
-        {{- with .Values.store.claim }}
-        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
-        {{- end }}
+        - name: secrets
+          projected:
+            sources:
+              - secret: {name: {{ include "trine.clusterSecret" . | quote }}}
+              {{- with (.Values.follow).urlSecret }}
+              - secret: {name: {{ quote . }}, items: [{key: url, path: source.url}], optional: true}
+              {{- end }}
+        - {{ include "trine.token" . }}
+        {{- include "trine.ownVolumes" . | indent 8 }}
         {{- if .Values.restore.from }}
         - name: restore
           secret:
@@ -120,8 +134,7 @@ spec:
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata:
-  name: {{ .Release.Name }}
+metadata: {{ include "trine.metadata" (dict "top" . "suffix" "") }}
 spec:
   maxUnavailable: 1
   selector: {{ $selector }}
