@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use trine_api::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};
-use trine_endpoint::{Destination, Route, Target};
+use trine_endpoint::{Destination, Permit as _, Route, Target};
 use trine_engine_core::{Inspection, ProcessState, Role};
 use trine_protocol::{CopyState, NodeName, Obstacle, Position, admit_outside_stop};
 
@@ -72,7 +72,11 @@ fn platform(node: &Node) -> PlatformView {
         }
     }
     view.is_unreached = !is_reached || answering.is_empty();
-    view.follows_source = state.holds_elections() && node.site.report.borrow().is_ready;
+    view.follows_source = if state.holds_elections() {
+        node.site.report.borrow().is_ready
+    } else {
+        !node.admits_writers() && node.serving.epoch() == Some(state.epoch) && node.serving.valid()
+    };
     view.has_refused_settings = node.files.refusal.get().is_some();
     // Such a node has no vote, unless it is about to found the cluster.
     let is_empty = state.members.is_empty() && node.inspection.borrow().copy == CopyState::Missing;

@@ -25,7 +25,7 @@ pub trait NodeHealth: Send + Sync + 'static {
 pub struct PlatformView {
     /// Whether another node runs, and its calls do not arrive here.
     pub is_unreached: bool,
-    /// Whether the node has a copy of the source that its cluster follows without a primary.
+    /// Whether the node itself takes the changes of the source that its cluster follows.
     pub follows_source: bool,
     /// Whether the node has refused new settings, and runs with the earlier ones.
     pub has_refused_settings: bool,

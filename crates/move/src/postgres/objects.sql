@@ -38,7 +38,9 @@ select format('%s.%I', attrelid::regclass, attname),
     case when atttypid <> 'name'::regtype then collname end "collation",
     concat(case when not relispartition then attidentity end, a.attgenerated) generation,
     md5(pg_get_expr(adbin, adrelid)) definition,
-    concat(attstorage, a.attcompression, nullif(attstattarget, -1), attoptions) "storage",
+    /* PostgreSQL 17.12 keeps a number of its own among the options. */
+    concat(attstorage, a.attcompression, nullif(attstattarget, -1),
+        array(select o from unnest(attoptions) o where o !~ '^pg_')) "storage",
     case when cardinality(attacl) > 0 then ACL(attacl, 'c', relowner) end rights
 from pg_attribute a join pg_class c on c.oid = attrelid left join pg_collation l on l.oid = attcollation
     left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
