@@ -4,8 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 helm=$(bash scripts/conda-tool.sh helm 4 kubernetes-helm)
-chart=deploy/helm/trine objects=$(mktemp --suffix .yaml)
-trap 'rm -f "$objects"' EXIT
+chart=deploy/helm/trine objects=$(mktemp --suffix .yaml) parent=$(mktemp -d)
+trap 'rm -rf "$objects" "$parent"' EXIT
 die() { echo "error: $*" >&2; exit 1; }
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -28,3 +28,10 @@ for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3:/
     said=$("$helm" template db $chart --set $mistake 2>&1) && die "the chart takes $mistake"
     [[ $said = *"${mistake%%[.=]*}"* ]] || die "the chart does not name the mistake $mistake: $said"
 done
+
+mkdir "$parent/charts"
+cp -r $chart "$parent/charts"
+echo "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: trine, version: $version, alias: a},
+    {name: trine, version: $version, alias: b, condition: b.enabled}]}" >"$parent/Chart.yaml"
+"$helm" template db "$parent" --set b.enabled=true,b.nameOverride=b >/dev/null || exit 1
+[[ $("$helm" template db "$parent" 2>&1) = *'two clusters'* ]] || die "two subcharts may have one name"

@@ -195,7 +195,7 @@ sources() {
 
     kubectl create secret generic old --from-literal url=postgresql://mover:of-the-mover@far/app
     install new --set follow.urlSecret=old,secrets.app=db-app,podSecurityContext.runAsUser=50000
-    await kubectl exec new-0 -- trine verify
+    release=new await status .site.is_well
     release=far admin 'insert into ledger values (-1); alter role app nologin'
     kubectl exec new-0 -- trine promote --wait 3m
     equal "$(lost_rows new) $(sql 'select min(id) from ledger' new)" '0 -1'

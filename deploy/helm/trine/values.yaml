@@ -7,6 +7,7 @@ image:
   # By default the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
+  # Their names.
   pullSecrets: []
 
 # The database's buffers and connections follow the memory limit. A limit for the CPU slows commits down.

@@ -71,7 +71,11 @@ replace() {
             [ $other = "$1" ] || passes $other "$path" || { why="$NAME-$other is not ready"; return 1; }
         done
         [ "${is_new[other]}" = false ] || passes $other configured || return 1
+        why="$NAME-$other is not ready"
+        [[ ${state[$1]} != ready || ${state[other]} = ready ]] || return 1
     done
+    # If a sidecar keeps all pods unready, the budget would let none go.
+    [ "${state[$1]}" = ready ] || { api DELETE "pods/$NAME-$1" "$options" >/dev/null; return; }
     # The budget keeps this and the drain of a machine apart.
     why="Kubernetes does not evict $NAME-$1"
     api POST "pods/$NAME-$1/eviction" "{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\",

@@ -28,6 +28,8 @@ new_secrets() {
     fi
     [ -z "$FOLLOWS" ] || [ -n "${SOURCE:-}" ] || refuse "follow.urlSecret must name a Secret with the key url"
     if [ -n "$password" ]; then
+        jq -e '.data.password | @base64d | test("[\r\n]") | not' <<<"$app" >/dev/null ||
+            refuse "the password in $APP_SECRET has a line break, which clients would send too: remove it"
         echo "$password" >"/tmp/$APP_SECRET"
         more+=(--password-file="/tmp/$APP_SECRET")
     fi

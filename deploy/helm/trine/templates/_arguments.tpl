@@ -31,10 +31,14 @@
 {{- define "trine.settings" }}
 {{- $prefix := .prefix }}
 {{- range $key, $value := .values }}
+{{- if not (has (kindOf $value) (list "map" "invalid")) }}
+--set={{ $prefix }}{{ $key }}={{ toRawJson $value }}
+{{- end }}
+{{- end }}
+{{- /* `--set` makes nested keys, which come last, so that they override a default with dots. */}}
+{{- range $key, $value := .values }}
 {{- if kindIs "map" $value }}
 {{- include "trine.settings" (dict "prefix" (printf "%s%s." $prefix $key) "values" $value) }}
-{{- else if not (kindIs "invalid" $value) }}
---set={{ $prefix }}{{ $key }}={{ toRawJson $value }}
 {{- end }}
 {{- end }}
 {{- end }}

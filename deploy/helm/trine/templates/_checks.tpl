@@ -22,6 +22,11 @@
 {{- fail "a second site writes to follow.store: remove store.url" }}
 {{- end }}
 {{- $name := include "trine.name" . }}
+{{- /* Subcharts share this map, and nothing else. */}}
+{{- if hasKey .Release (print "trine/" $name) }}
+{{- fail (printf "two clusters are called %s: give each a nameOverride" $name) }}
+{{- end }}
+{{- $_ := set .Release (print "trine/" $name) true }}
 {{- /* Kubernetes would take the Services, and refuse only the rest. */}}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $notes := .metadata.annotations | default dict }}

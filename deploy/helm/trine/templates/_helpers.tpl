@@ -6,7 +6,7 @@ the templates.
 {{- define "trine.name" -}}
 {{- $name := tpl (.Values.fullnameOverride | default "") . | default (list .Release.Name .Values.nameOverride | compact | join "-") }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,27}$" $name) }}
-{{- fail (printf "the name %s must begin with a letter, and have at most 28 letters, digits and hyphens: set fullnameOverride" $name) }}
+{{- fail (printf "the name %s must begin with a letter, and have at most 28 small letters, digits and hyphens: set fullnameOverride" $name) }}
 {{- end }}
 {{- $name }}
 {{- end }}
