@@ -6,7 +6,7 @@
 //! - `trine.toml` comes last, and marks a complete folder. The agent may have rotated the secrets in such a
 //!   folder, so they are copied only once.
 //! - A complete folder never loses the settings with which it has run, until its database runs with newer
-//! ones.
+//!   ones.
 
 use std::fs;
 use std::io::ErrorKind;

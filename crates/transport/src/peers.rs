@@ -168,9 +168,7 @@ impl Peers {
             let at = HostPort { host: ip.into(), port: peer.address.port };
             let open = async move {
                 let stream = self.resolver.connect(&at).await?;
-                Ok::<_, ConnectError>(
-                    self.identity.current().encrypt_as_client(stream, node, &[ALPN_GREETING]).await?,
-                )
+                self.identity.current().encrypt_as_client(stream, node, &[ALPN_GREETING]).await
             };
             async move { matches!(timeout(self.clock.patient(limit), open).await, Ok(Ok(_))) }
         };
