@@ -233,8 +233,9 @@ impl Way for Binlog {
         }
         let refusal = |obstacle: Option<String>| obstacle.map_or(Ok(()), |why| Err(MoveInError::failed(why)));
         refusal(self.catch_up(work).await?)?;
-        if let Some((source, target, _)) = &mut self.sessions {
-            fence::close(work, source, target).await?;
+        if let Some((_, target, _)) = &mut self.sessions {
+            // Only a new session has a right that was just granted.
+            fence::close(work, &mut work.source.open(None).await?, target).await?;
         }
         let (compared, ()) = tokio::join!(comparison.finish(work), sleep(TRANSACTION_LIST_AGE));
         refusal(self.catch_up(work).await?)?;
