@@ -54,7 +54,9 @@ pub(super) struct Prober {
 impl Prober {
     pub(super) fn new(node: Arc<Node>, network: Arc<dyn Network>, probe: Arc<dyn WriterProbe>) -> Self {
         let (resolver, refusals) = (Resolver::new(network), RateLimitedLog::new(LOG_INTERVAL));
-        Self { node, resolver, probe, first: 0, is_served: true, is_planned: false, refusals }
+        // Only a probe ends the failures that a prober on a hung thread has left.
+        let is_served = node.availability.failures.borrow().is_none();
+        Self { node, resolver, probe, first: 0, is_served, is_planned: false, refusals }
     }
 
     /// Probes once a second, unless this node can leave it to the standbys.
