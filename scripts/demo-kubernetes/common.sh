@@ -35,7 +35,7 @@ is_ready() { kubectl wait --for condition=Ready --timeout 0 pod/"${release:-db}"
 is_healthy() { is_ready && status '.health == "healthy"'; }
 failovers() {
     kubectl exec db-0 -- trine events --json --after 0 | grep -o 'epoch [0-9]* begins: [^"]*' |
-        tee "$work/epochs" | awk '!/has stepped down/ { n++ } END { print n + 0 }'
+        tee "$work/epochs" | awk '!/has stepped down|: switchover$/ { n++ } END { print n + 0 }'
 }
 sql() { kubectl exec client -- bash /scripts/client.sh sql "$@"; }
 ledger() { kubectl exec client -- cat /tmp/ledger; }
