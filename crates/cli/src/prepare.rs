@@ -20,7 +20,7 @@ use trine_transport::Authority;
 use crate::args::{PrepareArgs, SecretsArgs};
 use crate::create::{self, ClusterPlan, ClusterSpec, create_file, io_failure, rename_durably};
 use crate::failure::{CliResult, Failure};
-use crate::follow::{Origin, Source, check_engine};
+use crate::follow::{Source, StoredSource, check_engine};
 use crate::{print, settings};
 
 const ID_FILE: &str = "cluster-id";
@@ -117,7 +117,7 @@ async fn plan(
     args: &PrepareArgs,
     id: &str,
     dir: &Path,
-    origin: Option<&Origin>,
+    origin: Option<&StoredSource>,
 ) -> CliResult<(Config, String)> {
     origin.map_or(Ok(()), |origin| check_engine(&origin.engine, &args.engine))?;
     let mut overrides = settings::overrides(None, origin.map_or(&[], |origin| &origin.settings))?;
@@ -157,7 +157,7 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
     let dir = std::path::absolute(&args.dir).map_err(|e| io_failure("use", &args.dir, &e))?;
     let id = required(args, ID_FILE)?.trim().to_owned();
     let origin =
-        read_if_any(&args.secrets.join(ORIGIN_FILE))?.map(|text| serde_json::from_str::<Origin>(&text));
+        read_if_any(&args.secrets.join(ORIGIN_FILE))?.map(|text| serde_json::from_str::<StoredSource>(&text));
     let origin =
         origin.transpose().map_err(|e| Failure::with_cause(format!("can't read {ORIGIN_FILE}"), &e))?;
 

@@ -26,11 +26,11 @@ pub(super) fn path(config: &Config) -> PathBuf {
     config.data_home().join("ballast")
 }
 
-/// Creates the ballast if it is missing and the disk has room. Blocks.
+/// Creates the ballast if it is missing or used up, and the disk has room. Blocks.
 pub(super) fn keep(config: &Config) {
     let path = path(config);
     // Without a copy, the folder may be the place of a disk that is not mounted.
-    if path.exists() || !config.copy_dir().exists() {
+    if fs::metadata(&path).is_ok_and(|found| found.len() >= MIN_BYTES) || !config.copy_dir().exists() {
         return;
     }
     // The nodes of a local cluster share one disk.
@@ -61,6 +61,7 @@ fn create(path: &Path, folder: &Path, most: u64) -> io::Result<()> {
     if free < bytes + MIN_LEFT {
         return Ok(());
     }
+    drop(fs::remove_file(path));
     let reserved = fallocate(File::create_new(path)?, FallocateFlags::empty(), 0, bytes);
     reserved.map_err(io::Error::from).inspect_err(|_| drop(fs::remove_file(path)))
 }

@@ -12,7 +12,7 @@ use trine_api::{
 use trine_protocol::{SiteSource, SiteStage};
 
 pub(crate) use self::comparison::{compared, comparison_lines};
-pub(crate) use self::source::{Origin, Source, check_engine};
+pub(crate) use self::source::{Source, StoredSource, check_engine};
 use crate::args::{FollowArgs, PromoteArgs, SiteArgs};
 use crate::confirm::confirm;
 use crate::failure::{CliResult, Failure};

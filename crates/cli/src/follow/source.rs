@@ -31,13 +31,13 @@ pub(crate) struct Source {
 
 /// What the nodes need to know of their source. `trine node create-secrets` stores it.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct StoredSource {
     pub(crate) engine: String,
     pub(crate) settings: Vec<String>,
     first: NodeSpecification,
 }
 
-impl Origin {
+impl StoredSource {
     /// The first specification, without the values that do not suit this node.
     pub(crate) fn specification(mut self, config: &Config) -> NodeSpecification {
         for (key, why) in fit_specification(config, &mut self.first).1 {
@@ -163,7 +163,7 @@ impl Source {
     }
 
     /// With what the nodes of the cluster `id` begin.
-    pub(crate) fn origin(&self, id: String) -> Origin {
+    pub(crate) fn origin(&self, id: String) -> StoredSource {
         let site = match &self.place {
             Place::Store { series, .. } => Site::following(id, SiteSource::Store, Some(series.clone())),
             Place::Server(source, _, orders) => {
@@ -178,7 +178,7 @@ impl Source {
             records: [(key, record.unwrap_or_default())].into(),
             ..Default::default()
         };
-        Origin { engine: self.engine.clone(), settings: self.settings.clone(), first }
+        StoredSource { engine: self.engine.clone(), settings: self.settings.clone(), first }
     }
 
     /// Writes the files of the cluster. Returns what it will do.
