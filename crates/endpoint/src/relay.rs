@@ -28,7 +28,8 @@ use crate::session_log::SessionLog;
 use crate::session_monitor::{Decision, SessionMonitor, unless_ended};
 use crate::session_numbers::SessionNumber;
 use crate::session_refusal::SessionRefusal;
-use crate::tracker::{DumpStep, SessionState, Tracker};
+use crate::session_state::DumpStep;
+use crate::tracker::{SessionState, Tracker};
 use crate::{Conn, Dialer, EndpointKind, Unmovable};
 
 /// The maximum size of one read, in bytes. All sessions of a thread read into one shared buffer, and the

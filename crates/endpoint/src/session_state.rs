@@ -9,6 +9,17 @@ use tokio::sync::OnceCell;
 
 use crate::{Dialer, Target};
 
+/// A step of a dump with several sessions, which must all be at one database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DumpStep {
+    /// The session locks the database, or exports its snapshot.
+    Lead,
+    /// The session begins a snapshot, and trusts that lock to make it the same as the others'.
+    Join,
+    /// The session gives the lock up.
+    End,
+}
+
 /// Why a session ends instead of moving to another database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

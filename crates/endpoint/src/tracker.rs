@@ -1,7 +1,7 @@
 //! Follows a session, independent of its protocol.
 
 use crate::session_refusal::SessionRefusal;
-use crate::session_state::{MoveContext, MoveError, SessionIdentity, Unmovable};
+use crate::session_state::{DumpStep, MoveContext, MoveError, SessionIdentity, Unmovable};
 use crate::termination::TerminationMessage;
 use crate::{Conn, WireProtocol, mysql, postgres};
 
@@ -248,17 +248,6 @@ impl Tracker {
             Self::MySql(_) => &[1, 0, 0, 0, 1],
         }
     }
-}
-
-/// A step of a dump with several sessions, which must all be at one database.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DumpStep {
-    /// The session locks the database, or exports its snapshot.
-    Lead,
-    /// The session begins a snapshot, and trusts that lock to make it the same as the others'.
-    Join,
-    /// The session gives the lock up.
-    End,
 }
 
 /// The state of a session at one moment.

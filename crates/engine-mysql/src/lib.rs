@@ -18,7 +18,7 @@
 //! | `session_moves.rs` | what an endpoint needs to move a session, and only the agent can read |
 //! | `dialect/`, `dialect_info.rs` | the differences between MariaDB and MySQL |
 //! | `binlog_format.rs` | the numbers of the binary log's format |
-//! | `state.rs` | the engine's state on this node |
+//! | `state.rs`, `ddl_state.rs` | the engine's state on this node; the part of it about new DDL |
 //! | `settings.rs`, `paths.rs`, `binaries.rs` | the settings file; the node's folders; the programs |
 //! | `session.rs`, `agent_sessions.rs` | the agent's own connections to the database |
 //! | `epoch_table.rs`, `log_end.rs` | the table of the epochs; the end of a log as one number |
@@ -48,6 +48,7 @@ mod client_login;
 mod config;
 mod contents;
 mod copy;
+mod ddl_state;
 mod diagnose;
 mod dialect;
 mod dialect_info;

@@ -1,5 +1,6 @@
 //! The engine's state on this node.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -112,7 +113,7 @@ pub(super) struct Mysql {
     pub(super) log_checked: AtomicU64,
     /// Whether the database has met a damaged page in this copy.
     pub(super) is_damaged: std::sync::atomic::AtomicBool,
-    pub(super) suspect_pages: super::observe::pages::SuspectPages,
+    pub(super) suspect_pages: SuspectPages,
     /// Whether the cluster has a store, which needs the binary log.
     pub(super) has_store: AtomicBool,
 }
@@ -148,7 +149,7 @@ pub(super) struct RunningState {
     pub(super) early_at: Option<u64>,
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
-    pub(super) ddl: super::contents::after_ddl::DdlState,
+    pub(super) ddl: super::ddl_state::DdlState,
     /// The error that had stopped the applier at the last inspection.
     pub(super) replay_fault: Option<trine_engine_core::ReplayFault>,
 }
@@ -162,6 +163,26 @@ pub(super) struct MemoryState {
     pub(super) has_old_primary: bool,
     /// The event about the tables that this primary has emptied.
     pub(super) loss: Option<String>,
+}
+
+/// MariaDB names a tablespace by its file, and MySQL by its number.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Space {
+    File(PathBuf),
+    Number(u32),
+}
+
+/// The pages that wait for their check.
+#[derive(Debug, Default)]
+pub(super) struct SuspectPages {
+    waiting: Mutex<BTreeSet<(Space, u32)>>,
+    pub(super) turn: AsyncMutex<()>,
+}
+
+impl SuspectPages {
+    pub(super) fn waiting(&self) -> MutexGuard<'_, BTreeSet<(Space, u32)>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Mysql {
@@ -216,7 +237,7 @@ impl Mysql {
             log_mark: AtomicU64::new(0),
             log_checked: AtomicU64::new(0),
             is_damaged: false.into(),
-            suspect_pages: super::observe::pages::SuspectPages::default(),
+            suspect_pages: SuspectPages::default(),
             has_store: AtomicBool::new(false),
         })
     }

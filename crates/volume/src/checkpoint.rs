@@ -6,15 +6,11 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::storage::{Storage, read_control_file, write_control_file};
+use crate::storage::{CHECKPOINT, NEW_CHECKPOINT, Storage, read_control_file, write_control_file};
 use crate::{Lineage, LogMark, Tree, VolumeError};
 
 /// The version of the file format. Files of another version are refused.
 const VERSION: u32 = 1;
-
-/// The file name of the checkpoint.
-pub(crate) const CHECKPOINT: &str = "checkpoint";
-pub(crate) const NEW_CHECKPOINT: &str = "checkpoint.new";
 
 /// The state of the volume at one LSN of its log. The content of the files up to this LSN is durable in the
 /// objects.

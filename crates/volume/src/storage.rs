@@ -12,9 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
 
-use crate::checkpoint::CHECKPOINT;
 use crate::{DiskSpace, Growth, Ino};
 
+/// The file name of the checkpoint.
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const NEW_CHECKPOINT: &str = "checkpoint.new";
 /// The file that becomes the next segment.
 pub(crate) const NEXT: CopyFile = CopyFile::Control("journal.next");
 

@@ -11,13 +11,13 @@ use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
 use crate::applied_state::AppliedState;
 use crate::apply::redo;
-use crate::checkpoint::{CHECKPOINT, Checkpoint, NEW_CHECKPOINT};
+use crate::checkpoint::Checkpoint;
 use crate::comparisons::{Comparisons, report_comparisons};
 use crate::entry::{EntrySpan, LogMark};
 use crate::journal::Journal;
 use crate::shared::{Shared, run_callbacks};
 use crate::state::{LogProgress, PrimaryState, StandbyAck, State, SyncCallback, VolumeStandby};
-use crate::storage::{CopyFile, Folder, Storage};
+use crate::storage::{CHECKPOINT, CopyFile, Folder, NEW_CHECKPOINT, Storage};
 use crate::sync_timer::SyncTimer;
 use crate::tuning::Tuning;
 use crate::unapplied::Unapplied;

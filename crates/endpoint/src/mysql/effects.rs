@@ -9,8 +9,7 @@ use std::sync::LazyLock;
 use aho_corasick::AhoCorasick;
 
 use super::tokens::{CONDITIONAL, is_one_of, tokens, unquote};
-use crate::session_state::Unmovable;
-use crate::tracker::DumpStep;
+use crate::session_state::{DumpStep, Unmovable};
 
 /// The maximum number of tokens in a command that has effects.
 const MAX_TOKENS: usize = 1 << 16;

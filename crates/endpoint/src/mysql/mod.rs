@@ -60,7 +60,7 @@ use renumber::Renumber;
 use reply::status;
 
 use crate::session_refusal::SessionRefusal;
-use crate::tracker::DumpStep;
+use crate::session_state::DumpStep;
 
 /// Follows both directions of one session, packet by packet.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use super::passwords_heard::{keeps_forwarded, remember};
 use super::recorder::{MAX_COMMAND, Recorder};
 use super::reply::{self, FAST_AUTH_DONE, FULL_AUTH, status};
 use crate::session_refusal::SessionRefusal;
-use crate::tracker::DumpStep;
+use crate::session_state::DumpStep;
 
 /// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
 pub(super) const MAX_UNANSWERED: usize = 1 << 14;

@@ -22,8 +22,7 @@ use server::ServerScanner;
 
 use trine_protocol::ClientOrigin;
 
-use crate::session_state::{MoveContext, MoveError, SessionIdentity, Unmovable};
-use crate::tracker::DumpStep;
+use crate::session_state::{DumpStep, MoveContext, MoveError, SessionIdentity, Unmovable};
 use crate::{Conn, Dialer};
 
 /// Returns whether a server's first message says that the server refuses connections for now, because it is

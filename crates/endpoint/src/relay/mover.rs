@@ -18,9 +18,9 @@ use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
 use crate::session_refusal::SessionRefusal;
 use crate::session_registry::{Hold, Orders, RegisteredSession, SessionRecord, SessionVerdict};
-use crate::session_state::MoveError;
+use crate::session_state::{DumpStep, MoveError};
 use crate::shared::EndpointContext;
-use crate::tracker::{DumpStep, Tracker};
+use crate::tracker::Tracker;
 use crate::unreadable_session::UnreadableSession;
 use crate::{Conn, EndpointKind, Target, Unmovable};
 

@@ -1,8 +1,7 @@
 //! Finds the tables that new DDL in the primary's binary log names.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::guard::blocking;
@@ -10,43 +9,12 @@ use trine_engine_core::guard::blocking;
 use super::log_file::{LogFile, LogFormat};
 use super::log_reader::file_after;
 use crate::binlog_format::kind;
+use crate::ddl_state::{DdlScan, words};
 use crate::replication::binlogs_in;
 use crate::state::Mysql;
 
 /// How many words after `table` may belong to the name: `if not exists app.order_lines`.
 const NAME_WORDS: usize = 8;
-
-/// The words of some names of tables. Other tables may match, too.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TableWords {
-    words: BTreeSet<String>,
-    /// A statement could not be read.
-    is_any: bool,
-}
-
-impl TableWords {
-    pub(crate) fn matches(&self, table: &str) -> bool {
-        self.is_any || words(table).all(|word| self.words.contains(&word))
-    }
-}
-
-/// How far the log is read, and what was found in it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DdlScan {
-    /// The last transaction that was read, and the file and the offset of its end.
-    last: u64,
-    place: Option<(PathBuf, u64)>,
-    /// The transaction before the first DDL, and the last DDL.
-    pub(crate) found: Option<(u64, u64)>,
-    /// The tables that were created or altered, and those that were altered.
-    pub(crate) defined: TableWords,
-    pub(crate) altered: TableWords,
-}
-
-fn words(text: &str) -> impl Iterator<Item = String> {
-    let parts = text.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '$');
-    parts.filter(|word| !word.is_empty()).map(str::to_lowercase)
-}
 
 /// The statement in the body of a query event, followed by the checksum.
 fn statement_text(body: &[u8]) -> Option<&[u8]> {

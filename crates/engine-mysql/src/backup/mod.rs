@@ -17,7 +17,7 @@
 //! a transaction, but the same number. So any node can go on where another one has stopped.
 
 mod check;
-pub(crate) mod ddl_scan;
+mod ddl_scan;
 mod expiry;
 mod folder;
 mod log_file;

@@ -3,30 +3,11 @@
 //! A function or a setting that gives other results does so in nearly all rows. So the first rows are enough,
 //! and the work does not grow with the table.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use tokio::sync::watch;
 use trine_engine_core::{EngineError, ReplayFault, Verification};
-use trine_protocol::NodeName;
 
-use crate::backup::ddl_scan::DdlScan;
+use crate::ddl_state::DdlState;
 use crate::state::Mysql;
-
-/// What a primary knows about the results of its DDL.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DdlState {
-    scan: DdlScan,
-    /// The last DDL for which a comparison has ended.
-    checked: u64,
-    equal: BTreeSet<NodeName>,
-    differing: BTreeMap<NodeName, String>,
-}
-
-impl DdlState {
-    pub(crate) fn is_unchecked(&self) -> bool {
-        self.scan.found.is_some_and(|(_, last)| last > self.checked)
-    }
-}
 
 impl Mysql {
     pub(crate) async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {

@@ -12,7 +12,7 @@
 //! `information_schema.columns`, and for the sizes in `information_schema.tables`. So these are asked only
 //! about one table at a time, after [`MysqlContentReader::lock`].
 
-pub(crate) mod after_ddl;
+mod after_ddl;
 mod layout;
 mod objects;
 mod part;
@@ -34,7 +34,7 @@ use self::layout::ACTION;
 use self::objects::{add, raw};
 use self::part::RowRange;
 pub(crate) use self::part::quoted;
-use super::backup::ddl_scan::TableWords;
+use super::ddl_state::TableWords;
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
 use super::session::{MysqlSession, USER, column, literal};

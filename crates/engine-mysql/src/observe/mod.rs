@@ -6,5 +6,5 @@ mod flush_time;
 pub(super) mod inspect;
 pub(super) mod long_transactions;
 pub(super) mod measure;
-pub(super) mod pages;
+mod pages;
 pub(super) mod stalled_commit;

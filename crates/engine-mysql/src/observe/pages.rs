@@ -8,15 +8,15 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crc::{CRC_32_ISCSI, Crc};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::blocking;
 
-use crate::state::Mysql;
+use crate::state::{Mysql, Space};
 
 static CRC: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 /// A flood of lines costs at most one search of the folder in this time, for so many pages.
@@ -32,26 +32,6 @@ const OPAQUE_TYPES: [usize; 6] = [14, 15, 16, 17, 34354, 37401];
 /// MariaDB's flag for a tablespace with one checksum at the end of each page.
 const FULL_CRC32: u32 = 1 << 4;
 const NO_CHECKSUM: u32 = 0xdead_beef;
-
-/// MariaDB names a tablespace by its file, and MySQL by its number.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Space {
-    File(PathBuf),
-    Number(u32),
-}
-
-/// The pages that wait for their check.
-#[derive(Debug, Default)]
-pub(crate) struct SuspectPages {
-    waiting: Mutex<BTreeSet<(Space, u32)>>,
-    turn: tokio::sync::Mutex<()>,
-}
-
-impl SuspectPages {
-    fn waiting(&self) -> MutexGuard<'_, BTreeSet<(Space, u32)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl Mysql {
     /// Starts a check of the pages that `log` names. An inspection that waited for it would count as hung.
