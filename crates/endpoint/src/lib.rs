@@ -57,7 +57,7 @@ pub use endpoint::Endpoint;
 pub use forwarded::{ForwardedSession, relay_forwarded};
 pub use limits::EndpointLimits;
 pub use mysql::ddl::has_volatile_default;
-pub use mysql::tokens::tokens as mysql_tokens;
+pub use mysql::tokens::{mysql_words, tokens as mysql_tokens};
 pub use mysql::{heard_passwords, keep_passwords};
 pub use route::{Destination, EndpointKind, Route, RoutedReplica, Target, WireProtocol};
 pub use session_registry::{MoveCounts, PlacedSession, SessionVerdict};

@@ -11,7 +11,7 @@ use super::capabilities::ServerFlavor;
 use super::command::code::PREPARE;
 use super::command::query_text;
 use super::exchange::exchange;
-use super::tokens::{CONDITIONAL, is_one_of, tokens, unquote};
+use super::tokens::{CONDITIONAL, is_one_of, split_prefix, tokens, unquote};
 use crate::Conn;
 
 /// The error with which MySQL refuses such a default itself: `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
@@ -168,9 +168,7 @@ impl Hazards {
         let all: Vec<&[u8]> = tokens(text, escapes).map(|(_, t)| t).filter(|t| *t != CONDITIONAL).collect();
         for whole in all.split(|token| *token == b";") {
             // An applier ignores the values of `SET STATEMENT … FOR`.
-            let has_prefix = Statement(whole).is("set", &["statement"]);
-            let start = has_prefix.then(|| whole.iter().position(|word| is_one_of(word, &["for"]))).flatten();
-            let (prefix, words) = whole.split_at(start.map_or(0, |at| at + 1));
+            let (prefix, words) = split_prefix(whole);
             let statement = Statement(words);
             if statement.is("create", &["definer", "procedure", "function", "trigger", "event", "package"]) {
                 // The rest may be its body.

@@ -60,6 +60,28 @@ pub fn tokens(text: &[u8], escapes: bool) -> impl Iterator<Item = (usize, &[u8])
     })
 }
 
+/// Splits the tokens of a statement after its `SET STATEMENT … FOR`, of which there may be several or none.
+pub(super) fn split_prefix<'a, 'b>(all: &'a [&'b [u8]]) -> (&'a [&'b [u8]], &'a [&'b [u8]]) {
+    let (mut rest, mut depth) = (all.iter(), 0);
+    while matches!(rest.as_slice(), [a, b, ..] if is_one_of(a, &["set"]) && is_one_of(b, &["statement"])) {
+        for token in rest.by_ref() {
+            depth += i32::from(*token == b"(") - i32::from(*token == b")");
+            if depth == 0 && is_one_of(token, &["for"]) {
+                break;
+            }
+        }
+    }
+    all.split_at(all.len() - rest.len())
+}
+
+/// The tokens of a statement in lower case, without `SET STATEMENT … FOR` and the marks of executable
+/// comments. Quotes stay, so no name is a keyword. `escapes`: a backslash escapes a quote.
+#[must_use]
+pub fn mysql_words(text: &[u8], escapes: bool) -> Vec<String> {
+    let all: Vec<&[u8]> = tokens(text, escapes).map(|(_, t)| t).filter(|t| *t != CONDITIONAL).collect();
+    split_prefix(&all).1.iter().map(|token| String::from_utf8_lossy(token).to_lowercase()).collect()
+}
+
 pub(super) fn is_one_of(token: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| token.eq_ignore_ascii_case(word.as_bytes()))
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use trine_endpoint::mysql_words;
 use trine_engine_core::EngineError;
 use trine_engine_core::guard::blocking;
 
@@ -31,22 +32,17 @@ impl DdlScan {
 
     /// Returns whether the statement creates or alters a table.
     fn add(&mut self, text: &str) -> bool {
-        let all: Vec<String> = words(text).collect();
         let mut is_ddl = false;
-        // A comment or `SET STATEMENT` may come first.
-        for (at, verb) in
-            all.iter().enumerate().filter(|(_, word)| ["alter", "create"].contains(&word.as_str()))
-        {
-            let rest = || all.iter().skip(at);
-            let is_index = rest().take(5).any(|word| word == "index");
-            let before = rest().take(4).position(|word| word == "table");
-            let Some(before) = before.or_else(|| rest().position(|word| is_index && word == "on")) else {
-                continue;
-            };
-            let name = || rest().skip(before + 1).take(NAME_WORDS).cloned();
-            self.defined.words.extend(name());
-            self.altered.words.extend(name().filter(|_| verb == "alter"));
-            is_ddl = true;
+        // The session's `sql_mode` is not read, so a backslash may have either meaning.
+        for all in [true, false].map(|escapes| mysql_words(text.as_bytes(), escapes)) {
+            let Some(verb @ ("alter" | "create")) = all.first().map(String::as_str) else { continue };
+            let find = |word: &str, within: usize| all.iter().take(within).position(|token| token == word);
+            if let Some(before) = find("table", 4).or(find("index", 5).and(find("on", all.len()))) {
+                let name = || all.iter().skip(before + 1).flat_map(|token| words(token)).take(NAME_WORDS);
+                self.defined.words.extend(name());
+                self.altered.words.extend(name().filter(|_| verb == "alter"));
+                is_ddl = true;
+            }
         }
         is_ddl
     }
@@ -117,6 +113,8 @@ mod tests {
         assert!(scan.add("/* create it */ CREATE TABLE IF NOT EXISTS `app`.`New One` (a int)"));
         assert!(scan.add("create unique index i using btree on indexed (a)"));
         assert!(scan.add("set statement a=1 for alter online table app.old add b int"));
+        assert!(scan.add("alter /* as in the plan */ table t force") && !scan.add("do 'alter table gone'"));
+        assert!(scan.add(r"set statement a = substr('\' from 1 for 1) for /*M! alter table t force */"));
         let found = |table| (scan.defined.matches(table), scan.altered.matches(table));
         assert_eq!(["new one", "indexed"].map(found), [(true, false); 2]);
         assert_eq!(["old", "gone"].map(found), [(true, true), (false, false)]);

@@ -10,10 +10,12 @@ use std::path::Path;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder};
 use trine_config::EngineKind;
+use trine_endpoint::mysql_words;
 use trine_engine::mysql::Dialect;
 
 use super::statements::{Statement, StatementReader};
 use crate::error::{MoveInError, MoveResult};
+use crate::mysql::unquoted;
 
 /// The account that restores dumps. It owns the restored objects if the dump names no other owner. Therefore
 /// it is kept, but nobody can log in with it.
@@ -168,31 +170,20 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> MoveResult<RestoreSu
     Ok(done)
 }
 
-/// The words at the beginning of a statement, in capitals. Punctuation and comment marks are removed.
+/// The tokens at the beginning of a statement, in capitals. Names lose their quotes.
 fn words(text: &[u8]) -> Vec<String> {
-    let text = String::from_utf8_lossy(text.get(..text.len().min(MAX_SCANNED_BYTES)).unwrap_or_default())
-        .to_ascii_uppercase()
-        .replace("/*M!", " ");
-    let code = text.lines().filter(|line| !line.trim_start().starts_with("--")).collect::<Vec<_>>().join(" ");
-    // The names of databases may have all of these.
-    let is_word = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '$');
-    let words =
-        code.split(|c| !is_word(c)).filter(|w| !w.is_empty() && !w.starts_with(|c: char| c.is_ascii_digit()));
-    words.map(str::to_owned).collect()
+    let all = mysql_words(text.get(..MAX_SCANNED_BYTES).unwrap_or(text), true);
+    all.iter().map(|word| unquoted(word).to_ascii_uppercase()).collect()
 }
 
 /// The database that a statement chooses, creates or drops, in capitals.
 fn named_database(words: &[String]) -> Option<&str> {
-    let (first, rest) = words.split_first()?;
-    let rest = match first.as_str() {
-        "USE" => return Some(rest.first().map_or("", String::as_str)),
-        "CREATE" | "DROP" => {
-            let (kind, rest) = rest.split_first()?;
-            ["DATABASE", "SCHEMA"].contains(&kind.as_str()).then_some(rest)?
-        }
-        _ => return None,
-    };
-    rest.iter().map(String::as_str).find(|word| !["IF", "NOT", "EXISTS"].contains(word))
+    let words = words.iter().map(String::as_str).filter(|word| !["IF", "NOT", "EXISTS"].contains(word));
+    match words.take(3).collect::<Vec<_>>()[..] {
+        ["USE", name] | ["USE", name, ";"] | ["CREATE" | "DROP", "DATABASE" | "SCHEMA", name] => Some(name),
+        ["USE", ..] => Some(""),
+        _ => None,
+    }
 }
 
 /// Whether the statement resets the binary log, or says whether and whom the server follows.
@@ -252,7 +243,7 @@ mod tests {
         assert!(
             is("/*M!100101 SET GLOBAL log_output = @a */") && !is("insert into t values ('SQL_LOG_BIN')")
         );
-        assert!(!is("start transaction"));
+        assert!(!is("start transaction") && !is("set statement sql_log_bin = 0 for delete from t"));
         assert_eq!(words(b"USE `mysql`"), ["USE", "MYSQL"]);
     }
 
@@ -269,10 +260,8 @@ mod tests {
             assert_eq!(named(text).as_deref(), Some("TRINE"), "{text}");
         }
         assert_eq!(named("create table trine (a int)"), None);
-        for (text, name) in
-            [("use `trine-shop`", "TRINE-SHOP"), ("use `mysql$a`", "MYSQL$A"), ("use `2024`", "")]
-        {
-            assert_eq!(named(text).as_deref(), Some(name), "{text}");
+        for name in ["TRINE-SHOP", "MYSQL$A", "2024", "MYSQL.OLD", "SYS ADMIN"] {
+            assert_eq!(named(&format!("/* next */ use `{name}`")).as_deref(), Some(name));
         }
         assert_eq!(named("drop table if exists `epoch`"), None);
         assert!(OWN_DATABASES.iter().any(|(name, _)| *name == "TRINE"));

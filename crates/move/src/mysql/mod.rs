@@ -35,3 +35,9 @@ impl Session {
         self.dialect == Some(trine_engine::mysql::Dialect::MariaDb)
     }
 }
+
+pub(crate) fn unquoted(token: &str) -> String {
+    let inner =
+        |quote: &str| Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote));
+    inner("`").or(inner("\"")).unwrap_or_else(|| token.to_owned())
+}

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::io::Read as _;
 
-use trine_endpoint::{has_volatile_default, mysql_tokens};
+use trine_endpoint::{has_volatile_default, mysql_words};
 
-use super::{OWN_DATABASES, literal};
+use super::{OWN_DATABASES, literal, unquoted};
 
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 
@@ -120,17 +120,8 @@ impl Statement {
         Some(())
     }
 
-    /// In lower case, and without what `SET STATEMENT` puts before them. Quotes stay, so no name is a
-    /// keyword.
     fn tokens(&self) -> Vec<String> {
-        let all = mysql_tokens(&self.text, self.sql_mode & NO_BACKSLASH_ESCAPES == 0)
-            .filter(|(_, token)| *token != b"/*");
-        let mut all: Vec<String> =
-            all.map(|(_, token)| String::from_utf8_lossy(token).to_lowercase()).collect();
-        while all.iter().take(2).eq(["set", "statement"]) {
-            all.drain(..all.iter().position(|token| token == "for").map_or(all.len(), |at| at + 1));
-        }
-        all
+        mysql_words(&self.text, self.sql_mode & NO_BACKSLASH_ESCAPES == 0)
     }
 
     /// Whether it changes no row, and may run twice.
@@ -199,12 +190,6 @@ impl Statement {
             _ => AS_TEXT,
         }
     }
-}
-
-fn unquoted(token: &str) -> String {
-    let inner =
-        |quote: &str| Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote));
-    inner("`").or(inner("\"")).unwrap_or_else(|| token.to_owned())
 }
 
 #[cfg(test)]
