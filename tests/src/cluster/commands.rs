@@ -108,7 +108,9 @@ impl Cluster {
     /// # Errors
     /// No node answers.
     pub fn endpoints(&self) -> Result<EndpointsOutput> {
-        let text = self.trine_ok(&["endpoints", "--json"])?;
+        // Starved agents may miss the time limit of one call.
+        let ask = || self.trine_ok(&["endpoints", "--json"]).map(Some);
+        let text = crate::wait::wait_for("the endpoints", Duration::from_secs(20), ask)?;
         serde_json::from_str(&text).with_context(|| format!("endpoints: {text}"))
     }
 
