@@ -34,7 +34,7 @@ use crate::dns::Dns;
 use crate::endpoints::run_router;
 use crate::errors::AgentError;
 use crate::incarnation::{IncarnationSwitch, NodeLock, SwitchError};
-use crate::lease::start_lease_tasks;
+use crate::lease::{fence_when_lost, start_lease_tasks};
 use crate::node::Host;
 use crate::node::{
     Administering, Availability, ClusterView, Configuring, Connections, DrillStore, EventLog, Fencing,
@@ -56,7 +56,7 @@ use crate::restart::RestartReason;
 use crate::rollout::{fall_back, run_loader, with_stored_specification};
 use crate::rotation::{open_rotation, run_rotation};
 use crate::shutdown::shut_down;
-use crate::store::{fence_when_lost, run_store};
+use crate::store::run_store;
 use crate::upgrade::run_upgrades;
 use servers::{Listeners, serve};
 
@@ -283,19 +283,14 @@ async fn start_on(
     let metrics = Metrics::new(&config.cluster, config.node.as_str());
     let node = Arc::new(Node {
         reports: ReportStore::new(config.node.clone(), clock.clone()),
-        clock: clock.clone(),
         ticks: Ticks::start(clock.wall()),
-        engine: Observation::of(engine.clone()),
         fencing: Fencing::of(engine.clone()),
         connections: Connections::of(engine.clone()),
         administering: Arc::new(Administering::of(engine.clone()).into()),
-        consensus: raft.clone(),
-        peers,
         voter,
         events,
         drills: DrillStore::open(disk.clone()),
         availability: Availability::new(disk.clone()),
-        serving,
         routes: RouteTable::default(),
         endpoints: crate::node::Endpoints::default(),
         drill_work: crate::node::DrillWork::default(),
@@ -304,45 +299,54 @@ async fn start_on(
             upgrades: Upgrades::open(&*engine, &*disk, host_root.is_some(), clock.wall_ms())?,
             ..Default::default()
         },
-        host,
         lease: watch::channel(None).0,
         pulse: watch::channel(clock.now()).0,
-        inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
         last_streaming: watch::channel(None).0,
         sealed_copy: Mutex::default(),
         paths: crate::node::PathTable::new(clock.clone()),
         strain: crate::node::Strain::new(clock.clone()),
         reconciler: watch::channel(ReconcilerState::default()).0,
-        cluster_view: watch::channel(ClusterView::default()).0,
         positions: Mutex::default(),
         files: crate::node::FileComparison::default(),
         investigation: Investigation::default(),
         latencies: crate::node::Latencies::default(),
         notifier,
-        progress: watch::channel(trine_engine_core::Progress::default()).0,
         disks: crate::node::DiskState {
             started_with,
             missing: watch::Sender::new(missing),
             ..Default::default()
         },
-        store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
-        site: crate::node::SiteState {
-            inherited: crate::site::site_in(&specification, &config),
-            disk: Some(disk.clone()),
-            ..Default::default()
-        },
         replicas: ReplicaRegistry::new(&config, network.clone()),
-        claim,
         restart: watch::channel(None).0,
         inspect_now: Notify::new(),
-        report_now: Notify::new(),
-        task_metrics: TaskMetrics::new(&metrics, &config),
-        metrics,
         metrics_history: SeriesHistory::default(),
         rotation,
         secrets: watch::Sender::new(Arc::new(secrets)),
-        name: config.node.clone(),
-        configs: watch::Sender::new(Arc::new(config)),
+        core: Arc::new(crate::node::Core {
+            barriers: crate::node::Barriers::of(engine.clone()),
+            problems: watch::Sender::default(),
+            clock: clock.clone(),
+            engine: Observation::of(engine.clone()),
+            consensus: raft.clone(),
+            peers,
+            serving,
+            host,
+            inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
+            cluster_view: watch::channel(ClusterView::default()).0,
+            progress: watch::channel(trine_engine_core::Progress::default()).0,
+            store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
+            site: crate::node::SiteState {
+                inherited: crate::site::site_in(&specification, &config),
+                disk: Some(disk.clone()),
+                ..Default::default()
+            },
+            claim,
+            report_now: Notify::new(),
+            task_metrics: TaskMetrics::new(&metrics, &config),
+            name: config.node.clone(),
+            configs: watch::Sender::new(Arc::new(config)),
+        }),
+        metrics,
     });
     node.inspect().await;
 
@@ -407,8 +411,8 @@ async fn start_on(
     task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
-    task("store", Box::pin(run_store(node.clone(), api.clone())));
-    task("site", Box::pin(crate::site::run_site(node.clone(), api.clone())));
+    task("store", Box::pin(run_store(node.core.clone(), api.clone())));
+    task("site", Box::pin(crate::site::run_site(node.core.clone(), node.clone(), api.clone())));
     task("replicas", Box::pin(run_replicas(node.clone(), api.clone())));
     if let Some(claim) = node.claim.clone() {
         task("claim", Box::pin(never_ends(fence_when_lost(node.clone(), claim))));

@@ -1,7 +1,7 @@
 //! Checks whether a drill may end a node's database. Both the client and the node that is asked use this
 //! check.
 
-use trine_protocol::NodeName;
+use trine_protocol::{AlarmKind, NodeName};
 
 use crate::{Health, NodeRole, NodeState, RequestState, Status};
 
@@ -20,8 +20,9 @@ pub fn refusal(status: &Status, node: &NodeName) -> Option<String> {
         return Some("the answering node can't reach a majority of the voters".to_owned());
     }
     // Machines of different sizes have different settings on purpose.
-    let is_harmless =
-        |alarm: &str| status.troubles.iter().any(|t| t.id.starts_with("settings-differ") && t.text == alarm);
+    let is_harmless = |alarm: &str| {
+        status.troubles.iter().any(|t| AlarmKind::of(&t.id) == AlarmKind::Settings && t.text == alarm)
+    };
     if let Some(alarm) = status.alarms.iter().find(|alarm| !is_harmless(alarm)) {
         return Some(format!("an alarm is raised: {alarm}"));
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trine_protocol::ElectionWait;
 
 use crate::{Accepted, RequestState, Status};
 
@@ -76,7 +77,7 @@ impl RequestMonitor {
 
 /// The alarm that no primary can be elected safely.
 fn impossible_election(status: &Status) -> Option<&str> {
-    let alarm = status.alarms.iter().find(|a| a.contains(trine_protocol::NO_SAFE_ELECTION))?;
+    let alarm = status.alarms.iter().find(|a| ElectionWait::of(a) == Some(ElectionWait::Nodes))?;
     status.primary.is_none().then_some(alarm)
 }
 

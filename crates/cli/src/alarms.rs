@@ -1,6 +1,7 @@
 //! `trine alarms`: shows what is wrong with the cluster and what is known about it, and acknowledges alarms.
 
 use trine_api::{Request, Status, TroubleView};
+use trine_protocol::{AlarmKind, TroubleSeverity};
 
 use crate::args;
 use crate::connect;
@@ -42,14 +43,15 @@ async fn acknowledge(args: &args::AcknowledgeArgs) -> CliResult {
 }
 
 /// Formats the troubles for `trine status`: one short paragraph for each. Those that need a person most come
-/// first, and those whose cause is gone are left out.
+/// first, and those whose cause is gone are left out, unless they still count for the health.
 pub(crate) fn summary(status: &Status, colors: Colors, width: usize) -> Vec<String> {
     if status.troubles.is_empty() {
         // The agent that answers may be older than this command, and then lists only texts.
         let alarms = status.alarms.iter().flat_map(|alarm| print::wrap(&format!("! {alarm}"), width, 2));
         return alarms.map(|line| colors.bad(&line)).collect();
     }
-    let mut troubles: Vec<&TroubleView> = status.troubles.iter().filter(|t| !t.ending).collect();
+    let is_critical = |t: &TroubleView| t.severity == TroubleSeverity::Critical && t.alarm_since_ms.is_some();
+    let mut troubles: Vec<_> = status.troubles.iter().filter(|t| !t.ending || is_critical(t)).collect();
     troubles.sort_by_key(|t| (t.alarm_since_ms.is_none(), t.acknowledged_by.is_some()));
     let describe = |t: &TroubleView| paragraph(t, &format!("{} ({})", t.text, state_of(t)), colors, width);
     let mut lines: Vec<String> = troubles.iter().copied().take(MAX_IN_SUMMARY).flat_map(describe).collect();
@@ -90,6 +92,7 @@ fn details(t: &TroubleView, colors: Colors) -> Vec<String> {
         let good = t.checks.iter().filter(|check| check.ok).count();
         below(&format!("{good} of {} checks are good", t.checks.len()));
     }
+    below(&AlarmKind::of(&t.id).remedy(t.about.as_ref()));
     below(&format!("what to do: {}", trine_notify::runbook(&t.id)));
     lines
 }
@@ -177,6 +180,7 @@ mod tests {
             "report of n2: follows epoch 4",
             "database n2, seen from n1: connection refused",
             "1 of 2 checks are good",
+            "If a copy is under way, wait.",
             "what to do: /usr/share/doc/trine/docs/alarms.md#standby-lost\n",
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");

@@ -102,10 +102,10 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     print_primary(&args.options, &status)
 }
 
-/// Whether a primary runs that may be told to write alone. Its alarm names the flag.
+/// Whether a primary runs that may be told to write alone.
 pub(crate) fn is_survivor(status: &Status) -> bool {
     let runs = status.primary.as_ref().is_some_and(|primary| wait::runs(status, primary));
-    runs && status.alarms.iter().any(|alarm| alarm.contains("--write-alone"))
+    runs && status.has(trine_protocol::AlarmKind::LastSurvivor)
 }
 
 async fn write_alone(client: &Client, options: &RequestArgs) -> CliResult {

@@ -7,11 +7,15 @@ use crate::command::{Change, Durability, Evidence, OperatorRequest};
 use crate::election::{
     ElectionResult, are_leases_over, covered_by_others, elect, elect_without, missing_after_seals, rule_for,
 };
-use crate::failure_history::{DATABASE_FAILS, FailureHistory};
+use crate::failure_history::FailureHistory;
+use crate::problem::released::{NO_SAFE_ELECTION, STEPPED_DOWN, WAITS_FOR_APPLY};
+use crate::problem::{NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
-use crate::report::{CopyState, DatabaseState, NodeReport, Repair, ServiceReport, is_streaming};
+use crate::report::{
+    CopyState, DatabaseState, NodeReport, ReceivedReport, Repair, ServiceReport, is_streaming,
+};
 use crate::stall::{StallDetector, StallReports};
-use crate::state::{ClusterState, EpochState, Leadership};
+use crate::state::{ClusterState, EpochState, Leadership, STOPPED};
 use crate::successor::{switchover_target, urgent_successor};
 use crate::survivor::end_exceptions;
 use crate::{Epoch, Moment, NodeName};
@@ -33,28 +37,6 @@ const NO_PRIMARY_ALARM_AFTER: Duration = Duration::from_secs(5);
 /// rewind is forbidden. The time is long enough for a standby that was only restarting to come back.
 const NOT_OPEN_ALARM_AFTER: Duration = Duration::from_secs(30);
 
-/// The name of the alarm that no primary can be elected safely.
-pub const NO_PRIMARY: &str = "no-primary";
-
-/// How the text of the alarm [`NO_PRIMARY`] begins while nodes are missing. Released versions store and send
-/// only the text, so it is a part of the formats, like the next one.
-pub const NO_SAFE_ELECTION: &str = "no primary can be elected safely";
-
-/// The text of the alarm [`NO_PRIMARY`] while the election lacks nothing but time.
-pub const WAITS_FOR_APPLY: &str = "the election waits for nodes that still apply their log. Every \
-    acknowledged commit is safe: wait, and the cluster goes on by itself. `trine status` shows the progress";
-
-/// The name of the alarm that an epoch has a primary and its open barrier does not pass. The alarm also
-/// allows a node to rebuild a copy that must not be rewound because it is evidence (see
-/// [`goal`](crate::goal())).
-pub const NOT_OPEN: &str = "not-open";
-
-/// The name of the alarm that fewer standbys are available than must acknowledge a commit.
-pub const TOO_FEW_STANDBYS: &str = "too-few-standbys";
-
-/// The names of all alarms that the controller raises and clears by itself.
-pub const CONTROLLER_ALARMS: [&str; 4] = [NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS, DATABASE_FAILS];
-
 /// How long the node of a requested rebuild may be silent before the request ends: long enough for a restart
 /// of the machine's agent. Until the request ends, the cluster accepts no other request except a failover.
 const REBUILD_REPORT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,19 +48,6 @@ const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(24);
 /// epoch begins that counts all nodes. A seal takes about 0.1 s, and the other nodes began theirs at the same
 /// time.
 const LEFT_OUT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How the reason for an epoch ends when a person has stopped the primary. Caution reads this in the log of
-/// consensus, so it is the same in every version.
-pub(crate) const STEPPED_DOWN: &str = "has stepped down";
-
-/// A node's report and the time of its arrival.
-#[derive(Clone, Debug)]
-pub struct ReceivedReport {
-    /// The report.
-    pub report: NodeReport,
-    /// The moment at which the report arrived at this node.
-    pub at: Moment,
-}
 
 /// The controller. What it remembers between steps only delays decisions and never allows one, so a new
 /// leader can begin with an empty memory.
@@ -508,7 +477,10 @@ fn end_epoch(
             false if led.successor.is_some() => "switchover".to_owned(),
             false => format!("{} {STEPPED_DOWN}", led.primary),
         };
-        return begin_epoch(state, state.epoch.next(), &because, led.successor.clone());
+        let stopped = (!led.caretaker && led.successor.is_none())
+            .then(|| (STOPPED.to_owned(), led.primary.to_string()));
+        let next = begin_epoch(state, state.epoch.next(), &because, led.successor.clone())?;
+        return Some(with_evidence(next, stopped.into_iter().collect()));
     }
     if let Some(asked) = requested_failover(state, fresh) {
         return Some(asked);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::command::Change;
+use crate::problem::DATABASE_FAILS;
 use crate::proposals::{begin_epoch, raise_alarm};
 use crate::state::{ClusterState, Leadership};
 use crate::{Epoch, Moment, NodeName};
@@ -22,9 +23,6 @@ const PAUSE_AFTER: u32 = 4;
 
 /// The longest pause.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-
-/// The name of the alarm about a database that fails repeatedly.
-pub(crate) const DATABASE_FAILS: &str = "database-fails";
 
 /// What the controller remembers about failed epochs. This memory only delays decisions.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Durability, OperatorRequest};
-use crate::controller::NOT_OPEN;
+use crate::problem::NOT_OPEN;
 use crate::report::{CopyState, Repair};
 use crate::state::ClusterState;
 use crate::{Epoch, Moment, NodeName, Position, SyncRule};

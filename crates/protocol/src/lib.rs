@@ -20,6 +20,7 @@ mod lease;
 mod member_step;
 mod operations;
 mod patience;
+mod problem;
 mod proposals;
 mod record;
 mod replacement;
@@ -48,10 +49,7 @@ pub use command::{
     Actor, ActorRole, Change, ClusterSettings, Command, Durability, Event, EventKind, Evidence, Member,
     OperatorRequest,
 };
-pub use controller::{
-    CONTROLLER_ALARMS, Controller, NO_PRIMARY, NO_SAFE_ELECTION, NOT_OPEN, ReceivedReport, TOO_FEW_STANDBYS,
-    WAITS_FOR_APPLY,
-};
+pub use controller::Controller;
 pub use drill_rows::{DrillRows, DrillRowsRequest};
 pub use election::{ElectionResult, elect, rule_for};
 pub use feature_level::FeatureLevel;
@@ -65,13 +63,17 @@ pub use operations::{
     PlannedOperation, Readiness, UpgradeOrder, UpgradeStage, admit, admit_outside_stop, upgrade_order,
 };
 pub use patience::{LeaseChoice, Patience, longest_lease};
+pub use problem::released::{ElectionWait, NO_SAFE_ELECTION, WAITS_FOR_APPLY};
+pub use problem::{
+    AlarmFacts, AlarmKind, CONTROLLER_ALARMS, NO_PRIMARY, NOT_OPEN, Problem, TOO_FEW_STANDBYS,
+};
 pub use record::Record;
 pub use replacement::{
     NextReplacement, ProbedDisk, ProbedDisks, ReplacedPart, Replacement, ReplacementHistory,
     ReplacementPolicy, ReplacementReason, ReplacementReports, ReplacementRule, ReplacementStep, Replacements,
     check_other_copies,
 };
-pub use report::{CopyState, DatabaseState, NodeReport, Repair, Seal, ServiceReport};
+pub use report::{CopyState, DatabaseState, NodeReport, ReceivedReport, Repair, Seal, ServiceReport};
 pub use restraint_monitor::RestraintMonitor;
 pub use restraints::{ObserverHold, RestraintChange, Restraints};
 pub use rollout::{
@@ -88,9 +90,11 @@ pub use slowness::{
 pub use specification::{
     NodeSpecification, Records, RestartTurn, Revision, Specification, SpecificationEdit, Values,
 };
-pub use state::{ApplyOutcome, ClusterState, EpochState, Leadership, RequestRecord, SlowMove, Trouble};
+pub use state::{
+    ApplyOutcome, ClusterState, EpochState, Leadership, RequestRecord, SlowMove, Trouble, differing_copies,
+};
 pub use sync::SyncRule;
 pub use time::Moment;
 pub use trouble::{NodeProblem, ProblemKind, TroubleCheck, TroubleEvent, TroubleSeverity, TroubleStep};
-pub use troubles::{ObservedCluster, TroubleMonitor, differing_copies, ending_troubles};
+pub use troubles::{ObservedCluster, TroubleMonitor, ending_troubles};
 pub use voter::{Grant, Voter, lease_for_holder, lease_for_voter};

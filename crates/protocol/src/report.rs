@@ -6,7 +6,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, FeatureLevel, NodeName, Position};
+use crate::{Epoch, FeatureLevel, Moment, NodeName, Position};
+
+/// A node's report and the time of its arrival.
+#[derive(Clone, Debug)]
+pub struct ReceivedReport {
+    /// The report.
+    pub report: NodeReport,
+    /// The moment at which the report arrived at this node.
+    pub at: Moment,
+}
 
 /// A node's report about itself. The controller asks every node for a report again and again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{NodeReport, is_streaming};
-use crate::troubles::{DISK_FAILS, LINK};
-use crate::{ClusterState, Disruption, NodeName, Readiness, admit, differing_copies};
+use crate::{AlarmKind, ClusterState, Disruption, NodeName, Readiness, admit, differing_copies};
 
 /// How much log the target of a switchover may still have to replay, in bytes. One WAL segment, which crosses
 /// a network in about 0.1 s.
@@ -43,9 +42,8 @@ impl Rank {
 
 /// Returns the trouble that would keep `node` from serving as the primary. A standby with it may look well.
 fn lasting_fault(state: &ClusterState, node: &NodeName) -> Option<&'static str> {
-    let faults = [(LINK, "has bad links"), (DISK_FAILS, "has a disk that fails")];
-    let has = |kind: &str| state.troubles.keys().any(|id| id.split_once('/') == Some((kind, node.as_str())));
-    faults.into_iter().find_map(|(kind, text)| has(kind).then_some(text))
+    let faults = [(AlarmKind::Link, "has bad links"), (AlarmKind::Disk, "has a disk that fails")];
+    faults.into_iter().find_map(|(kind, text)| state.trouble_of(kind, node).map(|_| text))
 }
 
 impl ClusterState {

@@ -10,13 +10,13 @@
 use crate::command::{Change, Durability};
 use crate::proposals::raise_alarm;
 use crate::state::{ClusterState, EpochState, Leadership};
-use crate::{Evidence, SyncRule};
+use crate::{AlarmKind, Evidence, SyncRule};
 
 /// The name of the alarm under which an epoch opens for reads without a standby.
-const LAST_SURVIVOR: &str = "last-survivor";
+const LAST_SURVIVOR: &str = AlarmKind::LastSurvivor.facts().id;
 
 /// The name of the alarm under which commits wait only for the standbys that there are.
-const WRITES_ALONE: &str = "writes-alone";
+const WRITES_ALONE: &str = AlarmKind::WritesAlone.facts().id;
 
 impl ClusterState {
     /// Returns `true` if the primary may pass the open barrier without a standby.

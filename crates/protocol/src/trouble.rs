@@ -81,7 +81,7 @@ pub enum TroubleStep {
     Passed,
 }
 
-/// A problem that a node reports: of its own, or between itself and another node.
+/// A [`Problem`](crate::Problem) in the form that releases know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProblem {
     /// The kind of the problem. It gives the trouble its id.

@@ -8,15 +8,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(crate) use self::conditions::{DISK_FAILS, LINK};
-use self::conditions::{PresentTrouble, is_unknown, present_troubles};
-pub use self::conditions::{differing_copies, ending_troubles};
+pub use self::conditions::ending_troubles;
+use self::conditions::{PresentTrouble, Problems, converted, is_unknown, present_troubles};
 use crate::command::{Change, Evidence};
-use crate::controller::ReceivedReport;
-use crate::report::NodeReport;
+use crate::report::{NodeReport, ReceivedReport};
 use crate::state::{ClusterState, Trouble};
-use crate::trouble::NodeProblem;
-use crate::{FeatureLevel, Moment, NodeName, SlowVerdicts};
+use crate::trouble::{NodeProblem, TroubleCheck};
+use crate::{AlarmKind, FeatureLevel, Moment, NodeName, SlowPart, SlowVerdicts};
 
 /// The age from which a node without a new report counts as silent. Reports come five times a second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
@@ -42,7 +40,7 @@ const CHECKS_IN_EVENT: usize = 8;
 pub struct ObservedCluster {
     /// The latest report of each node.
     pub reports: BTreeMap<NodeName, ReceivedReport>,
-    /// The problems in these reports.
+    /// The problems in these reports, unless [`TroubleMonitor::set_problems`] gets them.
     pub problems: BTreeMap<NodeName, Vec<NodeProblem>>,
     /// The members of the consensus group. A node outside has never joined, or was removed.
     pub group: BTreeSet<NodeName>,
@@ -59,6 +57,8 @@ pub struct TroubleMonitor {
     /// When the last step was.
     stepped: Option<Moment>,
     slow: SlowVerdicts,
+    parts: BTreeMap<NodeName, SlowPart>,
+    problems: Problems,
 }
 
 /// What the monitor remembers of a trouble.
@@ -84,6 +84,11 @@ impl TroubleMonitor {
         self.slow = slow;
     }
 
+    /// Sets what the nodes report, and the [parts](crate::SlownessMonitor::parts) of the slow ones.
+    pub fn set_problems(&mut self, problems: Problems, parts: BTreeMap<NodeName, SlowPart>) {
+        (self.problems, self.parts) = (problems, parts);
+    }
+
     /// Returns the changes to propose next. `wall_ms` is the wall clock in milliseconds since the Unix epoch,
     /// for people to read. A change that is repeated, or that comes too late, is refused.
     pub fn step(
@@ -102,7 +107,11 @@ impl TroubleMonitor {
         };
         let fresh: BTreeMap<NodeName, &NodeReport> =
             cluster.reports.iter().filter(is_fresh).map(|(name, r)| (name.clone(), &r.report)).collect();
-        let mut present = present_troubles(state, cluster, &fresh, &self.slow);
+        let problems = converted(cluster.problems.clone()).into_iter().chain(self.problems.clone()).collect();
+        let mut present = present_troubles(state, &cluster.group, &problems, &fresh, &self.slow);
+        for (node, part) in &self.parts {
+            present.entry(AlarmKind::Slow.id_for(node)).and_modify(|slow| slow.part = Some(*part));
+        }
         shared_links::merge_links(state, &mut present);
         let mut changes = Vec::new();
         // The state has a limited number of troubles, so the worst ones come first.
@@ -142,7 +151,7 @@ impl TroubleMonitor {
 fn begin(
     trouble: &PresentTrouble,
     seen: &Sighting,
-    evidence: Evidence,
+    mut evidence: Evidence,
     now: Moment,
     wall_ms: u64,
 ) -> Vec<Change> {
@@ -153,6 +162,7 @@ fn begin(
     }
     let since_ms = wall_ms.saturating_sub(millis(now.since(seen.first)));
     let id = trouble.id.clone();
+    evidence.extend(trouble.part.map(|part| (Trouble::PART.to_owned(), part.as_str().to_owned())));
     let raised = (seen.lasted >= trouble.alarm_after).then(|| Change::RaiseTrouble {
         id: id.clone(),
         since_ms,
@@ -178,10 +188,17 @@ fn changes_of(
     let is_due = known.alarm_since_ms.is_none() && seen.lasted >= trouble.alarm_after;
     let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
     let pause = if words(&known.text) == words(&trouble.text) { TEXT_INTERVAL } else { MIN_DURATION };
-    if known.text != trouble.text && (is_due || now.since(seen.told) >= pause) {
+    let mut checks = Vec::new();
+    let new_part = trouble.part.map(SlowPart::as_str).filter(|part| known.part() != Some(part));
+    if let Some((part, node)) = new_part.zip(trouble.about.clone()) {
+        checks.push(TroubleCheck { node, check: Trouble::PART.to_owned(), ok: false, text: part.to_owned() });
+        let others = known.checks.iter().filter(|other| other.check != Trouble::PART);
+        checks.extend(others.take(TroubleCheck::MAX_COUNT - 1).cloned());
+    }
+    if !checks.is_empty() || (known.text != trouble.text && (is_due || now.since(seen.told) >= pause)) {
         seen.told = now;
         let text = Some(trouble.text.clone());
-        changes.push(Change::UpdateTrouble { id: id.clone(), since_ms, text, checks: Vec::new() });
+        changes.push(Change::UpdateTrouble { id: id.clone(), since_ms, text, checks });
     }
     if is_due {
         let failed = known.checks.iter().filter(|check| !check.ok).take(CHECKS_IN_EVENT);

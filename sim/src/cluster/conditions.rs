@@ -26,6 +26,8 @@ pub struct RunConditions {
     pub strains: Vec<(u64, usize, u32)>,
     /// `Some`: the cluster has a store and a second site.
     pub sites: Option<SitePlan>,
+    /// `Some`: proposals that change only a text are dropped. With `true`, each sentence is scrambled, too.
+    pub scrambles: Option<bool>,
 }
 
 impl RunConditions {

@@ -5,18 +5,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use serde_json::Value;
 use trine_agent::{Config, Host, InstalledPrograms};
 use trine_platform::{Blocking, Disk as _};
-use trine_protocol::{FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
+use trine_protocol::{ClusterState, FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
 use trine_store::Bucket;
 
 use super::handle::DatabaseHandle;
+use super::rewording;
 
 /// A machine as one process of its agent sees it.
 #[derive(Debug)]
 pub(super) struct SimHost {
     handle: DatabaseHandle,
     volume: PathBuf,
+    scrambles: Option<bool>,
 }
 
 impl SimHost {
@@ -26,7 +29,7 @@ impl SimHost {
             equipment.running = equipment.installed;
             equipment.volume.clone()
         });
-        Self { handle, volume }
+        Self { scrambles: handle.with(|w, _| w.scrambles), handle, volume }
     }
 }
 
@@ -79,6 +82,10 @@ impl Host for SimHost {
         let has_failed = self.handle.with(|w, i| w.machine(i).equipment.has_volume_failed);
         let (path, failure) = (self.volume.display().to_string(), has_failed.then(|| "it fails".to_owned()));
         Some([(ReplacedPart::Data, ProbedDisk { name: path.clone(), path, failure })].into())
+    }
+
+    fn rewording(&self) -> Option<fn(&ClusterState, Value) -> Value> {
+        Some(if self.scrambles? { rewording::scrambled } else { rewording::unless_only_text })
     }
 
     fn bucket(&self) -> Option<Arc<dyn Bucket>> {

@@ -32,6 +32,7 @@ mod postgres;
 mod product;
 mod reader;
 mod receiver;
+mod rewording;
 mod runner;
 mod semisync;
 mod semisync_receiver;

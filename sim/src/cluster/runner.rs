@@ -110,7 +110,7 @@ fn run(plan: &Plan, conditions: &RunConditions, folders: &Folders, level: Level)
         let trace = Trace::default();
         let capture = trace.capture_logs(level);
         let ran = catch_unwind(AssertUnwindSafe(|| match &conditions.sites {
-            Some(sites) => super::sites::run(plan, sites, folders, &trace),
+            Some(sites) => super::sites::run(plan, sites, conditions.scrambles, folders, &trace),
             None => Simulation::new(plan, conditions, folders, &trace, SharedHistory::default()).run(),
         }));
         drop(capture);

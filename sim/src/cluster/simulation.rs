@@ -118,6 +118,7 @@ impl<'a> Simulation<'a> {
             .collect();
         let mut world = World::new(StdRng::seed_from_u64(rng.random()), machines, time, trace.clone());
         world.bug = plan.cheat;
+        world.scrambles = conditions.scrambles;
         world.product = plan.product;
         world.atomic_rewind = plan.atomic_rewind;
         let world: Shared = Arc::new(Mutex::new(world));

@@ -108,6 +108,7 @@ pub(super) struct World {
     pub(super) product: Product,
     /// Whether a rewind only truncates the log, as on a volume.
     pub(super) atomic_rewind: bool,
+    pub(super) scrambles: Option<bool>,
     /// The names of the machines. A copy, because they are needed every millisecond.
     pub(super) names: Arc<[NodeName]>,
     /// Only in a run with two sites.
@@ -145,6 +146,7 @@ impl World {
             bug: None,
             product: Product::default(),
             atomic_rewind: false,
+            scrambles: None,
             names,
             storage: None,
             time,

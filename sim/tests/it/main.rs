@@ -6,6 +6,7 @@ mod clusters;
 mod common;
 mod firewalls;
 mod patience;
+mod rewording;
 mod safeguards;
 mod searches;
 mod semisync;

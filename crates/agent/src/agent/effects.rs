@@ -1,12 +1,13 @@
-//! Connects the driver of the operations to a node.
+//! Connects the driver of the operations, and the tasks for the sites, to a node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use trine_protocol::{Change, ClusterState, FeatureLevel, NodeName, Replacement};
+use trine_protocol::{Change, ClusterState, Epoch, FeatureLevel, NodeName, Position, Replacement};
+use trine_store::SiteAccess;
 
-use crate::node::Node;
+use crate::node::{FenceReason, Node};
 use crate::operations::{Driver, Effects, Situation};
 
 pub(super) fn driver(node: &Arc<Node>) -> Driver {
@@ -47,5 +48,32 @@ impl Effects for Node {
 
     async fn provide_machine(&self, of: &Replacement) -> Result<(), String> {
         crate::replacement::provide_machine(self, of).await
+    }
+}
+
+#[async_trait]
+impl crate::site::Effects for Node {
+    fn fence(self: Arc<Self>, epoch: Epoch, why: &str) {
+        crate::lease::fence(&self, epoch, FenceReason::Epoch, why);
+    }
+
+    fn is_sealed_at(&self, epoch: Epoch, position: Position) -> bool {
+        self.reconciler.borrow().sealed == Some((epoch, Some(position)))
+    }
+
+    fn has_disks(&self) -> bool {
+        self.disks.missing.borrow().is_none()
+    }
+
+    async fn passwords(&self) -> SiteAccess {
+        let (secrets, mut access) = (self.secrets(), SiteAccess::default());
+        access.other_superusers =
+            self.rotation.history.lock().await.other_superusers(&secrets.superuser_password);
+        (access.superuser, access.app) = (secrets.superuser_password.clone(), secrets.app_password.clone());
+        access
+    }
+
+    async fn adopt_passwords(&self, state: &ClusterState, of: &SiteAccess) -> Result<bool, String> {
+        crate::operator::adopt_passwords(self, state, of).await
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::task::AbortOnDropHandle;
-use trine_protocol::{ApplyOutcome, Change, TroubleMonitor};
+use trine_protocol::{ApplyOutcome, Change, ObservedCluster, TroubleMonitor};
 
 use super::checks::{CheckRequest, check_from_all_nodes};
 use crate::node::Node;
@@ -38,8 +38,11 @@ pub(crate) async fn run_trouble_monitor(node: Arc<Node>) {
 
 async fn update_troubles(node: &Node, monitor: &mut TroubleMonitor) {
     let consensus = node.consensus.status();
-    let cluster = node.reports.observed(consensus.voters.into_iter().chain(consensus.learners).collect());
-    monitor.set_slow(node.latencies.verdicts.borrow().clone());
+    let group = consensus.voters.into_iter().chain(consensus.learners).collect();
+    let cluster = ObservedCluster { reports: node.reports.received(), group, ..Default::default() };
+    let (slow, parts) = node.latencies.verdicts.borrow().clone();
+    monitor.set_slow(slow);
+    monitor.set_problems(node.reports.problems(), parts);
     let changes = monitor.step(&node.state(), &cluster, node.clock.now(), node.clock.wall_ms());
     for change in changes {
         tracing::debug!(?change, "proposing");
@@ -71,7 +74,8 @@ impl Investigator {
         let state = node.state();
         self.done.retain(|(id, since_ms)| state.troubles.get(id).is_some_and(|t| t.since_ms == *since_ms));
         let new = state.troubles.iter().find(|(id, trouble)| {
-            trouble.checks.is_empty() && !self.done.contains(&((*id).clone(), trouble.since_ms))
+            // A single check may be the monitor's note of the part.
+            trouble.checks.len() < 2 && !self.done.contains(&((*id).clone(), trouble.since_ms))
         });
         let Some((id, trouble)) = new else { return };
         let (id, since_ms) = (id.clone(), trouble.since_ms);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trine_engine_core::Finding;
 use trine_platform::Blocking;
-use trine_protocol::NodeProblem;
+use trine_protocol::{AlarmKind, NodeProblem};
 use trine_transport::check_client_tls;
 
 use crate::node::Node;
@@ -34,13 +34,13 @@ pub(crate) async fn run_account_check(node: Arc<Node>) {
         if let Some(found) = found {
             let exposed = found.iter().find(|finding| finding.what == NodeProblem::EXPOSED_ACCOUNTS);
             let text = exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
-            node.investigation.exposed_accounts.send_replace(text);
+            node.set_problem(AlarmKind::ExposedAccounts, text);
         }
         let files = node.config().client_tls_files();
         if files.iter().any(Option::is_some) {
             let checked =
                 Blocking::Threads.run(move || check_client_tls(&files).err().map(|e| e.to_string()));
-            node.investigation.client_tls.send_replace(checked.await);
+            node.set_problem(AlarmKind::CertificateFiles, checked.await);
         }
         tokio::select! {
             () = sleep(INTERVAL) => {}

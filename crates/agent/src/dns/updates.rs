@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use trine_dns::DnsUpdater;
 use trine_platform::{RelayThreads, error_chain};
-use trine_protocol::NodeName;
+use trine_protocol::{AlarmKind, NodeName};
 
 use super::view::{NodeNames, view};
 
@@ -56,7 +56,7 @@ async fn run_updates(NodeNames { node, resolver }: &NodeNames, updater: &DnsUpda
         let leads = leaders.borrow_and_update().as_ref() == Some(node.me());
         if !leads {
             pause = FIRST_PAUSE;
-            node.investigation.dns_problem.send_replace(None);
+            node.set_problem(AlarmKind::DnsUpdate, None);
         }
         let view = view(node, resolver);
         let addresses: Vec<(NodeName, IpAddr)> =
@@ -69,14 +69,14 @@ async fn run_updates(NodeNames { node, resolver }: &NodeNames, updater: &DnsUpda
                     tracing::info!(%server, %epoch, has_changed, "the DNS server has the cluster's names");
                     written = names;
                     pause = FIRST_PAUSE;
-                    node.investigation.dns_problem.send_replace(None);
+                    node.set_problem(AlarmKind::DnsUpdate, None);
                 }
                 Err(error) => {
                     let (server, error) = (updater.server(), error_chain(&error));
                     tracing::warn!(%server, error, "can't write the names to the DNS server; the agent tries \
                         again");
                     let problem = format!("the names on the DNS server {server} are old: {error}");
-                    node.investigation.dns_problem.send_replace(Some(problem));
+                    node.set_problem(AlarmKind::DnsUpdate, Some(problem));
                     // If only the answer was lost, the server has the new names.
                     written = None;
                     // A new epoch does not have to wait.
@@ -102,7 +102,6 @@ mod tests {
 
     use trine_dns::{DnsZone, DnsZoneSettings, UpdateKey};
     use trine_platform::Resolver;
-    use trine_protocol::ProblemKind;
 
     use super::*;
     use crate::observe::own_report;
@@ -135,7 +134,7 @@ mod tests {
         let names = NodeNames { node: t.node.clone(), resolver: Resolver::new(Arc::new(NoNetwork)) };
         let updates = run_updates_on(threads, Arc::new(names), Arc::new(updater(&t)), closing.clone());
         let updates = tokio::spawn(updates);
-        let problem = || own_report(&t.node).problems.into_iter().find(|p| p.kind == ProblemKind::DnsUpdate);
+        let problem = || own_report(&t.node).problems.into_iter().find(|p| p.kind == AlarmKind::DnsUpdate);
         sleep(2 * LONGEST_PAUSE).await;
         assert_eq!(problem(), None, "another node writes the names");
         t.consensus.set_leader(Some("n1"));

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use trine_engine_core::{EngineError, ProcessState};
 use trine_protocol::{Epoch, NodeName, lease_for_holder, must_fence};
 
-use crate::node::{FenceReason, Node};
+use crate::node::{FenceReason, Node, StoreClaim};
 
 /// A message to a voter: the lease of `epoch` is over.
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,6 +62,15 @@ pub(crate) async fn run_fencing(node: Arc<Node>) {
             _ = promises.changed() => {}
             _ = process.changed() => {}
         }
+    }
+}
+
+/// Fences this node when another instance has the claim. Unless a clock is wrong, the lease has ended before.
+pub(crate) async fn fence_when_lost(node: Arc<Node>, claim: Arc<dyn StoreClaim>) {
+    claim.wait_lost().await;
+    node.serving.dismiss();
+    if let Some(epoch) = node.serving.epoch() {
+        fence(&node, epoch, FenceReason::Epoch, "another instance has claimed the store");
     }
 }
 

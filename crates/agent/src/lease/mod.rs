@@ -20,7 +20,8 @@ use crate::node::Node;
 pub(crate) use authorization::{check_renewal, may_release};
 pub(crate) use disk_probe::{check_writable, probe_volume, run_disk_probe};
 pub(crate) use fence::{
-    ReleaseRequest, fence, release, release_when_stopped, run_fencing, stop_or_kill, wait_stopped,
+    ReleaseRequest, fence, fence_when_lost, release, release_when_stopped, run_fencing, stop_or_kill,
+    wait_stopped,
 };
 pub(crate) use holder::{RenewRequest, run_lease_renewal};
 pub(crate) use pulse::has_pulse;

@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 use trine_endpoint::Permit;
 use trine_platform::{LostWork, RelayThreads};
-use trine_protocol::{Epoch, Grant, Moment, ProblemKind};
+use trine_protocol::{AlarmKind, Epoch, Grant, Moment};
 
 use super::*;
 use crate::node::FenceReason;
@@ -131,7 +131,7 @@ async fn a_standby_reports_a_disk_that_fails_or_hangs() {
     let disk = Arc::new(FakeDisk::default());
     disk.fail(&[Errno::IO; 2]);
     let probe = tokio::spawn(run_disk_probe(t.node.clone(), disk, false));
-    let is_problem = || own_report(&t.node).problems.iter().any(|p| p.kind == ProblemKind::Disk);
+    let is_problem = || own_report(&t.node).problems.iter().any(|p| p.kind == AlarmKind::Disk);
     wait_until(is_problem).await;
     wait_until(|| !is_problem()).await;
     // From now on, no write ends.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
 use trine_platform::Clock;
 use trine_protocol::{
-    ClusterState, Moment, NextStep, NodeName, NodeProblem, NodeReport, ProbedDisks, Readiness,
+    ClusterState, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem, Readiness,
     ReplacementReports, RolloutReport, ServiceReport, next_step,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct FullReport {
     pub(crate) rollout: RolloutReport,
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) problems: Vec<NodeProblem>,
+    pub(crate) problems: Vec<Problem>,
     /// The fingerprint of the node's `[autoscaling]`. 0: the node has no such table. `None`: the node runs an
     /// older version, which does not say. Only release 33c4ff34 reads this.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,6 @@
 //! What this node knows about copies that differ.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use tokio::sync::{Notify, watch};
 use trine_protocol::NodeName;
@@ -19,6 +18,4 @@ pub(crate) struct Comparisons {
     pub(crate) start_now: Notify,
     /// On a primary: the copies that a comparison wants rebuilt, while the gate or the observer holds that.
     pub(crate) held: watch::Sender<BTreeMap<NodeName, String>>,
-    /// The last part of the log that this node has reported.
-    pub(crate) reported: watch::Sender<Option<Range<u64>>>,
 }

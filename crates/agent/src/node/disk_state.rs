@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use trine_platform::KnownDisk;
-use trine_protocol::{Moment, NodeName, NodeProblem, ProblemKind};
+use trine_protocol::{AlarmKind, Moment, NodeName, Problem};
 
 /// A node without its state disk says so about once a second.
 const MAX_NOTICE_AGE: Duration = Duration::from_secs(5);
@@ -34,10 +34,9 @@ pub(crate) struct DiskState {
 
 impl DiskState {
     /// The problems that this node reports for other nodes.
-    pub(crate) fn waiting_nodes(&self, now: Moment) -> Vec<NodeProblem> {
+    pub(crate) fn waiting_nodes(&self, now: Moment) -> Vec<Problem> {
         let notices = self.notices.borrow().clone();
         let recent = notices.into_iter().filter(|(_, (_, at))| now.since(*at) < MAX_NOTICE_AGE);
-        let kind = ProblemKind::DiskMissing;
-        recent.map(|(node, (text, _))| NodeProblem { kind, other: Some(node), text }).collect()
+        recent.map(|(node, (text, _))| Problem::with(&node, AlarmKind::DiskMissing, text)).collect()
     }
 }

@@ -89,7 +89,6 @@ duty! {
     fn kill();
     fn is_stop_slow() -> bool;
     async fn stalled(limit: std::time::Duration);
-    async fn barrier(epoch: Epoch) -> Result<(), EngineError>;
     async fn prepare_stop() -> Result<(), EngineError>;
     async fn stop() -> Result<(), EngineError>;
     async fn hand_over() -> Result<(), EngineError>;
@@ -233,4 +232,10 @@ impl Configuring {
     pub(crate) fn fit_to(&self, config: &trine_config::Config) {
         self.0.fit(config.fitted_parameters(), config.replay_memory());
     }
+}
+
+duty! {
+    /// Makes a commit that passes the sync rule.
+    Barriers:
+    async fn barrier(epoch: Epoch) -> Result<(), EngineError>;
 }

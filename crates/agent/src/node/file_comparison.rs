@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use tokio::sync::watch;
-use trine_protocol::{NodeName, NodeProblem, Values};
+use trine_protocol::{NodeName, Problem, Values};
 
 /// The values of the nodes' files, and the result of their last comparison.
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(crate) struct FileComparison {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct FileFinding {
     pub(crate) from: Mismatch,
-    pub(crate) problem: NodeProblem,
+    pub(crate) problem: Problem,
     pub(crate) cure: String,
 }
 
@@ -48,12 +48,14 @@ pub(crate) enum Mismatch {
 
 impl FileComparison {
     /// The first problem of each kind. All reports carry them, and `trine doctor` has the rest.
-    pub(crate) fn problems(&self) -> Vec<NodeProblem> {
-        let mut first: Vec<NodeProblem> = Vec::new();
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let mut first: Vec<Problem> = Vec::new();
         let found = self.found.borrow();
         for FileFinding { problem, cure, .. } in found.iter().filter(|f| f.from != Mismatch::Overridden) {
             if !first.iter().any(|known| (known.kind, &known.other) == (problem.kind, &problem.other)) {
-                first.push(NodeProblem { text: format!("{}: {cure}", problem.text), ..problem.clone() });
+                let mut problem = problem.clone();
+                problem.text = format!("{}: {cure}", problem.text);
+                first.push(problem);
             }
         }
         first

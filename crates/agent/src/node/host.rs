@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use trine_config::Config;
 use trine_platform::Blocking;
-use trine_protocol::{FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
+use trine_protocol::{ClusterState, FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
 use trine_store::Bucket;
 
 use crate::installed::InstalledPrograms;
@@ -49,6 +49,11 @@ pub trait Host: Debug + Send + Sync {
     /// Where the files in the node's folder are written.
     fn blocking(&self) -> Blocking {
         Blocking::Threads
+    }
+
+    /// Lets a simulation change the words in each report and proposal, or drop a proposal with `null`.
+    fn rewording(&self) -> Option<fn(&ClusterState, serde_json::Value) -> serde_json::Value> {
+        None
     }
 
     /// The storage of the store. `None`: the agent opens `store.url` itself.

@@ -23,16 +23,6 @@ pub(crate) struct Investigation {
     group_problems: Mutex<BTreeMap<NodeName, String>>,
     /// Set while this node is a clone that can't fetch missing data: a text for people.
     pub(crate) clone_problem: watch::Sender<Option<String>>,
-    /// Set while this node leads consensus and can't write the cluster's names to the DNS server: a text for
-    /// people.
-    pub(crate) dns_problem: watch::Sender<Option<String>>,
-    /// Set while this node is a primary with accounts for localhost that anybody can reach: a text for
-    /// people.
-    pub(crate) exposed_accounts: watch::Sender<Option<String>>,
-    /// Set while the files of the team's certificates can't be used: a text for people.
-    pub(crate) client_tls: watch::Sender<Option<String>>,
-    /// Set while this node is a primary, and another cluster of its name writes: a text for people.
-    pub(crate) namesakes: watch::Sender<Option<String>>,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }

@@ -26,7 +26,7 @@ pub(crate) struct Latencies {
     /// The latest summary.
     pub(crate) speed: watch::Sender<Option<NodeSpeed>>,
     /// What this node makes of the summaries of all nodes.
-    pub(crate) verdicts: watch::Sender<SlowVerdicts>,
+    pub(crate) verdicts: watch::Sender<(SlowVerdicts, BTreeMap<NodeName, SlowPart>)>,
 }
 
 /// Samples with their seconds, oldest first.

@@ -4,6 +4,7 @@ mod availability;
 mod catalog_cache;
 mod cluster_view;
 mod comparisons;
+mod core;
 mod disk_state;
 mod drill_queue;
 mod drill_store;
@@ -44,20 +45,19 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use trine_api::DrillStatus;
-use trine_config::{Config, Secrets};
-use trine_consensus::Consensus;
+use trine_config::Secrets;
 use trine_endpoint::Endpoint;
-use trine_engine_core::{Inspection, Progress, Sealed, Upstream};
+use trine_engine_core::{Inspection, Sealed, Upstream};
 use trine_metrics::{Metrics, SeriesHistory};
-use trine_platform::Clock;
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, Condition, Epoch, EventKind, Evidence, FeatureLevel,
-    Goal, Moment, NodeName, Position, ProbedDisk, Readiness, Repair, ReplacedPart, goal,
+    ClusterState, Condition, DisruptionPermit, Epoch, Goal, Moment, NodeName, Position, ProbedDisk,
+    Readiness, Repair, ReplacedPart, goal,
 };
-use trine_transport::{CallError, Peers};
+use trine_transport::CallError;
 
 use crate::restart::RestartReason;
 
+pub(crate) use self::core::Core;
 pub(crate) use availability::{Availability, ProbeFailures};
 pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
@@ -66,8 +66,8 @@ pub(crate) use disk_state::{DiskState, KnownDisks};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
 pub(crate) use duties::{
-    Administering, Configuring, Connections, Fencing, Measuring, Observation, Replication, Rotating,
-    Trimming, Verifying,
+    Administering, Barriers, Configuring, Connections, Fencing, Measuring, Observation, Replication,
+    Rotating, Trimming, Verifying,
 };
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use file_comparison::{FileComparison, FileFinding, Mismatch};
@@ -98,27 +98,17 @@ pub(crate) use ticks::Ticks;
 pub(crate) use upgrades::{RESTARTED_FILE, Upgrades, is_alarm_of_upgrade};
 pub(crate) use voter::LocalVoter;
 
-/// How long a proposal may take. After that, the caller checks the state again.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The shared state of one node's tasks.
 pub(crate) struct Node {
-    pub(crate) name: NodeName,
-    /// The node's file, with the specification laid over it.
-    pub(crate) configs: watch::Sender<Arc<Config>>,
+    pub(crate) core: Arc<Core>,
     pub(crate) secrets: watch::Sender<Arc<Secrets>>,
     pub(crate) rotation: RotationState,
     pub(crate) operations: OperationState,
-    pub(crate) host: Arc<dyn Host>,
-    pub(crate) clock: Arc<dyn Clock>,
     /// The timer of the periodic tasks.
     pub(crate) ticks: Ticks,
-    pub(crate) engine: Observation,
     pub(crate) fencing: Fencing,
     pub(crate) connections: Connections,
     pub(crate) administering: Arc<tokio::sync::Mutex<Administering>>,
-    pub(crate) consensus: Arc<dyn Consensus>,
-    pub(crate) peers: Arc<Peers>,
     pub(crate) voter: LocalVoter,
     /// The cluster's events on this node's disk.
     pub(crate) events: Arc<EventLog>,
@@ -127,7 +117,6 @@ pub(crate) struct Node {
     pub(crate) drill_work: DrillWork,
     /// The cluster's availability, as this node has probed it.
     pub(crate) availability: Availability,
-    pub(crate) serving: Arc<Serving>,
     /// The reports of all nodes. Used while this node leads consensus.
     pub(crate) reports: ReportStore,
     /// Where the endpoints lead.
@@ -137,8 +126,6 @@ pub(crate) struct Node {
     pub(crate) lease: watch::Sender<Option<(Epoch, Moment)>>,
     /// When the threads for heartbeats last ran. Updated once a second.
     pub(crate) pulse: watch::Sender<Moment>,
-    /// The latest inspection of the database.
-    pub(crate) inspection: watch::Sender<Inspection>,
     /// When the database was last seen streaming. A promotion resets it to `None`.
     pub(crate) last_streaming: watch::Sender<Option<Moment>>,
     /// The proof that this node's copy is sealed, and the epoch of the seal. `None` once the copy is promoted
@@ -149,8 +136,6 @@ pub(crate) struct Node {
     pub(crate) strain: Strain,
     /// The state of the reconciler.
     pub(crate) reconciler: watch::Sender<ReconcilerState>,
-    /// The latest reports of all nodes, from the controller.
-    pub(crate) cluster_view: watch::Sender<ClusterView>,
     /// The furthest positions that nodes have reported.
     pub(crate) positions: Mutex<PositionHistory>,
     /// How this node's `trine.toml` differs from what it should agree with.
@@ -161,27 +146,16 @@ pub(crate) struct Node {
     pub(crate) latencies: Latencies,
     /// Who is told about alarms and events.
     pub(crate) notifier: Notifier,
-    /// The progress of the copy that is being made.
-    pub(crate) progress: watch::Sender<Progress>,
     pub(crate) comparisons: Comparisons,
     pub(crate) disks: DiskState,
-    /// This node's part in the backups.
-    pub(crate) store: StoreState,
-    pub(crate) site: SiteState,
     /// The read replicas that report to this node.
     pub(crate) replicas: ReplicaRegistry,
-    /// In a group of one: this instance's claim in the store.
-    pub(crate) claim: Option<Arc<dyn StoreClaim>>,
     /// Set when the agent has to restart.
     pub(crate) restart: watch::Sender<Option<RestartReason>>,
     /// Starts an inspection of the database.
     pub(crate) inspect_now: Notify,
-    /// Sends a report to the controller.
-    pub(crate) report_now: Notify,
     /// The metrics of this node.
     pub(crate) metrics: Metrics,
-    /// Those of the metrics that the tasks with real-time priority update.
-    pub(crate) task_metrics: TaskMetrics,
     /// The latest values of the metrics that the console draws.
     pub(crate) metrics_history: SeriesHistory,
 }
@@ -235,9 +209,9 @@ pub(crate) struct ReconcilerState {
     /// The epoch in which the database refuses writes, because it has opened without a standby.
     pub(crate) read_only: Option<Epoch>,
     /// Set by the rollout: the standby is to restart. The reconciler resets it when the database has stopped.
-    pub(crate) restart_ordered: bool,
+    pub(crate) restart_ordered: Option<DisruptionPermit>,
     /// Set while a volume is exchanged: the database is to stop, and to stay stopped.
-    pub(crate) leaves_volume: bool,
+    pub(crate) leaves_volume: Option<DisruptionPermit>,
     /// How many times in a row the database has failed to start on its copy.
     pub(crate) start_failures: u32,
     /// When this node last worked on a new copy from the store.
@@ -260,15 +234,21 @@ impl ReconcilerState {
     pub(crate) fn start_failure(&self) -> Option<String> {
         self.problem.clone().filter(|_| self.is_start_failure && self.is_repeated)
     }
-}
 
-impl ReconcilerState {
     /// The two kinds of `work` that make a new copy.
     pub(crate) const COPIES_PRIMARY: &str = "copying the primary's data";
     pub(crate) const COPIES_STORE: &str = "copying the data from the store";
 
     pub(crate) fn is_copying(&self) -> bool {
         matches!(self.work, Some(Self::COPIES_PRIMARY | Self::COPIES_STORE))
+    }
+}
+
+impl std::ops::Deref for Node {
+    type Target = Arc<Core>;
+
+    fn deref(&self) -> &Arc<Core> {
+        &self.core
     }
 }
 
@@ -279,16 +259,6 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// This node's name.
-    pub(crate) fn me(&self) -> &NodeName {
-        &self.name
-    }
-
-    /// The configuration in force. It changes, so a task must not keep it.
-    pub(crate) fn config(&self) -> Arc<Config> {
-        self.configs.borrow().clone()
-    }
-
     /// The secrets in force. They change, too.
     pub(crate) fn secrets(&self) -> Arc<Secrets> {
         self.secrets.borrow().clone()
@@ -315,11 +285,6 @@ impl Node {
     pub(crate) fn take_sealed_copy(&self, epoch: Epoch) -> Option<Sealed> {
         let mut copy = self.sealed_copy.lock().unwrap_or_else(PoisonError::into_inner);
         copy.take_if(|(of, _)| *of == epoch).map(|(_, sealed)| sealed)
-    }
-
-    /// The cluster's state, as this node has applied it.
-    pub(crate) fn state(&self) -> Arc<ClusterState> {
-        self.consensus.state().borrow().clone()
     }
 
     /// What the gate needs of the reports, as far as they still count.
@@ -366,6 +331,11 @@ impl Node {
         }
     }
 
+    /// Restarts the agent, and with it the database.
+    pub(crate) fn restart_in_turn(&self, _: &DisruptionPermit) {
+        self.restart.send_replace(Some(RestartReason::Ordered));
+    }
+
     /// Stores a node's report for the controller, and returns the reports of all nodes.
     pub(crate) fn record_report(&self, from: NodeName, full_report: FullReport) -> ClusterView {
         let suspect = Duration::from_millis(self.state().settings.suspect_ms);
@@ -399,42 +369,5 @@ impl Node {
             news
         });
         seen
-    }
-
-    /// Proposes a change to consensus, on behalf of the agent. Returns the outcome, which may be a refusal.
-    /// `None`: there was no answer, and the change may or may not have happened.
-    pub(crate) async fn propose(&self, change: Change) -> Option<ApplyOutcome> {
-        self.propose_as(None, change).await
-    }
-
-    /// Proposes a change on behalf of `actor`; see [`propose`](Self::propose).
-    pub(crate) async fn propose_as(&self, actor: Option<Actor>, change: Change) -> Option<ApplyOutcome> {
-        let at_ms = self.clock.wall_ms();
-        let has_actors = self.consensus.state().borrow().level >= FeatureLevel::ACTORS;
-        let command =
-            Command { actor: actor.filter(|_| has_actors), ..Command::new(self.me().clone(), at_ms, change) };
-        let began = self.clock.now();
-        match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
-            Ok(outcome) => {
-                self.task_metrics.commits.observe(self.clock.now().since(began));
-                Some(outcome)
-            }
-            Err(error) => {
-                tracing::warn!(%error, "no answer to a proposal; the agent checks the state again");
-                None
-            }
-        }
-    }
-
-    /// Records an event in the cluster's state.
-    pub(crate) async fn record_event(&self, kind: EventKind, text: String, evidence: Evidence) {
-        let _ = self.propose(Change::RecordEvent { kind, text, evidence }).await;
-    }
-
-    /// Like [`record_event`](Self::record_event), but records the event even if the caller is dropped. The
-    /// reconciler drops its work when the goal changes, and the event may be about that change.
-    pub(crate) fn spawn_record_event(self: &Arc<Self>, kind: EventKind, text: String, evidence: Evidence) {
-        let node = Arc::clone(self);
-        tokio::spawn(async move { node.record_event(kind, text, evidence).await });
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct OperationState {
 }
 
 /// What the driver tells people. Empty on a node that does not lead consensus.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct OperationProgress {
     /// Why the rollout does not get on.
     pub(crate) rollout_problem: Option<String>,

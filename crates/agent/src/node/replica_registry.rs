@@ -12,7 +12,7 @@ use trine_api::{ReplicaReport, ReplicaState, ReplicaStatus};
 use trine_autoscaling::{Autoscaler, is_managed};
 use trine_config::Config;
 use trine_platform::{BoxStream, Network, strip_os_error_codes};
-use trine_protocol::{Moment, NodeName, NodeProblem};
+use trine_protocol::{Moment, NodeName};
 use trine_transport::ReplicaLink;
 
 /// After this time without a report, a replica gets no new sessions. Replicas report once a second.
@@ -33,8 +33,6 @@ pub(crate) struct ReplicaRegistry {
     autoscaler: Option<Mutex<Autoscaler>>,
     /// Notified when a replica comes, goes, or changes its state.
     pub(crate) changed: Notify,
-    /// What is wrong with the replicas and the autoscaling.
-    pub(crate) problems: watch::Sender<Vec<NodeProblem>>,
     /// How busy this machine is, if the autoscaling tracks this.
     pub(crate) cpu_percent: watch::Sender<Option<f64>>,
     /// When this node last saw the pause of a major upgrade.
@@ -111,7 +109,6 @@ impl ReplicaRegistry {
             converted_at: watch::Sender::new(None),
             autoscaler: config.autoscaling.as_ref().map(|config| Mutex::new(Autoscaler::new(config.policy))),
             changed: Notify::new(),
-            problems: watch::Sender::default(),
             cpu_percent: watch::Sender::default(),
         }
     }

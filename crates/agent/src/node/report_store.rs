@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use trine_platform::Clock;
-use trine_protocol::{Moment, NodeName, NodeReport, ObservedCluster, ReceivedReport, ServiceReport};
+use trine_protocol::{Moment, NodeName, NodeReport, Problem, ReceivedReport, ServiceReport};
 
 use super::cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
 
@@ -91,13 +91,9 @@ impl ReportStore {
         reports.iter().filter_map(|(n, (a, _))| Some((n.clone(), a.service.clone()?))).collect()
     }
 
-    /// The reports in the form that the trouble monitor takes. `group` contains the members of the consensus
-    /// group.
-    pub(crate) fn observed(&self, group: BTreeSet<NodeName>) -> ObservedCluster {
-        let reports = self.received();
-        let all = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        let problems = all.iter().map(|(n, (a, _))| (n.clone(), a.problems.clone())).collect();
-        ObservedCluster { reports, problems, group }
+    pub(crate) fn problems(&self) -> BTreeMap<NodeName, Vec<Problem>> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.iter().map(|(n, (a, _))| (n.clone(), a.problems.clone())).collect()
     }
 
     /// Removes all reports. Called when this node no longer runs the controller.

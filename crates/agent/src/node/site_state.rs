@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use trine_protocol::{Site, SiteReport, SiteStanding};
+use trine_protocol::{Epoch, Site, SiteReport, SiteSource, SiteStanding};
 use trine_store::{Store, StoredClaim};
 
-use super::Node;
+use super::Core;
 
 #[derive(Debug, Default)]
 pub(crate) struct SiteState {
@@ -24,13 +24,15 @@ pub(crate) struct SiteState {
     pub(crate) has_foreign_copy: watch::Sender<bool>,
     /// While the node follows the store: the offset up to which its log is from there.
     pub(crate) fed_to: watch::Sender<Option<u64>>,
+    /// The term of a promotion, and since when the copy's position can't be read for it.
+    pub(crate) failed_offers: watch::Sender<Option<(u64, trine_protocol::Moment)>>,
     /// Why the claims can't be read, or are of no use.
     pub(crate) problem: watch::Sender<Option<String>>,
     /// Whether a server that is not the engine's may run on the copy.
     pub(crate) has_foreign_server: watch::Sender<bool>,
 }
 
-impl Node {
+impl Core {
     /// The record of the source. A new cluster has it from its first moment on, before consensus has it.
     pub(crate) fn site(&self) -> Option<Site> {
         let state = self.state();
@@ -56,6 +58,17 @@ impl Node {
             view.reports.iter().filter(|(name, _)| *name != self.me() && view.is_recent(&*self.clock));
         let reports: Vec<_> = others.filter_map(|(_, full)| full.site.as_ref()).chain([&own]).collect();
         site.standing(newest.as_ref().map(|newest| &newest.claim), &reports)
+    }
+
+    /// Returns when the store may get the log of `epoch`.
+    pub(crate) async fn await_claim(&self, epoch: Epoch) {
+        if let Some(site) =
+            self.state().site().filter(|site| site.source == SiteSource::Store && site.shared.is_none())
+        {
+            let has_epoch =
+                |newest: &StoredClaim| newest.claim.is_of(&site.cluster_id) && newest.claim.epoch >= epoch;
+            drop(self.site.claim.subscribe().wait_for(|newest| newest.as_ref().is_some_and(has_epoch)).await);
+        }
     }
 
     /// The offset up to which the store has this node's log.

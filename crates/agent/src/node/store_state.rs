@@ -33,6 +33,8 @@ pub(crate) struct StoreState {
     pub(crate) order: watch::Sender<Option<ShipOrder>>,
     /// The marks of the latest order, and those that this node has added.
     pub(crate) witness: LogWitness,
+    /// The last part of the log of which this node has said that it can't be replayed.
+    pub(crate) reported_gap: watch::Sender<Option<std::ops::Range<u64>>>,
     /// What this node has shipped.
     pub(crate) shipped: watch::Sender<Option<ShipProgress>>,
     /// On the shipper: which base backup the log in the store continues.

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use trine_notify::{Deliverer, DeliveryObserver, DeliveryProgress, Notification, NotificationKind};
 use trine_platform::{Disk, DiskError, strip_os_error_codes};
-use trine_protocol::{Evidence, NodeName};
+use trine_protocol::{AlarmKind, Evidence, NodeName};
 
 use super::observer::Observer;
 use crate::node::Node;
 
 /// The stable id of the alarm.
-const NO_MAJORITY: &str = "no-majority";
+const NO_MAJORITY: &str = AlarmKind::NoMajority.facts().id;
 
 /// How long a node sees no majority before this is an alarm. An election takes about a second.
-const ALARM_AFTER: Duration = Duration::from_secs(30);
+const ALARM_AFTER: Duration = AlarmKind::NoMajority.facts().delay;
 
 /// How long a node sees a majority again before the alarm is over.
 const OVER_AFTER: Duration = Duration::from_secs(10);

@@ -2,7 +2,7 @@ use tokio_util::task::AbortOnDropHandle;
 use trine_api::{Control, ErrorCode};
 use trine_notify::{DeliveryMethod, HttpUrl, NotificationSeverity, NotificationTarget};
 use trine_protocol::{
-    Change, EpochState, Event, EventKind, Evidence, FeatureLevel, ProblemKind, TroubleSeverity,
+    AlarmKind, Change, EpochState, Event, EventKind, Evidence, FeatureLevel, TroubleSeverity,
 };
 
 use super::*;
@@ -59,7 +59,8 @@ async fn the_next_leader_repeats_what_was_not_marked_and_goes_on() {
     let receiver = Arc::<FakeReceiver>::default();
     let (first, mut second) = (node_with(&receiver, "n1").await, node_with(&receiver, "n2").await);
     // Both nodes belong to one cluster.
-    Arc::get_mut(&mut second.node).unwrap().consensus = first.consensus.clone();
+    Arc::get_mut(&mut Arc::get_mut(&mut second.node).unwrap().core).unwrap().consensus =
+        first.consensus.clone();
     let _agents = [run(&first), run(&second)];
     first.consensus.set_leader(Some("n1"));
     wait_marked(&first).await;
@@ -200,7 +201,7 @@ async fn a_receiver_that_accepts_nothing_is_a_problem_and_after_a_day_an_event()
     wait_marked(&t).await;
     receiver.set_down(true);
     t.node.record_event(EventKind::Recovery, "a test".to_owned(), Evidence::new()).await;
-    let is_problem = || own_report(&t.node).problems.iter().any(|p| p.kind == ProblemKind::Notifications);
+    let is_problem = || own_report(&t.node).problems.iter().any(|p| p.kind == AlarmKind::Notifications);
     sleep(Duration::from_secs(290)).await;
     assert!(!is_problem());
     sleep(Duration::from_secs(20)).await;

@@ -29,7 +29,7 @@ pub(crate) use events::{EventsRequest, events_after, events_for_peer, run_event_
 pub(crate) use kept_data::{KeptEntry, kept_entries, run_kept_data_cleanup};
 pub(crate) use log_holders::run_log_trimmer;
 pub(crate) use metrics::run_metrics;
-pub(crate) use problems::{claim_finding, expiry_finding, problem_finding, slow_finding, store_finding};
+pub(crate) use problems::{claim_finding, expiry_finding, problem_findings, slow_finding, store_finding};
 pub(crate) use reachability::{
     PROBE_KEY, answer_probe, check_paths_now, own_outlook, run_reachability_checks,
 };

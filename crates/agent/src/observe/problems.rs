@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_engine_core::{Finding, Inspection, OffsetUnit, ProcessState, Role, Severity};
 use trine_platform::{shorten, strip_os_error_codes};
-use trine_protocol::{CopyState, NodeName, NodeProblem, ProblemKind, SlowPart};
+use trine_protocol::{AlarmKind, CopyState, NodeName, Problem, SlowPart, TroubleSeverity};
 
 use crate::node::{Node, OpenStore, ProbeFailures, ReconcilerState};
 
@@ -33,8 +33,8 @@ fn claim_problem(node: &Node) -> Option<String> {
 }
 
 /// Leaves out the problems of a database that has only stopped because the claim is not renewed.
-fn without_effects(node: &Node, mut problems: Vec<NodeProblem>) -> Vec<NodeProblem> {
-    use ProblemKind::{CannotLead, GoalFails, Lag, NotReady, WriterEndpoint};
+fn without_effects(node: &Node, mut problems: Vec<Problem>) -> Vec<Problem> {
+    use AlarmKind::{CannotLead, GoalFails, Lag, NotReady, WriterEndpoint};
     if claim_problem(node).is_some() {
         problems.retain(|p| !matches!(p.kind, CannotLead | GoalFails | Lag | NotReady | WriterEndpoint));
     }
@@ -94,10 +94,10 @@ pub(super) fn damage(node: &Node) -> Option<String> {
 
 /// The problems of this node alone, the most important first. `trine status` shows the first one beside the
 /// node.
-pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
+pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<Problem> {
     if let Some(missing) = node.disks.missing.borrow().as_ref() {
         // Any other problem would be an effect of this one.
-        return vec![NodeProblem { kind: ProblemKind::DiskMissing, other: None, text: missing.to_string() }];
+        return vec![Problem::new(AlarmKind::DiskMissing, missing.to_string())];
     }
     let space = [&node.disks.low_space, &node.disks.held_log, &node.disks.full_temp]
         .into_iter()
@@ -113,8 +113,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let disk = node.investigation.check_disk(&*node.clock).and_then(Result::err);
     let disk = disk.map(|why| format!("its disk fails: {why}")).or_else(|| damage(node));
     // The only alarms of a standby are about its replay.
-    let alarm =
-        if seen.role == Some(Role::Standby) { ProblemKind::ReplayStuck } else { ProblemKind::Database };
+    let alarm = if seen.role == Some(Role::Standby) { AlarmKind::ReplayStuck } else { AlarmKind::Database };
     let claim = claim_problem(node);
     let waiting = waiting_answers(node);
     let clone = node.investigation.clone_problem.borrow().clone();
@@ -126,62 +125,61 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let sites = node.site.problem.borrow().clone();
     let all = [
         // This causes many of the others.
-        (ProblemKind::Disk, disk.as_ref()),
-        (ProblemKind::Store, claim.as_ref()),
-        (ProblemKind::Store, waiting.as_ref()),
-        (ProblemKind::Store, clone.as_ref()),
-        (ProblemKind::ReplayStuck, replay.as_ref()),
-        (ProblemKind::NotReady, applying.as_ref()),
-        (ProblemKind::GoalFails, reconciler.problem.as_ref()),
-        (ProblemKind::GoalFails, source.as_ref()),
-        (ProblemKind::Store, sites.as_ref()),
-        (ProblemKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
+        (AlarmKind::Disk, disk.as_ref()),
+        (AlarmKind::Store, claim.as_ref()),
+        (AlarmKind::Store, waiting.as_ref()),
+        (AlarmKind::Store, clone.as_ref()),
+        (AlarmKind::ReplayStuck, replay.as_ref()),
+        (AlarmKind::NotReady, applying.as_ref()),
+        (AlarmKind::GoalFails, reconciler.problem.as_ref()),
+        (AlarmKind::GoalFails, source.as_ref()),
+        (AlarmKind::Store, sites.as_ref()),
+        (AlarmKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
-        (ProblemKind::NotReady, seen.not_ready.as_ref()),
-        (ProblemKind::NotReady, admission.as_ref()),
+        (AlarmKind::NotReady, seen.not_ready.as_ref()),
+        (AlarmKind::NotReady, admission.as_ref()),
         // A rebuild ends the old database on purpose.
         (
-            ProblemKind::Unwell,
+            AlarmKind::Unwell,
             seen.unwell.as_ref().filter(|_| reconciler.needs != Some(trine_protocol::Repair::Rebuild)),
         ),
-        (ProblemKind::DiskSpace, space.as_ref()),
+        (AlarmKind::DiskSpace, space.as_ref()),
     ];
-    let problem = |(kind, text): (ProblemKind, Option<&String>)| {
-        Some(NodeProblem { kind, other: None, text: strip_os_error_codes(text?) })
-    };
+    let problem =
+        |(kind, text): (AlarmKind, Option<&String>)| Some(Problem::new(kind, strip_os_error_codes(text?)));
     without_effects(node, all.into_iter().filter_map(problem).collect())
 }
 
-/// A finding of `trine doctor` about the problems that this node reports. Leaves out what the findings in
-/// `found` say already.
-pub(crate) fn problem_finding(node: &Node, found: &[Finding]) -> Option<Finding> {
-    use ProblemKind::{CopiesDiffer, MemberLists, Notifications, Settings, Store};
-    let seen = node.inspection.borrow().clone();
-    let reconciler = node.reconciler.borrow().clone();
-    let state = node.state();
+/// The findings of `trine doctor` about the problems that this node reports, and on the primary about the
+/// cluster's critical alarms. Leaves out what the findings in `found` say already.
+pub(crate) fn problem_findings(node: &Node, found: &[Finding]) -> Vec<Finding> {
+    use AlarmKind::{CopiesDiffer, ExposedAccounts, Link, MemberLists, Notifications, Settings, Store};
+    let (seen, reconciler) = (node.inspection.borrow().clone(), node.reconciler.borrow().clone());
+    let (state, mut problems) = (node.state(), all_problems(node, &seen, &reconciler));
+    for (id, trouble) in state.troubles.iter().filter(|_| state.primary() == Some(node.me())) {
+        let is_critical = trouble.severity == TroubleSeverity::Critical && trouble.alarm_since_ms.is_some();
+        if is_critical && trouble.about.is_none() && problems.iter().all(|p| p.kind != AlarmKind::of(id)) {
+            problems.push(Problem::new(AlarmKind::of(id), &trouble.text));
+        }
+    }
     let has_bad_links = |end: &NodeName| {
-        state.slow_part(end) == Some(SlowPart::Network) || state.troubles.contains_key(&format!("link/{end}"))
+        state.slow_part(end) == Some(SlowPart::Network) || state.trouble_of(Link, end).is_some()
     };
-    let is_new = |problem: &NodeProblem| {
+    problems.retain(|p| {
         // These kinds have findings of their own.
-        !matches!(problem.kind, CopiesDiffer | MemberLists | Notifications | Settings | Store)
-            && !problem.text.starts_with(NodeProblem::EXPOSED_ACCOUNTS)
+        !matches!(p.kind, CopiesDiffer | ExposedAccounts | MemberLists | Notifications | Settings | Store)
             // The good end of a link has no problem.
-            && (problem.kind != ProblemKind::Link || !problem.other.as_ref().is_some_and(has_bad_links))
-            && (problem.kind != ProblemKind::DiskMissing || problem.other.is_none())
-            && !found.iter().any(|finding| finding.places.iter().any(|place| is_told_by(problem, place)))
+            && (p.kind != Link || !p.other.as_ref().is_some_and(has_bad_links))
+            && (p.kind != AlarmKind::DiskMissing || p.other.is_none())
+            && !found.iter().any(|finding| finding.places.iter().any(|place| is_told_by(p, place)))
+    });
+    let finding = |kind: &AlarmKind| {
+        let what = format!("the agent reports a problem ({})", kind.facts().id);
+        let places = problems.iter().filter(|p| p.kind == *kind).map(|p| p.text.clone()).collect();
+        let why = format!("Its alarm has the severity {}: see docs/alarms.md.", kind.facts().severity);
+        Finding::warning(&what, places, &why, &kind.remedy(None))
     };
-    let problems = all_problems(node, &seen, &reconciler).into_iter().filter(is_new);
-    let places: Vec<String> = problems.map(|problem| problem.text).collect();
-    (!places.is_empty()).then(|| Finding {
-        severity: Severity::Warning,
-        what: "the agent reports a problem".to_owned(),
-        places,
-        more: 0,
-        why: "While it lasts, the node may be unable to serve clients, or to take over in a failover."
-            .to_owned(),
-        remedy: "see `trine status`, `trine events` and the log of the node's agent.".to_owned(),
-    })
+    AlarmKind::ALL.iter().filter_map(finding).collect()
 }
 
 /// A finding of `trine doctor` about this node, if it is slow.
@@ -198,7 +196,7 @@ pub(crate) fn slow_finding(node: &Node) -> Option<Finding> {
     Some(Finding {
         severity: Severity::Warning,
         what: "the node is much slower than the others".to_owned(),
-        places: vec![state.slow_trouble(node.me())?.text.split_once(": ")?.1.to_owned()],
+        places: vec![state.slow_trouble(node.me())?.text.clone()],
         more: 0,
         why: "A slow primary slows every commit. A slow standby does so when another node fails.".to_owned(),
         remedy: remedy.to_owned(),
@@ -206,8 +204,8 @@ pub(crate) fn slow_finding(node: &Node) -> Option<Finding> {
 }
 
 /// A problem's text may go on with its cure.
-fn is_told_by(problem: &NodeProblem, place: &str) -> bool {
-    problem.text == place || (problem.kind == ProblemKind::Autoscaling && problem.text.starts_with(place))
+fn is_told_by(problem: &Problem, place: &str) -> bool {
+    problem.text == place || (problem.kind == AlarmKind::Autoscaling && problem.text.starts_with(place))
 }
 
 /// A finding of `trine doctor` about this node's problems with the store.
@@ -263,79 +261,61 @@ pub(crate) fn claim_finding(node: &Node) -> Option<Finding> {
 }
 
 /// All problems that this node knows: its own, and those between this node and others.
-pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<NodeProblem> {
+pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &ReconcilerState) -> Vec<Problem> {
     let mut all = own_problems(node, seen, reconciler);
-    let lag =
-        super::reporter::lag_seconds(node, seen).into_iter().chain(node.age_of(&node.site.report.borrow()));
+    let lag = lag_seconds(node, seen).into_iter().chain(node.age_of(&node.site.report.borrow()));
     if lag.fold(0.0, f64::max) > MAX_LAG.as_secs_f64() {
         let text = format!("its readers see data that is more than {} s old", MAX_LAG.as_secs());
-        all.push(NodeProblem { kind: ProblemKind::Lag, other: None, text });
+        all.push(Problem::new(AlarmKind::Lag, text));
     }
-    let with = |kind, (other, text): (&NodeName, &String)| NodeProblem {
-        kind,
-        other: Some(other.clone()),
-        text: strip_os_error_codes(text),
-    };
+    let with = |kind, (other, text): (&NodeName, &String)| Problem::with(other, kind, text);
     let (paths, mut links) = (node.paths.verdicts(), BTreeMap::new());
     links.extend(paths.no_log.into_iter().chain(paths.no_sessions));
     links.extend(node.investigation.broken_links().clone());
-    all.extend(links.iter().map(|link| with(ProblemKind::Link, link)));
+    all.extend(links.iter().map(|link| with(AlarmKind::Link, link)));
     let votes = crate::controller::vote_problems(node).into_iter();
-    all.extend(votes.map(|(_, text)| NodeProblem { kind: ProblemKind::MemberLists, other: None, text }));
+    all.extend(votes.map(|(_, text)| Problem::new(AlarmKind::MemberLists, text)));
     // Only the primary compares the copies.
     if let Some(compared) = node.comparisons.latest.borrow().as_ref().filter(|_| reconciler.leading.is_some())
     {
-        all.extend(compared.problems.iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
+        all.extend(compared.problems.iter().map(|copy| with(AlarmKind::CopiesDiffer, copy)));
     }
-    all.extend(node.comparisons.differing.borrow().iter().map(|copy| with(ProblemKind::CopiesDiffer, copy)));
+    all.extend(node.comparisons.differing.borrow().iter().map(|copy| with(AlarmKind::CopiesDiffer, copy)));
     let is_long = |failures: &&ProbeFailures| {
         node.clock.now().since(failures.since) > node.clock.patient(MAX_PROBE_FAILURES)
     };
     if let Some(ProbeFailures { error, .. }) = node.availability.failures.borrow().as_ref().filter(is_long) {
         let text = format!(
-            "the writer endpoint has served none of {}'s probes for more than {} s: {}",
+            "the writer endpoint has served none of {}'s probes for more than {} s: {error}",
             node.me(),
-            MAX_PROBE_FAILURES.as_secs(),
-            strip_os_error_codes(error)
+            MAX_PROBE_FAILURES.as_secs()
         );
-        all.push(NodeProblem { kind: ProblemKind::WriterEndpoint, other: None, text });
+        all.push(Problem::new(AlarmKind::WriterEndpoint, text));
     }
-    if let Some(text) = node.operations.progress.borrow().rollout_problem.clone() {
-        all.push(NodeProblem { kind: ProblemKind::Rollout, other: None, text });
+    let progress = node.operations.progress.borrow().clone();
+    all.extend(progress.rollout_problem.map(|text| Problem::new(AlarmKind::Rollout, text)));
+    if let Some((text, true)) = progress.replacement {
+        all.push(Problem::new(AlarmKind::Replacement, text));
     }
-    if let Some((text, true)) = node.operations.progress.borrow().replacement.clone() {
-        all.push(NodeProblem { kind: ProblemKind::Replacement, other: None, text });
-    }
-    if let Some(text) = node.investigation.dns_problem.borrow().as_ref() {
-        let text = strip_os_error_codes(text);
-        all.push(NodeProblem { kind: ProblemKind::DnsUpdate, other: None, text });
-    }
-    if let Some(text) = node.store.problems.borrow().values().next() {
-        all.push(NodeProblem { kind: ProblemKind::Store, other: None, text: strip_os_error_codes(text) });
-    }
-    for text in [&node.investigation.namesakes, &node.investigation.exposed_accounts] {
-        all.extend(text.borrow().clone().map(|text| NodeProblem {
-            kind: ProblemKind::Other,
-            other: None,
-            text,
-        }));
-    }
-    if let Some(text) = node.investigation.client_tls.borrow().as_deref().map(strip_os_error_codes) {
-        all.push(NodeProblem { kind: ProblemKind::CertificateFiles, other: None, text });
-    }
+    all.extend(node.store.problems.borrow().values().next().map(|text| Problem::new(AlarmKind::Store, text)));
+    all.extend(node.problems.borrow().iter().map(|(kind, text)| Problem::new(*kind, text)));
     all.extend(node.rotation.problems.borrow().iter().cloned());
     all.extend(node.files.problems());
     all.extend(node.disks.waiting_nodes(node.clock.now()));
-    all.extend(node.replicas.problems.borrow().iter().cloned());
     let overdue = node.notifier.overdue.borrow().join(", ");
     if !overdue.is_empty() {
         let text = format!(
             "notifications for {overdue} have waited for more than 5 min: `trine notify test` shows why"
         );
-        all.push(NodeProblem { kind: ProblemKind::Notifications, other: None, text });
+        all.push(Problem::new(AlarmKind::Notifications, text));
     }
     for problem in &mut all {
-        problem.text = shorten(&problem.text, MAX_TEXT_BYTES);
+        problem.text = shorten(&strip_os_error_codes(&problem.text), MAX_TEXT_BYTES);
     }
     without_effects(node, all)
+}
+
+pub(super) fn lag_seconds(node: &Node, seen: &Inspection) -> Option<f64> {
+    let behind_source = node.age_of(&node.site.report.borrow()).filter(|_| node.state().holds_elections());
+    behind_source.or(seen.lag.map(|lag| lag.as_secs_f64()))
 }

@@ -10,12 +10,12 @@ use trine_api::{NodeRole, NodeState, NodeStatus, ProgressStatus, StoreStatus};
 use trine_engine_core::{Inspection, OffsetUnit, ProcessState, Role};
 use trine_platform::{Clock, shorten, strip_os_error_codes};
 use trine_protocol::{
-    CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeProblem, NodeReport, Position, Seal,
-    ServiceReport, SiteStage,
+    CopyState, DatabaseState, Epoch, EventKind, Evidence, NodeReport, Position, Problem, Seal, ServiceReport,
+    SiteStage,
 };
 
 use super::events::ready_level;
-use super::problems::{all_problems, damage, is_applying, own_problems};
+use super::problems::{all_problems, damage, is_applying, lag_seconds, own_problems};
 use super::view_history::ViewHistory;
 use crate::lease::fence;
 use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
@@ -104,7 +104,7 @@ pub(crate) async fn run_reporter(node: Arc<Node>) {
             Ok(()) = leaders.changed() => {}
         }
         let leader = leaders.borrow_and_update().clone();
-        let full_report = own_report(&node);
+        let Some(full_report) = node.reworded(own_report(&node)) else { continue };
         match leader {
             Some(leader) if leader == *node.me() => {
                 let cluster_view = node.record_report(node.me().clone(), full_report);
@@ -246,8 +246,8 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     }
 }
 
-fn service_report(node: &Node, problems: &[NodeProblem]) -> ServiceReport {
-    use trine_protocol::ProblemKind::{Disk, DiskSpace, NotReady, ReplayStuck, Unwell};
+fn service_report(node: &Node, problems: &[Problem]) -> ServiceReport {
+    use trine_protocol::AlarmKind::{Disk, DiskSpace, NotReady, ReplayStuck, Unwell};
     let (paths, mut service) = (node.paths.verdicts(), node.strain.report(node.clock.now()));
     service.no_sessions = paths.no_sessions.into_keys().collect();
     (service.blocked, service.successors) = (paths.blocked, Some(node.paths.successors.borrow().clone()));
@@ -392,11 +392,6 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
             .filter(|ms| *ms > 0),
         backup: node.store.requested.borrow().as_ref().map(|(_, status)| status.clone()),
     }
-}
-
-pub(super) fn lag_seconds(node: &Node, seen: &Inspection) -> Option<f64> {
-    let behind_source = node.age_of(&node.site.report.borrow()).filter(|_| node.state().holds_elections());
-    behind_source.or(seen.lag.map(|lag| lag.as_secs_f64()))
 }
 
 fn store_status(node: &Node) -> Option<StoreStatus> {

@@ -80,14 +80,18 @@ async fn an_alarm_of_the_database_is_recorded_once() {
 #[tokio::test(start_paused = true)]
 async fn doctor_names_the_problems_that_the_agent_knows() {
     let t = crate::testing::TestNode::new("n1").await;
-    assert_eq!(super::problem_finding(&t.node, &[]), None);
+    assert_eq!(super::problem_findings(&t.node, &[]), []);
     t.node.reconciler.send_modify(|state| state.problem = Some("no start".into()));
     t.node.inspection.send_modify(|seen| {
         (seen.alarm, seen.unwell) = (Some("commits wait".into()), Some("no answer".into()));
     });
-    let found = super::problem_finding(&t.node, &[]).unwrap();
-    assert_eq!(found.places, ["no start", "commits wait", "no answer"]);
-    assert_eq!(super::problem_finding(&t.node, &[found]), None, "nothing is said twice");
+    let found = super::problem_findings(&t.node, &[]);
+    assert_eq!(
+        Vec::from_iter(found.iter().flat_map(|f| &f.places)),
+        ["no start", "commits wait", "no answer"]
+    );
+    assert_eq!(found[0].remedy, trine_protocol::AlarmKind::GoalFails.remedy(None));
+    assert_eq!(super::problem_findings(&t.node, &found), [], "nothing is said twice");
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use trine_protocol::{
-    Change, ClusterState, Disruption, Moment, NextStep, NodeName, OperatorRequest, RolloutStep, admit,
+    Change, ClusterState, Disruption, DisruptionPermit, Moment, NextStep, NodeName, OperatorRequest,
+    RolloutStep, admit,
 };
 
 use super::Driver;
@@ -60,7 +61,7 @@ impl Mover {
         let slow = driver.slow_successor.borrow().clone().map(Cause::SlowPrimary);
         let mut causes =
             slow.into_iter().chain([Cause::AvoidedZone, Cause::Rollout(state.specification.revision)]);
-        let due = causes.find(|cause| cause.is_due(state, view, next));
+        let due = causes.find(|cause| cause.permit(state, view, next).is_some());
         let is_placed = state.primary().is_some_and(|node| !state.avoids(node) && !state.is_slow(node));
         let is_other = due.as_ref().is_some_and(|due| self.last.as_ref().is_none_or(|(last, _)| last != due));
         if self.attempt.is_empty() && (is_other || (is_placed && state.is_open() && *next == NextStep::Done))
@@ -78,16 +79,18 @@ impl Mover {
 }
 
 impl Cause {
-    fn is_due(&self, state: &ClusterState, view: &ClusterView, next: &NextStep) -> bool {
-        match self {
-            Self::SlowPrimary(_) => {
-                admit(state, &view.readiness(state), Disruption::LeaveSlowPrimary).is_ok()
+    /// `None`: the move is not due.
+    fn permit(&self, state: &ClusterState, view: &ClusterView, next: &NextStep) -> Option<DisruptionPermit> {
+        let step = match (self, next) {
+            (Self::SlowPrimary(_), _) => Disruption::LeaveSlowPrimary,
+            (Self::AvoidedZone, _) if state.should_leave_zone(&view.node_reports()) => Disruption::LeaveZone,
+            // The rollout has asked for a restart or for new voters, and either is stricter.
+            (Self::Rollout(_), NextStep::SwitchOver(_) | NextStep::Take(RolloutStep::RenewEpoch { .. })) => {
+                Disruption::Switchover
             }
-            Self::AvoidedZone => state.should_leave_zone(&view.node_reports()),
-            Self::Rollout(_) => {
-                matches!(next, NextStep::SwitchOver(_) | NextStep::Take(RolloutStep::RenewEpoch { .. }))
-            }
-        }
+            _ => return None,
+        };
+        admit(state, &view.readiness(state), step).ok()
     }
 }
 
@@ -102,17 +105,24 @@ async fn attempt(driver: Driver, state: Arc<ClusterState>, cause: Cause) -> Resu
             (Change::LeaveSlowPrimary { epoch: state.epoch, after: state.requests, to: to.clone() }, Some(to))
         }
         (Cause::Rollout(_), NextStep::Take(step @ RolloutStep::RenewEpoch { .. })) => {
-            return effects.record(state.new_step(step)).await;
+            return end_epoch(&driver, &recheck(&driver, &cause)?, state.new_step(step)).await;
         }
         _ => (state.new_request(OperatorRequest::Switchover { to: None }), None),
     };
     let prepared = effects.prepare_switchover(&state, to).await;
     prepared.inspect_err(|why| tracing::info!(?cause, why, "the primary can't hand over yet"))?;
-    // A standby may have gone during the checkpoint.
+    end_epoch(&driver, &recheck(&driver, &cause)?, change).await
+}
+
+/// A standby may have gone during the checkpoint.
+fn recheck(driver: &Driver, cause: &Cause) -> Result<DisruptionPermit, &'static str> {
     let now = driver.consensus.state().borrow().clone();
-    let view = effects.look().view;
-    if !cause.is_due(&now, &view, &view.next_step(&now)) {
-        return Err("the cluster has changed while the primary got ready".to_owned());
-    }
-    effects.record(change).await
+    let view = driver.effects.look().view;
+    cause
+        .permit(&now, &view, &view.next_step(&now))
+        .ok_or("the cluster has changed while the primary got ready")
+}
+
+async fn end_epoch(driver: &Driver, _: &DisruptionPermit, change: Change) -> Result<(), String> {
+    driver.effects.record(change).await
 }

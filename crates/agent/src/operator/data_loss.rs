@@ -6,8 +6,8 @@ use std::sync::Arc;
 use trine_api::{Accepted, ApiError, LossEstimate};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
-    Actor, ClusterState, EpochState, Moment, NodeName, OperatorRequest, Position, ProblemKind, Site,
-    SiteSource, SiteStage, SiteStanding, WAITS_FOR_APPLY, differing_copies,
+    Actor, AlarmKind, ClusterState, ElectionWait, EpochState, Moment, NodeName, OperatorRequest, Position,
+    Site, SiteSource, SiteStage, SiteStanding, WAITS_FOR_APPLY, differing_copies,
 };
 
 use super::request::{propose, read_state};
@@ -120,7 +120,7 @@ pub(super) async fn accept_for(
     let is_stuck = node.cluster_view.borrow().recent_report(&*node.clock, &winner).is_some_and(|report| {
         // A replay that only waits goes on in the election.
         !report.is_replay_stuck
-            && report.problems.iter().any(|problem| problem.kind == ProblemKind::ReplayStuck)
+            && report.problems.iter().any(|problem| problem.kind == AlarmKind::ReplayStuck)
     });
     if is_stuck {
         return Err(ApiError::failed(format!(
@@ -135,7 +135,9 @@ pub(super) async fn accept_for(
         position,
         node.clock.now(),
     );
-    if is_majority && state.held_troubles().any(|(_, text)| text == WAITS_FOR_APPLY) {
+    if is_majority
+        && state.held_troubles().any(|(_, text)| ElectionWait::of(text) == Some(ElectionWait::Replay))
+    {
         estimate.text = format!("There is no need for this: {WAITS_FOR_APPLY}. {}", estimate.text);
     }
     if !can_end_lease {
@@ -302,7 +304,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_solo_instance_begins_no_new_group() {
         let mut t = TestNode::new("n1").await;
-        Arc::get_mut(&mut t.node).unwrap().claim = Some(Arc::new(FakeClaim));
+        Arc::get_mut(&mut Arc::get_mut(&mut t.node).unwrap().core).unwrap().claim = Some(Arc::new(FakeClaim));
         t.consensus.set_leader(None);
         let refusal = accept(&t.node, None, None, Consent::Failover { from_store: false }).await.unwrap_err();
         assert!(refusal.message.contains("solo instance"), "{refusal}");

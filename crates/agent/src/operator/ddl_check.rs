@@ -57,7 +57,7 @@ async fn check_after_ddl(node: &Arc<Node>, engine: &Verifying) {
         let end = node.inspect().await.position.map_or(fault.log.end, |end| end.offset);
         let is_noted =
             |known: &std::ops::Range<u64>| known.start <= fault.log.start && known.end >= fault.log.end;
-        if !faults.reported.borrow().as_ref().is_some_and(is_noted) {
+        if !node.store.reported_gap.borrow().as_ref().is_some_and(is_noted) {
             crate::store::report_replay_gap(node, state.epoch, fault.log.start..end).await;
         }
         // A copy that differs even when it is new has another cause.

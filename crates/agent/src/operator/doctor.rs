@@ -16,7 +16,7 @@ use trine_transport::CallRefused;
 
 use crate::node::Node;
 use crate::observe::{
-    KeptEntry, claim_finding, clone_finding, expiry_finding, kept_entries, problem_finding, store_finding,
+    KeptEntry, claim_finding, clone_finding, expiry_finding, kept_entries, problem_findings, store_finding,
 };
 
 /// How long the checks of one node may take: a little longer than the limit of the engine.
@@ -120,7 +120,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
         "The replacement would stop when a disk has failed.",
         "mount an empty disk there, or correct replace.spares.",
     ));
-    found.extend(problem_finding(node, &found));
+    found.extend(problem_findings(node, &found));
     NodeFindings { version: VERSION.to_owned(), versions: versions.unwrap_or_default(), found, problem }
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use trine_api::{Accepted, ApiError};
 use trine_protocol::{
-    Change, Disruption, DrillRows, DrillRowsRequest, FeatureLevel, NodeName, RestraintChange,
+    Change, Disruption, DisruptionPermit, DrillRows, DrillRowsRequest, FeatureLevel, NodeName,
+    RestraintChange,
 };
 
 use super::request::await_permit;
@@ -44,7 +45,10 @@ fn refused(why: String) -> ApiError {
 
 /// Ends this node's own database, if the cluster is healthy in this node's view.
 pub(crate) async fn end_own_database(node: &Arc<Node>) -> Result<(), String> {
-    check_can_lose(node, node.me()).await?;
+    kill(node, &check_can_lose(node, node.me()).await?).await
+}
+
+async fn kill(node: &Node, _: &DisruptionPermit) -> Result<(), String> {
     if node.state().level >= FeatureLevel::SPECIFICATION {
         let excuse = RestraintChange::Excuse { node: Some(node.me().clone()), for_ms: NOTICED_WITHIN_MS };
         node.propose(Change::Restrain(excuse)).await.ok_or("consensus does not answer")?;
@@ -55,11 +59,11 @@ pub(crate) async fn end_own_database(node: &Arc<Node>) -> Result<(), String> {
 }
 
 /// Checks that the cluster can lose the database of `whose` now. The error says why it can't.
-async fn check_can_lose(node: &Arc<Node>, whose: &NodeName) -> Result<(), String> {
+async fn check_can_lose(node: &Arc<Node>, whose: &NodeName) -> Result<DisruptionPermit, String> {
     let admitted = await_permit(node, Disruption::Drill(whose)).await;
     // A drill also needs a cluster without alarms, or it would measure something else.
     trine_api::drill::refusal(&status(node), whose).map_or(Ok(()), Err)?;
-    admitted.map(drop).map_err(|error| error.message)
+    admitted.map(|(_, permit)| permit).map_err(|error| error.message)
 }
 
 /// Passes a request for the rows of a drill on to the primary.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trine_api::{Accepted, ApiError, ErrorCode};
 use trine_protocol::{
-    Actor, ApplyOutcome, Change, ClusterState, Command, Disruption, DisruptionPermit, EventKind, Evidence,
-    FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Readiness, RestraintChange,
-    WAITS_FOR_APPLY, admit,
+    Actor, ApplyOutcome, Change, ClusterState, Command, Disruption, DisruptionPermit, ElectionWait,
+    EventKind, Evidence, FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Readiness,
+    RestraintChange, admit,
 };
 use trine_transport::CallRefused;
 
@@ -90,17 +90,17 @@ pub(crate) async fn submit(
     // The request is based on the present state. If the state changes before the request is applied, the
     // request is refused.
     let state = read_state(node).await?;
-    let mut warning = None;
     match &request {
         OperatorRequest::Switchover { to } if to.as_ref() != state.primary() => {
-            warning = permit(&state, &node.readiness(&state), Disruption::Switchover)?.warning;
+            let permit = permit(&state, &node.readiness(&state), Disruption::Switchover)?;
             prepare_switchover(node, &state, to.as_ref()).await?;
+            return disrupt(node, actor, permit, state.new_request(request)).await;
         }
         OperatorRequest::Switchover { .. } => {}
         OperatorRequest::Failover { .. } => check_election(&state)?,
         OperatorRequest::Rebuild { node: whose } => return rebuild(node, actor, whose, false).await,
     }
-    propose(node, actor, state.new_request(request)).await.map(|number| accepted_with(number, warning))
+    propose(node, actor, state.new_request(request)).await.map(|number| accepted(Some(number)))
 }
 
 /// Asks the gate for a person.
@@ -171,9 +171,15 @@ pub(super) fn describe_warning(why: &Obstacle) -> String {
     }
 }
 
-fn accepted_with(number: u64, warning: Option<Obstacle>) -> Accepted {
-    let plain = accepted(Some(number));
-    warning.map_or(plain.clone(), |why| Accepted { message: describe_warning(&why), ..plain })
+/// Proposes a request that stops a node's database.
+async fn disrupt(
+    node: &Node,
+    actor: Option<Actor>,
+    permit: DisruptionPermit,
+    request: Change,
+) -> Result<Accepted, ApiError> {
+    let plain = accepted(Some(propose(node, actor, request).await?));
+    Ok(permit.warning.map_or(plain.clone(), |why| Accepted { message: describe_warning(&why), ..plain }))
 }
 
 /// Requests a new copy for a person. With `force`, it may take the last standby.
@@ -186,20 +192,19 @@ pub(super) async fn rebuild(
     check_member(&*joined_state(node)?, Some(whose.clone()))?;
     let step = if force { Disruption::ForcedRebuild(whose) } else { Disruption::Rebuild(whose) };
     let (state, permit) = await_permit(node, step).await?;
-    let change = state.new_request(OperatorRequest::Rebuild { node: whose.clone() });
-    propose(node, actor, change).await.map(|number| accepted_with(number, permit.warning))
+    disrupt(node, actor, permit, state.new_request(OperatorRequest::Rebuild { node: whose.clone() })).await
 }
 
 /// Requests a new copy in the place of one that differs. The error says what holds it.
 pub(super) async fn repair(node: &Node, whose: &NodeName) -> Result<(), String> {
-    let admitted = || {
-        let state = node.state();
-        admit(&state, &node.readiness(&state), Disruption::Repair(whose)).map_err(|why| why.to_string())?;
-        Ok::<_, String>(state.new_request(OperatorRequest::Rebuild { node: whose.clone() }))
+    let admitted = |state: &ClusterState| {
+        admit(state, &node.readiness(state), Disruption::Repair(whose)).map_err(|why| why.to_string())
     };
-    admitted()?;
+    admitted(&node.state())?;
     crate::observer::ask(node, "rebuild", whose, "its copy differs from the others").await?;
-    propose(node, None, admitted()?).await.map(drop).map_err(|error| error.message)
+    let state = node.state();
+    let request = state.new_request(OperatorRequest::Rebuild { node: whose.clone() });
+    disrupt(node, None, admitted(&state)?, request).await.map(drop).map_err(|error| error.message)
 }
 
 /// The change that requests a switchover.
@@ -219,10 +224,11 @@ pub(super) async fn force_switchover(
     let state = read_state(node).await?;
     let change = switchover_change(&state, check_member(&state, to.clone())?, true);
     check_change(node, &state, change.clone()).map_err(ApiError::failed)?;
+    let permit = permit(&state, &node.readiness(&state), Disruption::ForcedSwitchover)?;
     if let Some(primary) = state.primary() {
         prepare_primary(node, primary, "engine/prepare-forced-switchover", to.as_ref()).await?;
     }
-    propose(node, Some(actor), change).await.map(|number| accepted(Some(number)))
+    disrupt(node, Some(actor), permit, change).await
 }
 
 /// Ends the request that is under way.
@@ -239,7 +245,7 @@ pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted
 /// Refuses a failover while no primary can be elected safely.
 pub(crate) fn check_election(state: &ClusterState) -> Result<(), ApiError> {
     match state.held_text(NO_PRIMARY).filter(|_| state.leadership().is_none()) {
-        Some(alarm) if alarm == WAITS_FOR_APPLY => Err(ApiError::failed(WAITS_FOR_APPLY)),
+        Some(alarm) if ElectionWait::of(alarm) == Some(ElectionWait::Replay) => Err(ApiError::failed(alarm)),
         Some(alarm) => Err(ApiError::not_safe(format!(
             "{alarm}. Bring these nodes back. If they are permanently lost: trine failover --accept-data-loss"
         ))),

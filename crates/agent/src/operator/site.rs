@@ -3,8 +3,8 @@
 use trine_api::{ApiError, ErrorCode, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
 use trine_platform::error_chain;
 use trine_protocol::{
-    Actor, ClusterState, Disruption, LateWrites, Record as _, Site, SiteClaim, SiteSource, SiteStage,
-    SiteStanding, admit,
+    Actor, ClusterState, Disruption, DisruptionPermit, LateWrites, Record as _, Site, SiteClaim, SiteSource,
+    SiteStage, SiteStanding, admit,
 };
 use trine_store::{LogTail, StoreAuditor, StoreError, StoredClaim};
 
@@ -105,11 +105,11 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
             (Some(new.clone()), new.text().to_owned())
         }
         (Demote, Leading) if has_sites && site.shared.is_none() => {
+            check_versions(node)?;
+            let permit = admit(&state, &node.readiness(&state), Disruption::Demotion);
+            let permit = permit.map_err(|why| ApiError::not_safe(why.to_string()))?;
             check_demotion(node, &state, &site).await?;
-            (
-                Some(site.demote(&state)),
-                "the primary stops, and no site takes writes until one is promoted".to_owned(),
-            )
+            demotion(&permit, &state, &site)
         }
         (Promote, Promoting) if site.ignores_store => return Ok(site.text().to_owned()),
         (Promote, Replaced) if request.accept_data_loss => {
@@ -185,10 +185,11 @@ pub(super) fn check_versions(node: &Node) -> Result<(), ApiError> {
     }
 }
 
+fn demotion(_: &DisruptionPermit, state: &ClusterState, site: &Site) -> (Option<Site>, String) {
+    (Some(site.demote(state)), "the primary stops, and no site takes writes until one is promoted".to_owned())
+}
+
 async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Result<(), ApiError> {
-    check_versions(node)?;
-    admit(state, &node.readiness(state), Disruption::Demotion)
-        .map_err(|why| ApiError::not_safe(why.to_string()))?;
     let (Chain { store, .. }, newest) = newest_claim(node, site).await?;
     let failed = |error: StoreError| ApiError::failed(error_chain(&error));
     let tail = LogTail::open(&store).await.map_err(failed)?;

@@ -9,7 +9,7 @@ use trine_api::{
 use trine_config::{Config, MemberConfig, Ports};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
-    ClusterState, Durability, Event, NodeName, ProblemKind, ServiceReport, SyncSetting, sync_setting,
+    AlarmKind, ClusterState, Durability, Event, NodeName, ServiceReport, SyncSetting, sync_setting,
 };
 
 use crate::controller::{are_votes_settled, vote_problems};
@@ -40,7 +40,7 @@ pub(crate) fn status(node: &Node) -> Status {
         let of_votes = votes.iter().filter(|(about, _)| is_here(about)).map(|(_, text)| text.clone());
         let of_lists = node.files.problems().into_iter().filter(|p| p.other.as_ref() == Some(&member.name));
         let reported = cluster_view.reports.get(&member.name).into_iter().flat_map(|report| &report.problems);
-        let own = reported.filter(|p| matches!(p.kind, ProblemKind::Settings | ProblemKind::Lag)).cloned();
+        let own = reported.filter(|p| matches!(p.kind, AlarmKind::Settings | AlarmKind::Lag)).cloned();
         let of_paths = closed_paths(&cluster_view, &node.config().ports, &member.name);
         for differs in of_lists.chain(own).map(|problem| problem.text).chain(of_votes).chain(of_paths) {
             let problem = shown.problem.map(|problem| format!("{problem}; ")).unwrap_or_default();
@@ -85,8 +85,10 @@ pub(crate) fn status(node: &Node) -> Status {
         state.primary().and_then(|p| cluster_view.reports.get(p)).is_some_and(|a| a.status.problem.is_some());
     let stuck = cluster_view.reports.values().any(|a| a.is_replay_stuck);
     let mut reported = cluster_view.reports.values().flat_map(|a| &a.problems);
-    let at_risk = short || held_up || stuck || !problems.is_empty() || reported.any(|p| is_risk(p.kind));
-    let at_risk = at_risk || state.members.keys().any(|member| state.is_slow(member));
+    let at_risk =
+        short || held_up || stuck || !problems.is_empty() || reported.any(|p| p.kind.facts().degrades);
+    let troubles = super::troubles::troubles(&state, &cluster_view);
+    let at_risk = at_risk || troubles.iter().any(super::troubles::degrades);
     let at_risk = at_risk || replicas.iter().any(|replica| replica.problem.is_some());
     let at_risk = at_risk
         || state
@@ -127,7 +129,7 @@ pub(crate) fn status(node: &Node) -> Status {
         leader: node.consensus.leader().borrow().clone(),
         answered_by: Some(node.me().clone()),
         alarms: super::troubles::alarms(&state),
-        troubles: super::troubles::troubles(&state, &cluster_view),
+        troubles,
         availability: super::availability::summary(node),
         settings: (!state.members.is_empty()).then(|| settings(&state, config)),
         requests: state.request_log.iter().map(request_status).collect(),
@@ -180,25 +182,7 @@ fn is_writable(state: &ClusterState, cluster_view: &ClusterView) -> bool {
     leads && enough
 }
 
-/// Whether a cluster with such a problem is not healthy, even if all of its databases run.
-const fn is_risk(problem: ProblemKind) -> bool {
-    matches!(
-        problem,
-        ProblemKind::DnsUpdate
-            | ProblemKind::WriterEndpoint
-            | ProblemKind::Lag
-            | ProblemKind::Disk
-            | ProblemKind::DiskSpace
-            | ProblemKind::Store
-            | ProblemKind::Replicas
-            | ProblemKind::Replacement
-            | ProblemKind::Autoscaling
-    )
-}
-
-/// The health of the cluster. `at_risk`: a disk is nearly full, the copies differ, the primary has a problem,
-/// a standby does not apply what it receives, the votes are wrong, or a node reports a problem that
-/// [`is_risk`].
+/// The health of the cluster. `at_risk`: something is wrong that the states of the databases do not show.
 fn health(state: &ClusterState, nodes: &[NodeStatus], writable: bool, at_risk: bool) -> Health {
     if !writable {
         return Health::Unavailable;

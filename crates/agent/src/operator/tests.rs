@@ -11,7 +11,7 @@ use trine_engine_core::{ProcessState, Role};
 use trine_metrics::{DEFINITIONS, HostReader};
 use trine_platform::RelayThreads;
 use trine_protocol::{
-    Actor, ActorRole, Change, Epoch, Evidence, FeatureLevel, NodeProblem, ProblemKind, TroubleSeverity,
+    Actor, ActorRole, AlarmKind, Change, Epoch, Evidence, FeatureLevel, Problem, TroubleSeverity,
 };
 
 use super::*;
@@ -83,6 +83,27 @@ async fn a_cluster_is_degraded_while_a_standby_does_not_apply_what_it_receives()
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn no_cluster_is_healthy_beside_a_critical_alarm() {
+    let t = TestNode::new("n1").await;
+    t.lead(5).await;
+    let reports =
+        [(name("n2"), standby_report("n2", None).await), (name("n3"), standby_report("n3", None).await)];
+    let at = Some(t.node.clock.now());
+    t.node.cluster_view.send_replace(ClusterView { from: None, reports: reports.into(), at });
+    for id in AlarmKind::ALL.iter().map(|kind| kind.facts().id).chain(["of-a-later-version"]) {
+        assert_eq!(status::status(&t.node).health, Health::Healthy);
+        let alarm = serde_json::json!({
+            "severity": "critical", "text": "", "since_ms": 1, "alarm_since_ms": 1, "evidence": {},
+            "checks": [],
+        });
+        t.consensus
+            .edit(|state| state.troubles = [(id.into(), serde_json::from_value(alarm).unwrap())].into());
+        assert_eq!(status::status(&t.node).health, Health::Degraded, "{id}");
+        t.consensus.edit(|state| state.troubles.clear());
+    }
+}
+
 /// All databases run, and clients may still have trouble now or after the next failure.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_is_degraded_while_a_node_reports_a_risk() {
@@ -91,13 +112,14 @@ async fn a_cluster_is_degraded_while_a_node_reports_a_risk() {
     let control = NodeControl(t.node.clone());
     let (n2, n3) = (standby_report("n2", None).await, standby_report("n3", None).await);
     let kinds = [
-        (ProblemKind::Notifications, Health::Healthy),
-        (ProblemKind::DnsUpdate, Health::Degraded),
-        (ProblemKind::Lag, Health::Degraded),
+        (AlarmKind::Notifications, Health::Healthy),
+        (AlarmKind::DnsUpdate, Health::Degraded),
+        (AlarmKind::Lag, Health::Degraded),
+        (AlarmKind::TwoWriters, Health::Degraded),
     ];
     for (kind, health) in kinds {
         let mut n2 = n2.clone();
-        n2.problems.push(NodeProblem { kind, other: None, text: "a test".to_owned() });
+        n2.problems.push(Problem::new(kind, "a test".to_owned()));
         let (reports, at) = ([(name("n2"), n2), (name("n3"), n3.clone())].into(), Some(t.node.clock.now()));
         t.node.cluster_view.send_replace(ClusterView { from: Some(name("n3")), reports, at });
         assert_eq!(control.status().await.unwrap().health, health, "{kind:?}");

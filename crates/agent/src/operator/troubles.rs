@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use trine_api::{Accepted, ApiError, TroubleView};
 use trine_protocol::{
-    Actor, CONTROLLER_ALARMS, Change, ClusterState, FeatureLevel, Trouble, TroubleSeverity, ending_troubles,
+    Actor, AlarmKind, CONTROLLER_ALARMS, Change, ClusterState, FeatureLevel, Trouble, TroubleSeverity,
 };
 
 use super::request::{accepted, propose, read_state};
@@ -15,7 +15,7 @@ pub(super) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<
     let recent = || state.members.keys().filter_map(|n| Some((n.clone(), cluster_view.reports.get(n)?)));
     let fresh = recent().map(|(name, full)| (name, &full.report)).collect();
     let problems = recent().map(|(name, full)| (name, full.problems.clone())).collect();
-    let ending = ending_troubles(state, &fresh, problems);
+    let ending = state.ending(&fresh, &problems);
     let mut shown: Vec<TroubleView> =
         state.troubles.iter().map(|(id, trouble)| view(id, trouble, ending.contains(id))).collect();
     if state.level < FeatureLevel::TROUBLES {
@@ -23,6 +23,13 @@ pub(super) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<
     }
     shown.sort_by_key(|t| (t.alarm_since_ms.is_none(), Reverse(t.severity), t.since_ms));
     shown
+}
+
+/// Whether the cluster is not healthy beside this trouble. A critical alarm counts until it is over, also if
+/// only a later version knows its kind.
+pub(super) fn degrades(trouble: &TroubleView) -> bool {
+    (trouble.severity == TroubleSeverity::Critical && trouble.alarm_since_ms.is_some())
+        || (AlarmKind::of(&trouble.id).facts().degrades && !trouble.ending)
 }
 
 /// Returns the sentences for [`trine_api::Status::alarms`]: the alarms of the controller, and the troubles

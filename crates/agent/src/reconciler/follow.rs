@@ -135,7 +135,7 @@ pub(super) async fn follow(
             Ok(Outcome::Reached(None))
         }
         FollowOutcome::Diverged(why) => {
-            if let Some(error) = crate::store::report_replay_error(node).await {
+            if let Some(error) = crate::store::report_replay_error(node, &node.inspect().await).await {
                 require_rebuild(node, &error);
                 return Ok(Outcome::Reached(None));
             }

@@ -121,7 +121,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             continue;
         }
         let goal = node.goal();
-        if node.reconciler.borrow().restart_ordered {
+        if node.reconciler.borrow().restart_ordered.is_some() {
             stop_for_restart(&node, &goal, &mut changes).await;
             continue;
         }
@@ -185,7 +185,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
                 }
             }
             // The order may have come during the run, whose wait has used up the notification.
-            None if leaves_volume(&node) || node.reconciler.borrow().restart_ordered => {}
+            None if leaves_volume(&node) || node.reconciler.borrow().restart_ordered.is_some() => {}
             None => changes.wait_any().await,
         }
     }
@@ -207,11 +207,11 @@ async fn stop_for_restart(node: &Node, goal: &Goal, changes: &mut ChangeWatcher)
         crate::lease::wait_stopped(node).await;
         node.inspect().await;
     }
-    node.update_reconciler(|r| r.restart_ordered = false);
+    node.update_reconciler(|r| r.restart_ordered = None);
 }
 
 fn leaves_volume(node: &Node) -> bool {
-    node.serving.epoch().is_none() && node.reconciler.borrow().leaves_volume
+    node.serving.epoch().is_none() && node.reconciler.borrow().leaves_volume.is_some()
 }
 
 /// Keeps the copy out of replication and elections, until the agent restarts or the exchange is called off.
@@ -226,7 +226,7 @@ async fn stop_for_new_volume(node: &Node) {
     let mut reconciler = node.reconciler.subscribe();
     tokio::select! {
         () = stop => {}
-        _ = reconciler.wait_for(|r| !r.leaves_volume) => {}
+        _ = reconciler.wait_for(|r| r.leaves_volume.is_none()) => {}
     }
     node.update_reconciler(|r| r.work = None);
     node.inspect_now.notify_one();

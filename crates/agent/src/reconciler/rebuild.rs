@@ -7,8 +7,8 @@ use trine_api::NodeState;
 use trine_engine_core::{EpochHistory, Upstream};
 use trine_platform::{error_chain, shorten};
 use trine_protocol::{
-    Change, ClusterState, CopyState, Disruption, EventKind, Evidence, NodeName, OperatorRequest, Repair,
-    admit,
+    Change, ClusterState, CopyState, Disruption, DisruptionPermit, EventKind, Evidence, NodeName,
+    OperatorRequest, Repair, admit,
 };
 
 use super::held_rebuild::is_held;
@@ -33,7 +33,15 @@ pub(super) fn require_rebuild(node: &Arc<Node>, why: &str) {
 /// Gives up a standby's damaged copy once commits can go on without it, on copies without a known fault.
 pub(crate) fn replace_damaged_copy(node: &Arc<Node>) {
     let Some(damage) = node.engine.damage() else { return };
-    let (state, view) = (node.state(), node.cluster_view.borrow().clone());
+    let state = node.state();
+    if let Ok(permit) = admit(&state, &node.readiness(&state), Disruption::Repair(node.me())) {
+        give_up_copy(node, &permit, &state, &damage);
+    }
+}
+
+/// The gate counts the copies that work. Those must not be damaged, too.
+fn give_up_copy(node: &Arc<Node>, _: &DisruptionPermit, state: &ClusterState, damage: &str) {
+    let view = node.cluster_view.borrow().clone();
     let is_good = |name: &NodeName| {
         view.recent_report(&*node.clock, name).is_some_and(|other| {
             other.status.state == NodeState::Running
@@ -42,9 +50,8 @@ pub(crate) fn replace_damaged_copy(node: &Arc<Node>) {
     };
     let good = state.voters().filter(|name| *name != node.me() && is_good(name)).count();
     let has_good_primary = state.is_open() && state.primary().is_some_and(|p| p != node.me() && is_good(p));
-    let is_admitted = admit(&state, &node.readiness(&state), Disruption::Repair(node.me())).is_ok();
-    if has_good_primary && is_admitted && good > state.settings.acks.max(1) {
-        require_rebuild(node, &damage);
+    if has_good_primary && good > state.settings.acks.max(1) {
+        require_rebuild(node, damage);
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn seal(
     }
     let sealed = engine.seal().await;
     if sealed.is_err() {
-        crate::store::report_replay_error(node).await;
+        crate::store::report_replay_error(node, &node.inspect().await).await;
     }
     let sealed = sealed.map_err(engine_error("can't seal the database"))?;
     let (position, log_reset) = (sealed.position(), sealed.is_log_reset());

@@ -138,6 +138,9 @@ async fn withdraw(node: &Node, votes: bool) -> Result<(), ReconcileError> {
     Ok(())
 }
 
+/// How long the reading of a copy's position may fail before a promotion goes on without that copy.
+const OFFER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// In a promotion without the store: reports the position of the copy, or that there is none.
 async fn offer_copy(node: &Arc<Node>, engine: &Replication, site: &Site) -> Result<(), ReconcileError> {
     if node.site.report.borrow().reached.is_some_and(|(term, _)| term == site.term) {
@@ -150,10 +153,11 @@ async fn offer_copy(node: &Arc<Node>, engine: &Replication, site: &Site) -> Resu
     }
     .await;
     // One failure must not cost the commits that only this copy has.
-    let is_final = read.as_ref().is_err_and(|e| {
-        e.needs_rebuild().is_some()
-            || node.reconciler.borrow().problem.as_ref() == Some(&trine_platform::error_chain(e))
-    });
+    let before = node.site.failed_offers.borrow().filter(|(term, _)| *term == site.term);
+    let since = before.map_or(node.clock.now(), |(_, since)| since);
+    node.site.failed_offers.send_replace(read.is_err().then_some((site.term, since)));
+    let is_late = node.clock.now().since(since) > node.clock.patient(OFFER_TIMEOUT);
+    let is_final = read.as_ref().is_err_and(|e| is_late || e.needs_rebuild().is_some());
     node.update_site_report(|report| {
         report.reached = read.as_ref().ok().map(|(position, _)| (site.term, *position));
         (report.confirmed, report.refused) = (Some(site.term), is_final.then_some(site.term));

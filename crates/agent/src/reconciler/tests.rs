@@ -1,6 +1,6 @@
 use tokio::time::sleep;
 use trine_engine_core::{CopyId, CopyState, StandbyStatus};
-use trine_protocol::{Change, Evidence, NodeProblem, Position, ProblemKind, TroubleSeverity};
+use trine_protocol::{AlarmKind, Change, Evidence, Position, Problem, TroubleSeverity};
 
 use super::*;
 use crate::lease::{run_fencing, run_lease_renewal};
@@ -109,8 +109,8 @@ async fn a_new_primary_knows_which_copies_differ() {
     elect(&t, 5, POSITION).await;
     grant_lease(&t, 5);
     wait_for(t.node.reconciler.subscribe(), |r| r.leading == Some(Epoch(5))).await;
-    let (other, text) = (Some(name("n3")), "its copy differs".to_owned());
-    let expected = NodeProblem { kind: ProblemKind::CopiesDiffer, other, text };
+    let (other, text) = (name("n3"), "its copy differs".to_owned());
+    let expected = Problem::with(&other, AlarmKind::CopiesDiffer, text);
     assert!(own_report(&t.node).problems.contains(&expected));
 }
 

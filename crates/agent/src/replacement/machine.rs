@@ -5,7 +5,7 @@ use std::path::Path;
 use trine_config::Config;
 use trine_engine_core::guard::own_program;
 use trine_platform::{ConfiguredProgram, ProgramError};
-use trine_protocol::{Replacement, ReplacementStep};
+use trine_protocol::{Disruption, DisruptionPermit, Replacement, ReplacementStep, admit};
 
 use super::{INTERVAL, run_program, take};
 use crate::node::Node;
@@ -16,9 +16,6 @@ pub(crate) async fn provide_machine(node: &Node, of: &Replacement) -> Result<(),
     let (config, id) = (node.config(), of.id.clone());
     let command = config.replace.machine.as_ref();
     let command = command.ok_or_else(|| format!("the trine.toml of {} has no replace.machine", node.me()))?;
-    let variables = |action: &str, address: &str| {
-        [("TRINE_ACTION", action.to_owned()), ("TRINE_ADDRESS", address.to_owned())]
-    };
     if let Some(address) = &of.new {
         let file = join_file(&config, of, "--yes").await?;
         let delivered = run_program(&config, command, of, &variables("deliver", address), &file).await;
@@ -26,7 +23,20 @@ pub(crate) async fn provide_machine(node: &Node, of: &Replacement) -> Result<(),
         take(node, ReplacementStep::Delivered { id }).await;
         return Ok(());
     }
-    // The program may end the old machine. So the CA must work, and this node must not be a deposed leader.
+    let state = node.state();
+    let admitted = admit(&state, &node.reports.fresh().readiness(&state), Disruption::Replace(of));
+    let Ok(permit) = admitted else { return Ok(()) };
+    create(node, &permit, of, command).await
+}
+
+/// The program may end the old machine. So the CA must work, and this node must not be a deposed leader.
+async fn create(
+    node: &Node,
+    _: &DisruptionPermit,
+    of: &Replacement,
+    command: &[String],
+) -> Result<(), String> {
+    let (config, id) = (node.config(), of.id.clone());
     join_file(&config, of, "--dry-run").await?;
     let Ok(state) = node.consensus.read(INTERVAL).await else { return Ok(()) };
     if state.replacements.current.as_ref() != Some(of) || state.check_give_up(of).is_err() {
@@ -39,6 +49,10 @@ pub(crate) async fn provide_machine(node: &Node, of: &Replacement) -> Result<(),
         .map_err(|error| format!("replace.machine must print an address or nothing: {}", error.message))?;
     take(node, ReplacementStep::GiveUp { id, old, new, edit: Some(Box::new(edit)) }).await;
     Ok(())
+}
+
+fn variables(action: &str, address: &str) -> [(&'static str, String); 2] {
+    [("TRINE_ACTION", action.to_owned()), ("TRINE_ADDRESS", address.to_owned())]
 }
 
 /// Makes the file of `trine node join` in another process, so that the agent never has the key of the CA.

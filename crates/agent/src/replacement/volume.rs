@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::time::{sleep, timeout};
-use trine_protocol::{Disruption, ProbedDisk, ReplacedPart, Replacement, ReplacementStep, admit};
+use trine_protocol::{
+    Disruption, DisruptionPermit, ProbedDisk, ReplacedPart, Replacement, ReplacementStep, admit,
+};
 
 use super::spare::DISK_TIMEOUT;
 use super::{INTERVAL, take};
@@ -19,9 +21,9 @@ pub(crate) async fn run_volume_replacement(node: Arc<Node>) {
     loop {
         let _ = states.wait_for(|state| state.is_being_replaced(node.me())).await;
         node.ticks.wait(INTERVAL).await;
-        let Some((of, old)) = permitted(node) else { continue };
+        let Some((of, old, _)) = permitted(node) else { continue };
         let replaced = replace(node, &of, &old).await;
-        node.update_reconciler(|r| r.leaves_volume = false);
+        node.update_reconciler(|r| r.leaves_volume = None);
         if let Err(why) = replaced {
             take(node, ReplacementStep::Fail { id: of.id, why }).await;
             let pause = node.state().replacements.nodes.get(node.me()).map(|history| history.retry_pause());
@@ -31,15 +33,15 @@ pub(crate) async fn run_volume_replacement(node: Arc<Node>) {
 }
 
 /// The replacement that this node is to carry out now, and the old volume.
-fn permitted(node: &Node) -> Option<(Replacement, ProbedDisk)> {
+fn permitted(node: &Node) -> Option<(Replacement, ProbedDisk, DisruptionPermit)> {
     let state = node.state();
     let of = state.replacements.current.clone();
     let of = of.filter(|of| of.node == *node.me() && of.part != ReplacedPart::Machine)?;
     let old = node.volumes().remove(&of.part)?;
     state.check_give_up(&of).ok()?;
     let view = node.cluster_view.borrow();
-    admit(&state, &view.readiness(&state), Disruption::Replace(&of)).ok()?;
-    (view.is_recent(&*node.clock) && of.new.as_ref() != Some(&old.path)).then_some((of, old))
+    let permit = admit(&state, &view.readiness(&state), Disruption::Replace(&of)).ok()?;
+    (view.is_recent(&*node.clock) && of.new.as_ref() != Some(&old.path)).then_some((of, old, permit))
 }
 
 /// Returns only if the node stays on the old volume for now.
@@ -60,10 +62,8 @@ async fn replace(node: &Node, of: &Replacement, old: &ProbedDisk) -> Result<(), 
     if !node.host.responds(&node.config(), of.part, old).await {
         return Err(hangs());
     }
-    if permitted(node).is_none() {
-        return Ok(());
-    }
-    node.update_reconciler(|r| r.leaves_volume = true);
+    let Some((.., permit)) = permitted(node) else { return Ok(()) };
+    node.update_reconciler(|r| r.leaves_volume = Some(permit));
     let mut reconciler = node.reconciler.subscribe();
     if timeout(DISK_TIMEOUT, reconciler.wait_for(|r| r.work == Some(LEAVES_VOLUME))).await.is_err() {
         return Err(hangs());

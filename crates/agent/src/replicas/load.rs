@@ -4,9 +4,9 @@
 use trine_api::{ReplicaState, ReplicaStatus};
 use trine_autoscaling::{ObservedPhase, ObservedReplica, ReaderLoad, ScalingMetric};
 use trine_platform::CpuMeter;
-use trine_protocol::ProblemKind;
+use trine_protocol::AlarmKind;
 
-use super::{INTERVAL, set_problem};
+use super::INTERVAL;
 use crate::node::{Node, Registration};
 
 /// Measures once a second. Returns if the autoscaling is not configured.
@@ -30,7 +30,7 @@ pub(super) async fn observe(node: &Node) {
         node.replicas.autoscaler(|autoscaler| autoscaler.observe(now, &observed, load));
         let problem = node.replicas.autoscaler(|autoscaler| autoscaler.problem()).flatten();
         let problem = problem.filter(|_| node.consensus.is_leader());
-        set_problem(node, ProblemKind::Autoscaling, problem);
+        node.set_problem(AlarmKind::Autoscaling, problem);
     }
 }
 

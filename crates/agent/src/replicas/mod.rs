@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trine_api::{AutoscalingStatus, ReplicaState, ReplicaStatus, UpgradeStage};
 use trine_platform::RelayThreads;
-use trine_protocol::{NodeProblem, ProblemKind, upgrade_order};
+use trine_protocol::{AlarmKind, upgrade_order};
 
 use crate::node::{ClusterView, Node, Registration};
 
@@ -75,7 +75,7 @@ pub(crate) fn autoscaling_status(node: &Node, cluster_view: &ClusterView) -> Opt
     let policy = node.config().autoscaling.as_ref()?.policy;
     // Only the node that runs the hooks knows their errors.
     let mut problems = cluster_view.reports.values().flat_map(|report| &report.problems);
-    let problem = problems.find(|p| p.kind == ProblemKind::Autoscaling).map(|p| p.text.clone());
+    let problem = problems.find(|p| p.kind == AlarmKind::Autoscaling).map(|p| p.text.clone());
     node.replicas.autoscaler(|autoscaler| AutoscalingStatus {
         metric: policy.metric.as_str().to_owned(),
         target: policy.target.into(),
@@ -86,12 +86,4 @@ pub(crate) fn autoscaling_status(node: &Node, cluster_view: &ClusterView) -> Opt
         awaited: autoscaler.awaited(),
         problem,
     })
-}
-
-/// Replaces this node's problem of this kind.
-fn set_problem(node: &Node, kind: ProblemKind, text: Option<String>) {
-    node.replicas.problems.send_modify(|problems| {
-        problems.retain(|problem| problem.kind != kind);
-        problems.extend(text.map(|text| NodeProblem { kind, other: None, text }));
-    });
 }

@@ -8,10 +8,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use trine_api::ReplicaState;
 use trine_endpoint::RoutedReplica;
-use trine_protocol::{EventKind, Evidence, NodeName, ProblemKind};
+use trine_protocol::{AlarmKind, EventKind, Evidence, NodeName};
 use trine_transport::ReplicaLink;
 
-use super::{INTERVAL, replica_statuses, set_problem};
+use super::{INTERVAL, replica_statuses};
 use crate::node::Node;
 
 /// After this time without a report, a node forgets a replica and ends its sessions.
@@ -72,7 +72,7 @@ fn publish(node: &Node) -> bool {
     });
     let problem =
         statuses.iter().find_map(|s| Some(format!("read replica {}: {}", s.name, s.problem.as_ref()?)));
-    set_problem(node, ProblemKind::Replicas, problem);
+    node.set_problem(AlarmKind::Replicas, problem);
     !statuses.is_empty()
 }
 

@@ -8,14 +8,15 @@ use tokio::time::sleep;
 use trine_config::{Config, SPECIFICATION_FILE, without_credentials};
 use trine_engine_core::{DatabaseSettings, EngineError};
 use trine_platform::{Disk, error_chain};
-use trine_protocol::{ClusterState, Epoch, NodeSpecification, PendingRestart, RolloutReport};
+use trine_protocol::{
+    ClusterState, DisruptionPermit, Epoch, NodeSpecification, PendingRestart, RolloutReport,
+};
 
 use super::trial::RevisionTrial;
 use crate::errors::AgentError;
 use crate::installed::probe;
 use crate::node::{Configuring, Node};
-use crate::restart::RestartReason;
-use crate::upgrade::rolling::{due_order, has_turn, unusable_turn};
+use crate::upgrade::rolling::{due_order, unusable_turn};
 
 /// The pause between two looks while something is left to do.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -141,15 +142,15 @@ impl Loader {
             return Some(report);
         }
         if let Some(turn) = state.specification.turn.as_ref().filter(|turn| turn.node == *self.node.me()) {
-            let may_restart = has_turn(&self.node, state);
+            let permit = DisruptionPermit::of_turn(state, self.node.me());
             match &report.restart {
-                Some(PendingRestart::Database(_)) if may_restart && self.used_turn != turn.number => {
+                Some(PendingRestart::Database(_)) if permit.is_some() && self.used_turn != turn.number => {
                     self.used_turn = turn.number;
-                    self.node.update_reconciler(|r| r.restart_ordered = true);
-                    let _ = self.node.reconciler.subscribe().wait_for(|r| !r.restart_ordered).await;
+                    self.node.update_reconciler(|r| r.restart_ordered = permit);
+                    let _ = self.node.reconciler.subscribe().wait_for(|r| r.restart_ordered.is_none()).await;
                     return None;
                 }
-                Some(PendingRestart::Agent(_)) if may_restart => {
+                Some(PendingRestart::Agent(_)) if permit.is_some() => {
                     self.restart_agent(state, report.revision).await;
                     return None;
                 }
@@ -222,8 +223,8 @@ impl Loader {
             && let Err(why) = probe(state.level).await
         {
             self.refusal = Some((revision, why));
-        } else if has_turn(&self.node, &self.node.state()) {
-            self.node.restart.send_replace(Some(RestartReason::Ordered));
+        } else if let Some(permit) = DisruptionPermit::of_turn(&self.node.state(), self.node.me()) {
+            self.node.restart_in_turn(&permit);
             std::future::pending::<()>().await;
         }
     }

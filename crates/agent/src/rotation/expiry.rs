@@ -1,12 +1,12 @@
 //! Warns of certificates that will expire.
 
 use jiff::Timestamp;
-use trine_protocol::{NodeName, NodeProblem, ProblemKind};
+use trine_protocol::{AlarmKind, NodeName, Problem};
 
 const DAY_S: i64 = 86_400;
 
 /// `ends` has the names of files, without `.pem`, and their ends. All times are seconds since the Unix epoch.
-pub(super) fn problem(me: &NodeName, ends: &[(&str, i64)], now: i64) -> Option<NodeProblem> {
+pub(super) fn problem(me: &NodeName, ends: &[(&str, i64)], now: i64) -> Option<Problem> {
     let (file, end) = *ends.iter().min_by_key(|(_, end)| *end).filter(|(_, end)| end - now < 30 * DAY_S)?;
     let date = Timestamp::from_second(end).ok()?;
     let remedy = match (file, end < now) {
@@ -20,8 +20,8 @@ pub(super) fn problem(me: &NodeName, ends: &[(&str, i64)], now: i64) -> Option<N
     let text =
         format!("tls/{file}.pem {} on {date}: {remedy}", if end < now { "has expired" } else { "expires" });
     let is_close = end - now < 7 * DAY_S;
-    let kind = if is_close { ProblemKind::CertificateExpiryClose } else { ProblemKind::CertificateExpiry };
-    Some(NodeProblem { kind, other: None, text })
+    let kind = if is_close { AlarmKind::CertificateExpiryClose } else { AlarmKind::CertificateExpiry };
+    Some(Problem::new(kind, text))
 }
 
 #[cfg(test)]
@@ -37,8 +37,8 @@ mod tests {
             on_day(11).unwrap().text,
             "tls/ca.pem expires on 1970-02-10T00:00:00Z: run `trine rotate ca`"
         );
-        assert_eq!(on_day(33).unwrap().kind, ProblemKind::CertificateExpiry);
-        assert_eq!(on_day(34).unwrap().kind, ProblemKind::CertificateExpiryClose);
+        assert_eq!(on_day(33).unwrap().kind, AlarmKind::CertificateExpiry);
+        assert_eq!(on_day(34).unwrap().kind, AlarmKind::CertificateExpiryClose);
         assert!(on_day(41).unwrap().text.contains("has expired"));
     }
 }

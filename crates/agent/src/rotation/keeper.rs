@@ -10,7 +10,7 @@ use trine_config::{Config, EngineKind, Secrets};
 use trine_engine_core::Credentials;
 use trine_platform::Disk;
 use trine_protocol::{
-    Change, ClusterState, FeatureLevel, NodeProblem, PendingRestart, ProblemKind, Record, SpecificationEdit,
+    AlarmKind, Change, ClusterState, FeatureLevel, PendingRestart, Problem, Record, SpecificationEdit,
 };
 use trine_transport::pem;
 
@@ -89,10 +89,8 @@ impl Keeper {
             ))
         });
         self.node.peers.identity().rotated().set(rotated.collect());
-        let refused = self.reload_certificates().await.err().map(|why| NodeProblem {
-            kind: ProblemKind::CertificateFiles,
-            other: None,
-            text: format!("the files in tls/ are refused: {why}"),
+        let refused = self.reload_certificates().await.err().map(|why| {
+            Problem::new(AlarmKind::CertificateFiles, format!("the files in tls/ are refused: {why}"))
         });
         let node = &self.node;
         let ends = self.ends.get_or_insert_with(|| {
@@ -161,8 +159,8 @@ impl Keeper {
             let change = async {
                 self.engine.set_app_password(old_app_until_ms.is_some()).await?;
                 // No failover may undo the change. The first barrier may join a commit from before it.
-                node.fencing.barrier(epoch).await?;
-                node.fencing.barrier(epoch).await
+                node.barriers.barrier(epoch).await?;
+                node.barriers.barrier(epoch).await
             };
             let changed = timeout(COMMIT_TIMEOUT, change).await;
             changed.map_err(|_| "the new password waits for a standby")?.map_err(|e| e.chain())?;

@@ -7,7 +7,7 @@ use trine_platform::error_chain;
 use trine_protocol::{Site, SiteClaim};
 use trine_store::{SiteAccess, SiteChain, Store, StoreError, StoredClaim};
 
-use crate::node::Node;
+use crate::node::Core;
 
 /// How long the store may take to show the claims.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ pub(super) fn failed(error: &StoreError) -> String {
 
 impl Chain {
     /// Only a listing shows that claims are lost. `None`: a site that has departed uses another storage now.
-    pub(crate) async fn read(node: &Node, site: &Site, lists: bool) -> Result<Option<Self>, String> {
+    pub(crate) async fn read(node: &Core, site: &Site, lists: bool) -> Result<Option<Self>, String> {
         let series = site.claims_series().cloned().unwrap_or_default();
         if node.site.claim_series.send_replace(Some(series.clone())).as_ref() != Some(&series) {
             node.site.claim.send_replace(None);
@@ -72,7 +72,7 @@ impl Chain {
     }
 
     /// Like [`read`](Self::read), for a step that rests on the newest claim.
-    pub(crate) async fn read_newest(node: &Node, site: &Site) -> Result<(Self, StoredClaim), String> {
+    pub(crate) async fn read_newest(node: &Core, site: &Site) -> Result<(Self, StoredClaim), String> {
         const NONE: &str = "the store has no claim of a site";
         let chain = Self::read(node, site, false).await?.ok_or(NONE)?;
         chain.unreadable.clone().map_or(Ok(()), Err)?;
@@ -87,7 +87,7 @@ impl Chain {
     /// Adds a claim, unless the chain ends with it already, or has grown since it was read.
     pub(crate) async fn add(
         &self,
-        node: &Node,
+        node: &Core,
         site: &Site,
         mut claim: SiteClaim,
         access: SiteAccess,
@@ -106,7 +106,7 @@ impl Chain {
 }
 
 /// Returns the newest claim that this node knows.
-fn note(node: &Node, site: &Site, found: Option<StoredClaim>) -> Option<StoredClaim> {
+fn note(node: &Core, site: &Site, found: Option<StoredClaim>) -> Option<StoredClaim> {
     let number = |claim: &Option<StoredClaim>| claim.as_ref().map(|claim| claim.number);
     let is_current = node.site.claim_series.borrow().as_ref() == site.claims_series();
     node.site.claim.send_if_modified(|newest| {

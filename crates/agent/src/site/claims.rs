@@ -7,10 +7,11 @@ use tokio::time::sleep;
 use trine_protocol::{ElectionResult, Epoch, Position, Site, SiteSource, SiteStage, SiteStanding, elect};
 use trine_store::{LogTail, SiteAccess, SiteVisit, Store, StoreError, StoredClaim};
 
+use super::Effects;
 use super::chain::{Chain, failed};
 use super::settings::own_settings;
 use super::visits::{name_heirs, visit};
-use crate::node::Node;
+use crate::node::Core;
 
 /// The time between two listings of the claims, and of the other series.
 const LISTING_INTERVAL: Duration = Duration::from_secs(60);
@@ -18,19 +19,8 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the store may fail before a promotion without a claim is given up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns when the store may get the log of `epoch`.
-pub(crate) async fn await_claim(node: &Node, epoch: Epoch) {
-    if let Some(site) =
-        node.state().site().filter(|site| site.source == SiteSource::Store && site.shared.is_none())
-    {
-        let has_epoch =
-            |newest: &StoredClaim| newest.claim.is_of(&site.cluster_id) && newest.claim.epoch >= epoch;
-        drop(node.site.claim.subscribe().wait_for(|newest| newest.as_ref().is_some_and(has_epoch)).await);
-    }
-}
-
 /// Never returns.
-pub(super) async fn keep_current(node: &Arc<Node>) {
+pub(super) async fn keep_current(node: &Arc<Core>, effects: &dyn Effects) {
     let (mut states, mut opened) = (node.consensus.state(), node.store.open.subscribe());
     let (mut listing_due, mut listed_term, mut departure, mut visited) = (node.clock.now(), 0, None, None);
     let mut worked_at = node.clock.now();
@@ -40,7 +30,7 @@ pub(super) async fn keep_current(node: &Arc<Node>) {
         let mut works = false;
         if let Some((site, open)) = site.as_ref().zip(open) {
             let lists = node.clock.now() >= listing_due || site.term != listed_term;
-            let failure = look(node, site, lists, &mut visited).await.err();
+            let failure = look(node, effects, site, lists, &mut visited).await.err();
             works = failure.is_none();
             if lists && works {
                 (listing_due, listed_term) = (node.clock.now() + LISTING_INTERVAL, site.term);
@@ -69,7 +59,8 @@ pub(super) async fn keep_current(node: &Arc<Node>) {
 }
 
 async fn look(
-    node: &Arc<Node>,
+    node: &Arc<Core>,
+    effects: &dyn Effects,
     site: &Site,
     lists: bool,
     visited: &mut Option<SiteVisit>,
@@ -81,13 +72,14 @@ async fn look(
         _ if state.site().as_ref() != Some(site) => {}
         Some(epoch) if may_lead && epoch == state.epoch && state.is_open() => {
             let access =
-                own_access(node, chain.newest.as_ref().filter(|own| site.owns(&own.claim)), epoch).await;
+                own_access(node, effects, chain.newest.as_ref().filter(|own| site.owns(&own.claim)), epoch)
+                    .await;
             if let Some((claim, access)) = site.claim_epoch(&state, chain.claim(), epoch).zip(access) {
                 return chain.add(node, site, claim, access).await;
             }
         }
         _ if chain.unreadable.is_some() => {}
-        None if site.stage == SiteStage::Demoting => release(node, site, &chain).await?,
+        None if site.stage == SiteStage::Demoting => release(node, effects, site, &chain).await?,
         None if site.stage == SiteStage::Following => {
             visit(node, site, &chain, visited).await?;
             name_heirs(node, site, &chain).await?;
@@ -98,7 +90,7 @@ async fn look(
 }
 
 /// If this node's copy could be elected: ships the rest of its log, and releases the term.
-async fn release(node: &Arc<Node>, site: &Site, chain: &Chain) -> Result<(), String> {
+async fn release(node: &Arc<Core>, effects: &dyn Effects, site: &Site, chain: &Chain) -> Result<(), String> {
     let (state, view) = (node.state(), node.cluster_view.borrow().clone());
     let ElectionResult::Elect { position, .. } = elect(&state, &view.node_reports()) else { return Ok(()) };
     // Any of the furthest copies may have changes that no position shows.
@@ -109,7 +101,7 @@ async fn release(node: &Arc<Node>, site: &Site, chain: &Chain) -> Result<(), Str
     let mut examined =
         furthest.filter_map(|full| full.site.as_ref()).filter(|report| report.checked.is_some());
     let is_due = examined.all(|report| report.reached == Some((site.term, position)))
-        && node.reconciler.borrow().sealed == Some((state.epoch, Some(position)));
+        && effects.is_sealed_at(state.epoch, position);
     let Some(newest) = chain.newest.as_ref().filter(|_| is_due) else { return Ok(()) };
     let Some(release) = site.release(&newest.claim, position) else { return Ok(()) };
     let stored = node.store.order.borrow().as_ref().and_then(|order| order.stored);
@@ -138,21 +130,23 @@ async fn is_whole(store: &Store, stored: Option<u64>, end: Position) -> Result<b
 }
 
 /// `None`: the database of this primary does not answer.
-async fn own_access(node: &Node, newest: Option<&StoredClaim>, epoch: Epoch) -> Option<SiteAccess> {
-    let (secrets, mut access) = (node.secrets(), SiteAccess::default());
+async fn own_access(
+    node: &Core,
+    effects: &dyn Effects,
+    newest: Option<&StoredClaim>,
+    epoch: Epoch,
+) -> Option<SiteAccess> {
+    let mut access = effects.passwords().await;
     access.identity = match newest.filter(|newest| newest.claim.epoch >= epoch) {
         Some(newest) => newest.access.identity,
         None => node.engine.history().await.ok()?.identity.0,
     };
-    access.other_superusers =
-        node.rotation.history.lock().await.other_superusers(&secrets.superuser_password);
-    (access.superuser, access.app) = (secrets.superuser_password.clone(), secrets.app_password.clone());
     access.settings = own_settings(node);
     Some(access)
 }
 
 /// Says if the leading site has left the shared log.
-async fn find_departure(node: &Node, site: &Site, store: &Store) -> Option<String> {
+async fn find_departure(node: &Core, site: &Site, store: &Store) -> Option<String> {
     let claim = node.site.claim.borrow().clone()?.claim;
     let all = store.all_series().await.ok().filter(|_| site.is_overtaken_by(&claim))?;
     let id_of = |series: &str| series.split('.').next().map(str::to_owned);

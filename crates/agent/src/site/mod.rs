@@ -14,19 +14,28 @@ use tokio::time::{sleep, timeout};
 use trine_config::Config;
 use trine_platform::RelayThreads;
 use trine_protocol::{
-    Change, ClusterState, NodeSpecification, Record, Site, SiteSource, SiteStage, SiteStanding, SiteStep,
-    SpecificationEdit,
+    Change, ClusterState, Epoch, NodeSpecification, Position, Record, Site, SiteSource, SiteStage,
+    SiteStanding, SiteStep, SpecificationEdit,
 };
-use trine_store::StoredClaim;
+use trine_store::{SiteAccess, StoredClaim};
 
 pub(crate) use chain::Chain;
-pub(crate) use claims::await_claim;
 pub(crate) use settings::differing_settings;
 pub(crate) use visits::visit;
 pub use worker::SOURCE_FILE;
 
-use crate::lease::fence;
-use crate::node::{FenceReason, Node};
+use crate::node::Core;
+
+/// All that these tasks need of the node besides its [`Core`].
+#[async_trait::async_trait]
+pub(crate) trait Effects: Send + Sync {
+    fn fence(self: Arc<Self>, epoch: Epoch, why: &str);
+    fn is_sealed_at(&self, epoch: Epoch, position: Position) -> bool;
+    fn has_disks(&self) -> bool;
+    async fn passwords(&self) -> SiteAccess;
+    /// Returns whether the cluster has these passwords already.
+    async fn adopt_passwords(&self, state: &ClusterState, of: &SiteAccess) -> Result<bool, String>;
+}
 
 /// The pause between two looks, and the same while clients wait.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -69,7 +78,7 @@ pub(crate) fn record_change(
 }
 
 /// Runs on `threads`, apart from the tasks with real-time priority. Never returns.
-pub(crate) async fn run_site(node: Arc<Node>, threads: RelayThreads) {
+pub(crate) async fn run_site(node: Arc<Core>, effects: Arc<dyn Effects>, threads: RelayThreads) {
     let (mut states, mut is_first) = (node.consensus.state(), node.site.inherited.is_some());
     loop {
         // A node that was away at the end of a move has yet to forget the source.
@@ -78,13 +87,13 @@ pub(crate) async fn run_site(node: Arc<Node>, threads: RelayThreads) {
             return std::future::pending().await;
         }
         is_first = false;
-        let node = node.clone();
+        let (node, effects) = (node.clone(), effects.clone());
         let tasks = async move {
             tokio::select! {
-                () = take_steps(&node) => {}
-            () = guard_term(&node) => {}
-                () = claims::keep_current(&node) => {}
-                () = worker::supervise(&node) => {}
+                () = take_steps(&node, &*effects) => {}
+            () = guard_term(&node, &effects) => {}
+                () = claims::keep_current(&node, &*effects) => {}
+                () = worker::supervise(&node, &*effects) => {}
             }
             node.site.report.send_replace(trine_protocol::SiteReport::default());
             node.site.problem.send_replace(None);
@@ -103,14 +112,14 @@ fn pause(site: &Site) -> Duration {
 }
 
 /// Stops this node's primary when the term is over, or may be. Waits for no store, and never returns.
-async fn guard_term(node: &Arc<Node>) {
+async fn guard_term(node: &Core, effects: &Arc<dyn Effects>) {
     let (mut claims, mut reports) = (node.site.claim.subscribe(), node.site.report.subscribe());
     loop {
         if let Some((epoch, site)) = node.serving.epoch().zip(node.state().site()) {
             match node.standing(&site) {
-                SiteStanding::Ended => fence(node, epoch, FenceReason::Epoch, "another site was promoted"),
+                SiteStanding::Ended => effects.clone().fence(epoch, "another site was promoted"),
                 SiteStanding::Doubted => {
-                    fence(node, epoch, FenceReason::Epoch, "the newest claim of the sites can't be read")
+                    effects.clone().fence(epoch, "the newest claim of the sites can't be read")
                 }
                 _ => {}
             }
@@ -124,7 +133,7 @@ async fn guard_term(node: &Arc<Node>) {
 }
 
 /// Takes the steps while this node leads consensus. Returns when the cluster has no record any more.
-async fn take_steps(node: &Node) {
+async fn take_steps(node: &Core, effects: &dyn Effects) {
     let (mut states, mut claims) = (node.consensus.state(), node.site.claim.subscribe());
     loop {
         let (state, claim) = (states.borrow_and_update().clone(), claims.borrow_and_update().clone());
@@ -134,7 +143,7 @@ async fn take_steps(node: &Node) {
         let is_overtaken =
             site.admits_writers() && claim.as_ref().is_some_and(|c| site.is_overtaken_by(&c.claim));
         if (is_leader || is_overtaken)
-            && let Err(why) = take_step(node, &state, &site, claim.as_ref()).await
+            && let Err(why) = take_step(node, effects, &state, &site, claim.as_ref()).await
         {
             tracing::warn!(why, "can't take the next step for the source");
             sleep(INTERVAL).await;
@@ -149,7 +158,8 @@ async fn take_steps(node: &Node) {
 }
 
 async fn take_step(
-    node: &Node,
+    node: &Core,
+    effects: &dyn Effects,
     state: &ClusterState,
     site: &Site,
     newest: Option<&StoredClaim>,
@@ -164,7 +174,7 @@ async fn take_step(
             node.propose(change).await;
             return Ok(());
         }
-        if !crate::operator::adopt_passwords(node, state, &newest.access).await? {
+        if !effects.adopt_passwords(state, &newest.access).await? {
             return Ok(());
         }
     }
@@ -189,7 +199,7 @@ async fn take_step(
     Ok(())
 }
 
-async fn await_heirs(node: &Node, site: &Site) -> Result<(), String> {
+async fn await_heirs(node: &Core, site: &Site) -> Result<(), String> {
     while !visits::name_heirs(node, site, &Chain::read_newest(node, site).await?.0).await? {
         sleep(SHORT_INTERVAL).await;
     }

@@ -9,9 +9,9 @@ use trine_protocol::{Change, ClusterState, SpecificationEdit, Values};
 use trine_store::SiteAccess;
 
 use super::chain::Chain;
-use crate::node::Node;
+use crate::node::Core;
 
-pub(super) fn own_settings(node: &Node) -> Values {
+pub(super) fn own_settings(node: &Core) -> Values {
     let mut values = node.config().every_value();
     values.retain(|key, _| (is_settable(key) || key.starts_with(PARAMETERS)) && !key.ends_with("_mb_s"));
     // This node may not have loaded them yet.
@@ -21,7 +21,7 @@ pub(super) fn own_settings(node: &Node) -> Values {
 }
 
 /// The change after which this site keeps all that the leading one keeps. `None`: it does already.
-pub(super) fn adopt_retention(node: &Node, state: &ClusterState, leader: &Values) -> Option<Change> {
+pub(super) fn adopt_retention(node: &Core, state: &ClusterState, leader: &Values) -> Option<Change> {
     let (own, number) = (own_settings(node), |of: &Values, key: &str| of.get(key)?.parse::<u64>().ok());
     let longer = SiteAccess::RETENTION.into_iter().filter(|key| number(leader, key) > number(&own, key));
     let edit = SpecificationEdit {
@@ -34,7 +34,7 @@ pub(super) fn adopt_retention(node: &Node, state: &ClusterState, leader: &Values
 }
 
 /// For `trine doctor`. It names no values, because a parameter may be a secret.
-pub(crate) async fn differing_settings(node: &Node) -> Option<Finding> {
+pub(crate) async fn differing_settings(node: &Core) -> Option<Finding> {
     let site = node.state().site().filter(|site| site.series.is_some() && site.shared.is_none())?;
     let (chain, newest) = Chain::read_newest(node, &site).await.ok()?;
     let mut others = vec![(newest.claim.cluster.clone(), newest.access.settings)];

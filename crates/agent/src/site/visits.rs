@@ -6,11 +6,11 @@ use trine_store::SiteVisit;
 
 use super::chain::{Chain, failed};
 use super::settings::own_settings;
-use crate::node::Node;
+use crate::node::Core;
 
 /// Answers the newest claim of another site, unless this is the `last` answer again.
 pub(crate) async fn visit(
-    node: &Node,
+    node: &Core,
     site: &Site,
     chain: &Chain,
     last: &mut Option<SiteVisit>,
@@ -27,7 +27,7 @@ pub(crate) async fn visit(
 }
 
 /// Adds the sites that have answered to this site's release. Returns whether it has all that have followed.
-pub(super) async fn name_heirs(node: &Node, site: &Site, chain: &Chain) -> Result<bool, String> {
+pub(super) async fn name_heirs(node: &Core, site: &Site, chain: &Chain) -> Result<bool, String> {
     let storage = node.site.storage.borrow().clone();
     let own = chain
         .newest

@@ -15,7 +15,8 @@ use tokio::time::sleep;
 use trine_engine_core::guard::own_program;
 use trine_protocol::{Epoch, LateWrites, Record as _, Site, SiteReport, SiteSource, SiteStage};
 
-use crate::node::Node;
+use super::Effects;
+use crate::node::Core;
 
 /// The file in a node's folder with the source's URL and password.
 pub const SOURCE_FILE: &str = "source.url";
@@ -31,28 +32,28 @@ struct Job {
     is_cancelled: bool,
 }
 
-fn job(node: &Node) -> Option<(Job, Site)> {
+fn job(node: &Core, effects: &dyn Effects) -> Option<(Job, Site)> {
     let state = node.state();
     let site = state.site().filter(|site| site.source != SiteSource::Store)?;
     let epoch = node.serving.epoch().filter(|epoch| *epoch == state.epoch && state.is_open());
-    let is_due = (epoch.is_some() || site.holds_elections()) && node.disks.missing.borrow().is_none();
+    let is_due = (epoch.is_some() || site.holds_elections()) && effects.has_disks();
     is_due.then_some((Job { epoch, is_cancelled: site.stage == SiteStage::Cancelled }, site))
 }
 
 /// Never returns.
-pub(super) async fn supervise(node: &Arc<Node>) {
+pub(super) async fn supervise(node: &Arc<Core>, effects: &dyn Effects) {
     let mut states = node.consensus.state();
     loop {
         drop(
             states.wait_for(|state| state.site().is_some_and(|site| site.source != SiteSource::Store)).await,
         );
-        let Some((began, _)) = job(node) else {
+        let Some((began, _)) = job(node, effects) else {
             node.site.report.send_replace(SiteReport::default());
             sleep(INTERVAL).await;
             continue;
         };
         node.site.has_foreign_server.send_replace(began.epoch.is_none());
-        let ended = run(node, began).await;
+        let ended = run(node, effects, began).await;
         node.site.has_foreign_server.send_replace(false);
         if let Err(error) = ended {
             node.update_site_report(|report| {
@@ -65,7 +66,7 @@ pub(super) async fn supervise(node: &Arc<Node>) {
 }
 
 /// Returns when the worker has ended.
-async fn run(node: &Arc<Node>, began: Job) -> io::Result<()> {
+async fn run(node: &Arc<Core>, effects: &dyn Effects, began: Job) -> io::Result<()> {
     let config = node.config();
     let log = std::fs::OpenOptions::new().create(true).append(true).open(config.dir.join("log/move.log"))?;
     let mut command = Command::from(own_program::command(own_program::PATH));
@@ -74,7 +75,7 @@ async fn run(node: &Arc<Node>, began: Job) -> io::Result<()> {
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     let (mut lines, mut told) = (BufReader::new(output).lines(), None);
     let talk = async {
-        while let Some((_, site)) = job(node).filter(|(now, _)| *now == began) {
+        while let Some((_, site)) = job(node, effects).filter(|(now, _)| *now == began) {
             if told.replace(site.clone()).as_ref() != Some(&site) {
                 input.write_all(format!("{}\n", serde_json::json!(site)).as_bytes()).await?;
             }
@@ -114,7 +115,7 @@ async fn run(node: &Arc<Node>, began: Job) -> io::Result<()> {
     std::future::pending().await
 }
 
-async fn record_late_writes(node: &Node, text: String) {
+async fn record_late_writes(node: &Core, text: String) {
     loop {
         let state = node.state();
         let late = LateWrites::new(&state, text.clone());
@@ -127,7 +128,7 @@ async fn record_late_writes(node: &Node, text: String) {
 }
 
 /// Removes the source's password when the move is over.
-pub(super) async fn forget_source(node: &Node) {
+pub(super) async fn forget_source(node: &Core) {
     let path = node.config().dir.join(SOURCE_FILE);
     drop(node.host.blocking().run(move || std::fs::remove_file(path)).await);
 }

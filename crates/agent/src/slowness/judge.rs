@@ -26,7 +26,7 @@ pub(super) async fn run_judge(node: &Arc<Node>) {
             to.ok()?
         });
         node.operations.slow_successor.send_if_modified(|old| std::mem::replace(old, to) != *old);
-        node.latencies.verdicts.send_replace(verdicts);
+        node.latencies.verdicts.send_replace((verdicts, monitor.parts()));
         if let Some(change) = state.expired_slow_move(node.clock.wall_ms())
             && node.consensus.is_leader()
         {

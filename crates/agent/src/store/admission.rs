@@ -12,8 +12,7 @@ use trine_protocol::{Epoch, EventKind, Evidence, Position};
 use super::coordinator::next_sample;
 use super::stored_time::StoredTime;
 use super::{Context, audit};
-use crate::lease::fence;
-use crate::node::{FenceReason, Node, ShipOrder, StoreClaim};
+use crate::node::{Core, ShipOrder};
 
 /// The pause after a look at a store that can't restore the epoch yet, and after a failed step.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -74,7 +73,7 @@ pub(super) async fn admit_clients(cx: &Context) {
 }
 
 /// Whether the store has a base backup, and its log up to `stored`.
-async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position) -> bool {
+async fn is_restorable(node: &Core, order: &ShipOrder, stored: Position) -> bool {
     let Ok(open) = node.store.store_of(&order.log) else { return false };
     let look = async {
         let backups = open.store.backups().await?;
@@ -89,17 +88,8 @@ async fn is_restorable(node: &Node, order: &ShipOrder, stored: Position) -> bool
     })
 }
 
-/// Fences this node when another instance has the claim. Unless a clock is wrong, the lease has ended before.
-pub(crate) async fn fence_when_lost(node: Arc<Node>, claim: Arc<dyn StoreClaim>) {
-    claim.wait_lost().await;
-    node.serving.dismiss();
-    if let Some(epoch) = node.serving.epoch() {
-        fence(&node, epoch, FenceReason::Epoch, "another instance has claimed the store");
-    }
-}
-
 /// Ends the clients' sessions, and waits until the store can restore each commit that a client was told of.
-pub(crate) async fn ship_rest(node: &Arc<Node>) {
+pub(crate) async fn ship_rest(node: &Arc<Core>) {
     let Some(claim) = &node.claim else { return };
     let had_clients = node.serving.dismiss();
     let Some(epoch) = node.serving.epoch().filter(|_| had_clients) else { return };
@@ -129,7 +119,7 @@ pub(crate) async fn ship_rest(node: &Arc<Node>) {
 
 /// Waits until a new audit finds that the store can restore all that was shipped. After a gap or a loss, this
 /// takes a new base backup. Returns `false` if no backup can help.
-async fn wait_restorable(node: &Arc<Node>) -> bool {
+async fn wait_restorable(node: &Arc<Core>) -> bool {
     let Some(source) = &node.store.source else { return false };
     audit::forget(node).await;
     loop {
@@ -146,9 +136,9 @@ async fn wait_restorable(node: &Arc<Node>) -> bool {
     }
 }
 
-async fn ship_up_to_barrier(node: &Node, epoch: Epoch) -> Position {
+async fn ship_up_to_barrier(node: &Core, epoch: Epoch) -> Position {
     // The barrier also makes the commits durable that have not waited for the disk.
-    while let Err(error) = node.fencing.barrier(epoch).await {
+    while let Err(error) = node.barriers.barrier(epoch).await {
         tracing::warn!(error = error.chain(), "can't make the last commit before the stop");
         sleep(RETRY_PAUSE).await;
     }

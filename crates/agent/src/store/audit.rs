@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trine_config::StoreConfig;
 use trine_platform::{error_chain, shorten};
-use trine_protocol::{Change, EventKind, Evidence, FeatureLevel, TroubleSeverity};
+use trine_protocol::{AlarmKind, Change, EventKind, Evidence, FeatureLevel};
 use trine_store::{Catalog, Manifest, Store, StoreAuditor, StoreError, StoreLoss};
 
 use super::Context;
 use super::backup::describe_damage;
-use crate::node::{Audit, BackupSurvey, Node, ShipOrder, StoreTask};
+use crate::node::{Audit, BackupSurvey, Core, ShipOrder, StoreTask};
 
 /// The pause between two audits. Each request to a bucket costs money.
 const INTERVAL: Duration = Duration::from_secs(90);
@@ -47,13 +47,13 @@ pub(super) async fn watch(cx: &Context) {
 }
 
 /// Makes the next [`look`] read the store.
-pub(super) async fn forget(node: &Node) {
+pub(super) async fn forget(node: &Core) {
     node.store.audit.lock().await.1 = None;
 }
 
 /// Returns the last audit, or makes one if it is due. Tells the primary the result. `None`: the store is not
 /// open, or the end of its log is not known yet.
-pub(super) async fn look(node: &Arc<Node>) -> Result<Option<Audit>, StoreError> {
+pub(super) async fn look(node: &Arc<Core>) -> Result<Option<Audit>, StoreError> {
     let state = &node.store;
     let (auditor, last) = &mut *state.audit.lock().await;
     let own = state.shipping.borrow().as_ref().map(|now| now.order.clone());
@@ -98,7 +98,7 @@ pub(super) async fn look(node: &Arc<Node>) -> Result<Option<Audit>, StoreError> 
 }
 
 async fn make_audit(
-    node: &Arc<Node>,
+    node: &Arc<Core>,
     config: &StoreConfig,
     auditor: &mut StoreAuditor,
     store: &Store,
@@ -124,7 +124,7 @@ async fn make_audit(
             let text =
                 format!("the store can't restore the newest state until a new base backup is made: {why}");
             node.store.set_problem(StoreTask::Loss, Some(text.clone()));
-            tokio::spawn(raise_alarm(node.clone(), "store", text));
+            tokio::spawn(raise_alarm(node.clone(), AlarmKind::Store, text));
         }
     }
     let mut restorable_to_ms = None;
@@ -152,7 +152,7 @@ async fn has_replay_gap(store: &Store, order: &ShipOrder, found: &NewestBackup) 
 
 /// Also reports the damaged pages that the newest backup has found.
 async fn check_newest(
-    node: &Node,
+    node: &Core,
     auditor: &mut StoreAuditor,
     store: &Store,
     order: &ShipOrder,
@@ -181,12 +181,12 @@ fn describe_loss(order: &ShipOrder, found: &NewestBackup) -> Option<String> {
 }
 
 /// Reports the loss of an object that this node has written again.
-pub(super) fn report_put_back(node: &Arc<Node>, loss: Option<StoreError>) {
+pub(super) fn report_put_back(node: &Arc<Core>, loss: Option<StoreError>) {
     if let Some(loss) = loss.map(|loss| error_chain(&loss)) {
         tracing::error!(loss, "the store has lost an object, which is now put back");
         tokio::spawn(raise_alarm(
             node.clone(),
-            "store",
+            AlarmKind::Store,
             format!("a lost object was put back into the store: {loss}"),
         ));
     }
@@ -194,15 +194,15 @@ pub(super) fn report_put_back(node: &Arc<Node>, loss: Option<StoreError>) {
 
 /// Raises this node's alarm of this kind at once. The monitor would wait for a minute, and a quick repair
 /// would then hide that something destroys backups. The monitor ends the alarm like any other.
-pub(super) async fn raise_alarm(node: Arc<Node>, kind: &str, text: String) {
-    let (id, at_ms, state) = (format!("{kind}/{}", node.me()), node.clock.wall_ms(), node.state());
+pub(super) async fn raise_alarm(node: Arc<Core>, kind: AlarmKind, text: String) {
+    let (id, at_ms, state) = (kind.id_for(node.me()), node.clock.wall_ms(), node.state());
     let text = shorten(&format!("{}: {text}", node.me()), MAX_TEXT_BYTES);
     let known = state.troubles.get(&id);
     if state.level < FeatureLevel::TROUBLES || known.is_some_and(|known| known.alarm_since_ms.is_some()) {
         return node.record_event(EventKind::Failure, text, Evidence::new()).await;
     }
     let since_ms = known.map_or(at_ms, |known| known.since_ms);
-    let (about, severity) = (Some(node.me().clone()), TroubleSeverity::Warning);
+    let (about, severity) = (Some(node.me().clone()), kind.facts().severity);
     let told = match known {
         Some(_) => Change::UpdateTrouble { id: id.clone(), since_ms, text: Some(text), checks: Vec::new() },
         None => Change::BeginTrouble {

@@ -12,7 +12,7 @@ use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};
 use super::Context;
 use super::coordinator::next_sample;
 use super::resume::{RESUME_PAUSE, ResumeWait};
-use crate::node::{Node, ShipOrder};
+use crate::node::{Core, ShipOrder};
 
 /// How long the primary may take to name the end of its log.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -102,7 +102,7 @@ pub(super) async fn make_backup(
     Ok(made)
 }
 
-fn present_store(node: &Node) -> Result<Store, BackupError> {
+fn present_store(node: &Core) -> Result<Store, BackupError> {
     let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
     Ok(node.store.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
 }
@@ -195,7 +195,7 @@ pub(super) fn describe_damage(backup: &Manifest) -> Option<String> {
 }
 
 /// Asks the primary to [`move_log_on`]. If this fails, the next backup says so.
-pub(super) async fn request_checkpoint(node: &Node) {
+pub(super) async fn request_checkpoint(node: &Core) {
     match node.state().primary() {
         None => {}
         Some(primary) if primary == node.me() => drop(timeout(CHECKPOINT_TIMEOUT, move_log_on(node)).await),
@@ -208,15 +208,15 @@ pub(super) async fn request_checkpoint(node: &Node) {
 
 /// On the primary: lets the next backup begin after all log so far, of which the store may lack a part. A
 /// backup needs the last commit of an idle database, and a standby's backup begins at the last checkpoint.
-pub(crate) async fn move_log_on(node: &Node) -> Result<(), EngineError> {
+pub(crate) async fn move_log_on(node: &Core) -> Result<(), EngineError> {
     let open = node.store.shipping.borrow().as_ref().map(|now| now.order.log.epoch);
     let Some((epoch, source)) = open.zip(node.store.source.as_ref()) else { return Ok(()) };
-    node.fencing.barrier(epoch).await?;
+    node.barriers.barrier(epoch).await?;
     source.checkpoint().await.map(drop)
 }
 
 /// Asks the primary to send its next order at once. After a failure, the order only comes later.
-async fn request_order(node: &Node) {
+async fn request_order(node: &Core) {
     match node.state().primary() {
         None => {}
         Some(primary) if primary == node.me() => node.store.ship_now.notify_one(),
@@ -227,7 +227,7 @@ async fn request_order(node: &Node) {
 }
 
 /// The end of the primary's log at a time after this call, and this time.
-async fn primary_sample(node: &Node) -> Result<(Position, u64), BackupError> {
+async fn primary_sample(node: &Core) -> Result<(Position, u64), BackupError> {
     for _ in 0..SAMPLE_ATTEMPTS.0 {
         let sample = match node.state().primary() {
             None => None,
@@ -246,7 +246,7 @@ async fn primary_sample(node: &Node) -> Result<(Position, u64), BackupError> {
 
 /// Waits until the store has the log of a backup. So a manifest always stands for a backup that can be
 /// restored.
-async fn wait_until_stored(node: &Node, store: &Store, start: u64, end: Position) -> Result<(), BackupError> {
+async fn wait_until_stored(node: &Core, store: &Store, start: u64, end: Position) -> Result<(), BackupError> {
     let is_decided = |order: &ShipOrder| {
         order.log.epoch >= end.epoch && (order.stored >= Some(end.offset) || !order.history.contains(end))
     };

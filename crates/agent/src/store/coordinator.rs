@@ -15,7 +15,7 @@ use super::access::publish_rules;
 use super::shipper::{ANSWER_WITHIN, NO_STORE, accept_order, carry_out};
 use super::takeover::Takeover;
 use super::{Context, series_name};
-use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreTask};
+use crate::node::{Core, LogId, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping, StoreTask};
 
 /// The time between two samples of the log's end. A restore to a time is exact to this interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ pub(super) async fn coordinate(cx: &Context) {
 
 /// Waits until the open epoch that this node leads, if any, `is_wanted`. Before an epoch is open, the next
 /// primary's log need not contain it.
-async fn wait_for_epoch(node: &Node, is_wanted: impl Fn(Option<Epoch>) -> bool) -> Option<Epoch> {
+async fn wait_for_epoch(node: &Core, is_wanted: impl Fn(Option<Epoch>) -> bool) -> Option<Epoch> {
     let (mut states, mut serving) = (node.consensus.state(), node.serving.changes());
     loop {
         let state = states.borrow_and_update().clone();
@@ -71,7 +71,7 @@ async fn lead(cx: &Context, epoch: Option<Epoch>) {
     else {
         return;
     };
-    crate::site::await_claim(node, history.epoch).await;
+    node.await_claim(history.epoch).await;
     let (standbys, patience) = shipping_terms(cx);
     let takeover = Takeover::new(standbys, node.me().clone(), patience, node.clock.now());
     let mut order = first_order(node, (&history).into(), takeover.shipper().clone());
@@ -97,7 +97,7 @@ fn shipping_terms(cx: &Context) -> (Vec<NodeName>, Duration) {
 }
 
 /// Takes over the last order and the marks of an earlier epoch, as far as this log contains that epoch.
-fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder {
+fn first_order(node: &Core, history: LogHistory, shipper: NodeName) -> ShipOrder {
     let series = series_name(&node.state());
     let earlier = node.store.order.borrow().clone().filter(|earlier| earlier.log.series == series);
     let marks = node.store.witness.marks_within(&series, &history);
@@ -130,7 +130,7 @@ fn first_order(node: &Node, history: LogHistory, shipper: NodeName) -> ShipOrder
 }
 
 /// In a demotion, on a node that is sealed at `end`: gives the store the rest of the log.
-pub(crate) async fn ship_last_log(node: &Arc<Node>, store: &Store, end: Position) -> Result<(), String> {
+pub(crate) async fn ship_last_log(node: &Arc<Core>, store: &Store, end: Position) -> Result<(), String> {
     let failed =
         |why: String| format!("can't ship the last log: {why}. `trine promote` calls the demotion off");
     let parts = node.config().store.clone().zip(node.store.source.clone());
@@ -201,7 +201,7 @@ async fn sample(cx: &Context, epoch: Epoch) {
 
 /// On the primary: the end of the log at a time after this call, and this time. `None`: this node is not the
 /// primary, or its database does not answer.
-pub(crate) async fn next_sample(node: &Node) -> Option<(Position, u64)> {
+pub(crate) async fn next_sample(node: &Core) -> Option<(Position, u64)> {
     let mut shipping = node.store.shipping.subscribe();
     let mut latest = shipping.borrow_and_update().as_ref()?.clone();
     // The first new sample may have been read before this call.
@@ -252,7 +252,7 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
     }
 }
 
-pub(super) fn change_order(node: &Node, change: impl FnOnce(&mut ShipOrder)) {
+pub(super) fn change_order(node: &Core, change: impl FnOnce(&mut ShipOrder)) {
     node.store.shipping.send_modify(|shipping| {
         if let Some(shipping) = shipping {
             change(&mut shipping.order);
@@ -260,7 +260,7 @@ pub(super) fn change_order(node: &Node, change: impl FnOnce(&mut ShipOrder)) {
     });
 }
 
-fn next_order(node: &Node, shipper: &NodeName) -> Option<ShipOrder> {
+fn next_order(node: &Core, shipper: &NodeName) -> Option<ShipOrder> {
     let end = node.store.shipping.borrow().as_ref()?.sample.0.offset;
     if let Some(instance) = node.store.instance() {
         use_instance(node, instance);
@@ -272,7 +272,7 @@ fn next_order(node: &Node, shipper: &NodeName) -> Option<ShipOrder> {
 }
 
 /// Nothing is known about a store that was replaced.
-fn use_instance(node: &Node, instance: String) {
+fn use_instance(node: &Core, instance: String) {
     change_order(node, |order| {
         if order.log.instance.as_ref() != Some(&instance) {
             (order.log.instance, order.stored, order.last_backup_ms) = (Some(instance), None, None);
@@ -283,7 +283,7 @@ fn use_instance(node: &Node, instance: String) {
 /// The answer of each node, or the reason why there is none.
 type Answers = BTreeMap<NodeName, Result<ShipAnswer, String>>;
 
-async fn send_to_all(node: &Node, order: &ShipOrder) -> Answers {
+async fn send_to_all(node: &Core, order: &ShipOrder) -> Answers {
     let send = async |to: &NodeName| {
         if to == node.me() {
             return (to.clone(), accept_order(node, to, order.clone()).await);

@@ -14,7 +14,7 @@ use trine_store::{
     StoreError,
 };
 
-use crate::node::Node;
+use crate::node::Core;
 
 /// The beginning of the name of a [`BackupFolder`], in the node's folder.
 const PREFIX: &str = "data.fetch-";
@@ -37,13 +37,13 @@ pub(crate) enum FetchError {
     Lost(#[from] LostWork),
 }
 
-pub(crate) fn store_threads(node: &Node) -> Result<&RelayThreads, FetchError> {
+pub(crate) fn store_threads(node: &Core) -> Result<&RelayThreads, FetchError> {
     node.store.threads.get().ok_or(FetchError::NotOpen)
 }
 
 /// Plans a restore of the end of the store's log, from the newest base backup that `is_usable` accepts.
 pub(crate) async fn plan_latest(
-    node: &Node,
+    node: &Core,
     store: &Store,
     is_usable: impl Fn(&Manifest) -> bool + Send + Sync + 'static,
 ) -> Result<(Catalog, RestorePlan), FetchError> {
@@ -69,7 +69,7 @@ impl BackupFolder {
     /// Fetches `backup`, and shows the progress in the node's status. `log_bytes` is the space that the
     /// replay needs besides.
     pub(crate) async fn fetch(
-        node: &Node,
+        node: &Core,
         store: &Store,
         backup: &Manifest,
         log_bytes: u64,
@@ -82,7 +82,7 @@ impl BackupFolder {
 
     /// Like [`fetch`](Self::fetch), but takes an older backup for a damaged one, and returns its plan.
     pub(crate) async fn fetch_with_fallback(
-        node: &Node,
+        node: &Core,
         catalog: Catalog,
         plan: RestorePlan,
     ) -> Result<(Self, RestorePlan), FetchError> {
@@ -93,7 +93,7 @@ impl BackupFolder {
         Ok((folder, plan))
     }
 
-    async fn create(node: &Node) -> Result<(Self, BackupFetch<'static>), FetchError> {
+    async fn create(node: &Core) -> Result<(Self, BackupFetch<'static>), FetchError> {
         let path = node.config().data_home().join(format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
         let (threads, blocking) = (store_threads(node)?.clone(), node.host.blocking());
         let folder = Self { path: path.clone(), threads, blocking: blocking.clone() };

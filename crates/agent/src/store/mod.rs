@@ -42,10 +42,10 @@ use trine_engine_core::BackupSource;
 use trine_platform::RelayThreads;
 use trine_protocol::ClusterState;
 
-use crate::node::{Node, with_each_value};
+use crate::node::{Core, with_each_value};
 
 pub(crate) use access::publish_last_settings;
-pub(crate) use admission::{fence_when_lost, ship_rest};
+pub(crate) use admission::ship_rest;
 pub(crate) use backup::move_log_on;
 pub use catalog_view::CatalogView;
 pub use connection::used_series;
@@ -63,7 +63,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
 /// What each task for the store needs.
 struct Context {
-    node: Arc<Node>,
+    node: Arc<Core>,
     /// The store's address and its key file change only with a restart.
     started_with: StoreConfig,
     source: Arc<dyn BackupSource>,
@@ -77,7 +77,7 @@ impl Context {
 }
 
 /// Runs the tasks for the store on `threads`, apart from the tasks with real-time priority. Never returns.
-pub(crate) async fn run_store(node: Arc<Node>, threads: RelayThreads) {
+pub(crate) async fn run_store(node: Arc<Core>, threads: RelayThreads) {
     let Some((config, source)) = node.config().store.clone().zip(node.store.source.clone()) else {
         return std::future::pending().await;
     };

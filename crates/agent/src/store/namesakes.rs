@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trine_platform::error_chain;
-use trine_protocol::NodeProblem;
+use trine_protocol::{AlarmKind, NodeProblem};
 use trine_store::{ObjectInfo, Store, StoreError};
 
 use super::Context;
@@ -32,7 +32,7 @@ pub(super) async fn watch(cx: &Context) {
         match found {
             Ok(folders) => {
                 let text = format!("{}, in {}/", NodeProblem::TWO_WRITERS, folders.join("/, "));
-                node.investigation.namesakes.send_replace((!folders.is_empty()).then_some(text));
+                node.set_problem(AlarmKind::TwoWriters, (!folders.is_empty()).then_some(text));
             }
             Err(error) => tracing::debug!(error = error_chain(&error), "can't look for other clusters"),
         }

@@ -12,7 +12,7 @@ use trine_platform::error_chain;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
 use super::CatalogView;
-use crate::node::{Node, StoreContent, StoreTask};
+use crate::node::{Core, StoreContent, StoreTask};
 
 /// How long a plan may take. A plan for a time reads one or a few pieces of the log.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,12 +20,12 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
 const KEPT_PLANS: usize = 64;
 
 /// The content of the store, if possible from a reading that began at or after `since_ms`.
-pub(crate) async fn list_backups(node: &Node, since_ms: u64) -> Result<BackupCatalog, ApiError> {
+pub(crate) async fn list_backups(node: &Core, since_ms: u64) -> Result<BackupCatalog, ApiError> {
     Ok(content(node, since_ms).await?.shown.clone())
 }
 
 /// What `trine restore --dry-run` says, without its estimate of the time.
-pub(crate) async fn preview_restore(node: &Node, query: RestoreQuery) -> Result<RestorePreview, ApiError> {
+pub(crate) async fn preview_restore(node: &Core, query: RestoreQuery) -> Result<RestorePreview, ApiError> {
     let interval_ms = u64::try_from(store_config(node)?.interval.as_millis()).unwrap_or(0);
     let (target, since_ms) = match query {
         RestoreQuery::Latest => (RestoreTarget::Latest, 0),
@@ -57,13 +57,13 @@ pub(crate) async fn preview_restore(node: &Node, query: RestoreQuery) -> Result<
 }
 
 /// The settings of the store, or the refusal for a cluster without one.
-pub(super) fn store_config(node: &Node) -> Result<StoreConfig, ApiError> {
+pub(super) fn store_config(node: &Core) -> Result<StoreConfig, ApiError> {
     let missing =
         || ApiError::wrong_use("this cluster has no store: set store.url in trine.toml on every node");
     node.config().store.clone().ok_or_else(missing)
 }
 
-async fn content(node: &Node, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
+async fn content(node: &Core, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
     let config = &store_config(node)?;
     // An earlier reading says nothing about a store that is away now.
     if let Some(problem) = node.store.problems.borrow().get(&StoreTask::Connection) {

@@ -7,34 +7,35 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use trine_api::BackupRequest;
+use trine_engine_core::Inspection;
 use trine_platform::error_chain;
-use trine_protocol::Epoch;
+use trine_protocol::{AlarmKind, Epoch};
 
 use super::audit::raise_alarm;
 use super::backup::move_log_on;
 use super::coordinator::change_order;
 use super::schedule::request_backup;
-use crate::node::Node;
+use crate::node::Core;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// On a standby: if its applier has stopped at an error, tells people, the store and the primary, and returns
 /// the error. The alarm is raised at once, because a new copy may end it within seconds.
-pub(crate) async fn report_replay_error(node: &Arc<Node>) -> Option<String> {
-    let epoch = node.inspect().await.position?.epoch;
+pub(crate) async fn report_replay_error(node: &Arc<Core>, seen: &Inspection) -> Option<String> {
+    let epoch = seen.position?.epoch;
     let mut fault = node.engine.replay_fault()?;
     let text = format!("it can't apply the primary's log: {}", fault.nodes.remove(node.me())?);
-    if node.comparisons.reported.borrow().as_ref().is_none_or(|known| known.start != fault.log.start) {
-        raise_alarm(node.clone(), "replay-stuck", text.clone()).await;
+    if node.store.reported_gap.borrow().as_ref().is_none_or(|known| known.start != fault.log.start) {
+        raise_alarm(node.clone(), AlarmKind::ReplayStuck, text.clone()).await;
         report_replay_gap(node, epoch, fault.log).await;
     }
     Some(text)
 }
 
 /// Notes the gap in the store, and has the primary make a base backup.
-pub(crate) async fn report_replay_gap(node: &Arc<Node>, epoch: Epoch, log: Range<u64>) {
+pub(crate) async fn report_replay_gap(node: &Arc<Core>, epoch: Epoch, log: Range<u64>) {
     let store = node.store.open.borrow().as_ref().map(|open| open.store.clone());
-    if node.comparisons.reported.send_replace(Some(log.clone())) == Some(log.clone()) {
+    if node.store.reported_gap.send_replace(Some(log.clone())) == Some(log.clone()) {
         return;
     }
     let (Some(store), this) = (store, Arc::clone(node)) else { return };
@@ -55,7 +56,7 @@ pub(crate) async fn report_replay_gap(node: &Arc<Node>, epoch: Epoch, log: Range
 }
 
 /// On the primary, whose copy is the only one that is sure to be right.
-pub(crate) fn back_up_after_gap(node: &Arc<Node>) {
+pub(crate) fn back_up_after_gap(node: &Arc<Core>) {
     change_order(node, |order| order.audit_round += 1);
     node.store.ship_now.notify_one();
     let node = Arc::clone(node);

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use trine_protocol::Moment;
 use trine_store::{BaseWriter, Store};
 
-use crate::node::Node;
+use crate::node::Core;
 
 /// The pause before each attempt to resume a backup.
 pub(super) const RESUME_PAUSE: Duration = Duration::from_secs(2);
@@ -20,14 +20,14 @@ const MAX_FAILURES: u32 = 15;
 
 /// One interruption of a backup.
 pub(super) struct ResumeWait<'a> {
-    node: &'a Node,
+    node: &'a Core,
     began_as_primary: bool,
     deadline: Moment,
     failures: u32,
 }
 
 impl<'a> ResumeWait<'a> {
-    pub(super) fn new(node: &'a Node, began_as_primary: bool) -> Self {
+    pub(super) fn new(node: &'a Core, began_as_primary: bool) -> Self {
         Self { node, began_as_primary, deadline: node.clock.now() + RESUME_TIMEOUT, failures: 0 }
     }
 

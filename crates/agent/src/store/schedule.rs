@@ -11,7 +11,7 @@ use trine_store::{Manifest, StoreLoss};
 use super::backup::{BackupError, make_backup, request_checkpoint};
 use super::queries::store_config;
 use super::{Context, audit};
-use crate::node::{Node, ShipOrder, StoreTask};
+use crate::node::{Core, ShipOrder, StoreTask};
 
 /// The pause after a failed automatic backup doubles from the first of these times to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
@@ -57,7 +57,7 @@ impl BaseExtent {
 }
 
 /// Accepts a person's request. The backup begins when no other backup runs on this node.
-pub(crate) fn request_backup(node: &Node, request: BackupRequest) -> Result<BackupStatus, ApiError> {
+pub(crate) fn request_backup(node: &Core, request: BackupRequest) -> Result<BackupStatus, ApiError> {
     store_config(node)?;
     if let Some(flaw) = request.flaw() {
         return Err(ApiError::wrong_use(flaw));

@@ -13,7 +13,7 @@ use trine_store::{MAX_PIECE_BYTES, Store, StoreError};
 
 use super::Context;
 use super::shipment::{Shipment, UPLOADS_AT_ONCE};
-use crate::node::{LogId, Node, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, StoreTask};
+use crate::node::{Core, LogId, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, StoreTask};
 
 /// How long the answer to an order waits for the end of the work.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// The node has no store, or `from` is not the primary: a text for people.
 pub(crate) async fn accept_order(
-    node: &Node,
+    node: &Core,
     from: &NodeName,
     order: ShipOrder,
 ) -> Result<ShipAnswer, String> {
@@ -110,7 +110,7 @@ pub(super) async fn ship(cx: &Context) {
 }
 
 /// The problem if no orders arrive. A primary without a store can't report it.
-fn silent_primary(node: &Node) -> Option<String> {
+fn silent_primary(node: &Core) -> Option<String> {
     let state = node.state();
     let primary = state.primary().filter(|primary| state.is_open() && *primary != node.me())?;
     // Across a broken link no order arrives either, and the link has its own trouble.

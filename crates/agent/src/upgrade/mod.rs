@@ -102,7 +102,7 @@ pub(crate) async fn advance(node: &Node, order: &UpgradeOrder, stage: UpgradeSta
     .await;
 }
 
-async fn until(is_reached: impl Fn() -> bool) {
+async fn until(mut is_reached: impl FnMut() -> bool) {
     while !is_reached() {
         sleep(POLL_INTERVAL).await;
     }

@@ -8,7 +8,9 @@ use tokio::time::timeout;
 use trine_api::{UpgradeOrder, UpgradeStage};
 use trine_config::EngineKind;
 use trine_platform::{ConfiguredProgram, Disk, error_chain};
-use trine_protocol::{ClusterState, Disruption, Obstacle, SpecificationEdit, admit, upgrade_order};
+use trine_protocol::{
+    ClusterState, Disruption, DisruptionPermit, Obstacle, SpecificationEdit, admit, upgrade_order,
+};
 
 use super::versions::{check_restart, installed, own_versions};
 use super::{advance, edit_for, revise, serves, until};
@@ -36,10 +38,8 @@ pub(crate) fn is_too_old_to_follow(node: &Node) -> bool {
         })
 }
 
-/// Whether it is this node's turn. A failover may have made it the primary since it got the turn.
-pub(crate) fn has_turn(node: &Node, state: &ClusterState) -> bool {
-    state.specification.turn.as_ref().is_some_and(|turn| turn.node == *node.me())
-        && (state.primary() != Some(node.me()) || !state.has_successor())
+fn has_turn(node: &Node, state: &ClusterState) -> bool {
+    DisruptionPermit::of_turn(state, node.me()).is_some()
 }
 
 /// The number of a turn that this node gives back, because it has become the primary or the last standby.
@@ -68,8 +68,8 @@ pub(super) async fn work(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder
 
 async fn take_turn(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) {
     if due_order(node, &node.state()).is_some() {
-        match prepare(node, disk, order).await {
-            Ok(true) => return drop(node.restart.send_replace(Some(RestartReason::Ordered))),
+        match restart(node, disk, order).await {
+            Ok(true) => return,
             Ok(false) => {}
             Err(why) => {
                 return advance(node, order, UpgradeStage::Stopped, Some(format!("on {}, {why}", node.me())))
@@ -93,8 +93,8 @@ async fn report_back(node: &Node, order: &UpgradeOrder) {
     revise(node, order, edit).await;
 }
 
-/// Does what comes before the restart. False: the restart would change nothing.
-async fn prepare(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> Result<bool, String> {
+/// Installs, and orders the restart. False: the restart would change nothing.
+async fn restart(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> Result<bool, String> {
     let may_restart = || has_turn(node, &node.state()) || is_too_old_to_follow(node);
     until(&may_restart).await;
     let command = node.host.installed(node.state().level).await?.command.unwrap_or_default();
@@ -123,13 +123,21 @@ async fn prepare(node: &Node, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> Res
     }
     let _ = timeout(OPEN_TIMEOUT, until(|| node.state().is_open())).await;
     // The installation may have taken long, and another node may be lost by now.
-    let is_spare = |state: &ClusterState| {
-        has_turn(node, state)
-            && unusable_turn(node, state).is_none()
-            && admit(state, &node.readiness(state), Disruption::UseTurn(node.me())).is_ok()
-    };
-    until(|| is_too_old_to_follow(node) || is_spare(&node.state())).await;
+    let mut permit = None;
+    until(|| {
+        let state = node.state();
+        let keeps_turn = has_turn(node, &state) && unusable_turn(node, &state).is_none();
+        permit = admit(&state, &node.readiness(&state), Disruption::UseTurn(node.me())).ok();
+        is_too_old_to_follow(node) || (keeps_turn && permit.is_some())
+    })
+    .await;
     let (files, number) = (disk.clone(), order.number.to_string());
     let written = disk.blocking().run(move || files.write(RESTARTED_FILE, number.as_bytes())).await;
-    written.map(|()| true).map_err(|error| error_chain(&error))
+    written.map_err(|error| error_chain(&error))?;
+    match permit {
+        Some(permit) => node.restart_in_turn(&permit),
+        // A node that is too old to follow is out of service already.
+        None => drop(node.restart.send_replace(Some(RestartReason::Ordered))),
+    }
+    Ok(true)
 }

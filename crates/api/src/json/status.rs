@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trine_platform::HostAddress;
-use trine_protocol::{NodeName, NodeSpeed, SlowPart};
+use trine_protocol::{AlarmKind, NodeName, NodeSpeed, SlowPart};
 
 use crate::{
     AutoscalingStatus, AvailabilitySummary, BackupStatus, ReplicaStatus, SettingsView, StoreStatus,
@@ -129,6 +129,12 @@ impl From<Status> for FullStatus {
 }
 
 impl Status {
+    /// Whether the cluster has such a trouble, and its cause is still there.
+    #[must_use]
+    pub fn has(&self, kind: AlarmKind) -> bool {
+        self.troubles.iter().any(|trouble| AlarmKind::of(&trouble.id) == kind && !trouble.ending)
+    }
+
     /// The member with this name.
     #[must_use]
     pub fn node(&self, name: &NodeName) -> Option<&NodeStatus> {

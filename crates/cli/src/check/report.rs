@@ -16,7 +16,8 @@ pub(super) enum CheckSeverity {
 }
 
 #[derive(PartialEq, Serialize)]
-struct Problem {
+#[serde(rename = "Problem")]
+struct CheckProblem {
     severity: CheckSeverity,
     line: Option<usize>,
     message: String,
@@ -26,12 +27,12 @@ struct Problem {
 }
 
 #[derive(Default)]
-pub(super) struct Report(Vec<Problem>);
+pub(super) struct Report(Vec<CheckProblem>);
 
 impl Report {
     pub(super) fn add(&mut self, severity: CheckSeverity, line: Option<usize>, failure: Failure) {
         let Failure { exit, message, hint } = failure;
-        let problem = Problem { severity, line, message: shorten(&message), hint, exit };
+        let problem = CheckProblem { severity, line, message: shorten(&message), hint, exit };
         // Several checks can meet one cause, such as a missing user.
         if !self.0.contains(&problem) {
             self.0.push(problem);

@@ -351,6 +351,7 @@ async fn wait_healthy(
         }
         match client.status().await {
             Ok(status) if status.health == Health::Healthy && is_present(&status) => return Ok(status),
+            Ok(status) if serves_beside_alarm(&status) && is_present(&status) => return Ok(status),
             // The clone serves what it has. Its parent's store may be down for long.
             Ok(status) if status.health == Health::Degraded && is_clone_without_data(cluster) => {
                 print::note("the clone can't fetch its missing data: see `trine status`");
@@ -371,6 +372,16 @@ async fn wait_healthy(
         }
         sleep(if cluster.nodes.len() == 1 { CLONE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
+}
+
+/// Whether all nodes work, beside an alarm that no wait would end.
+fn serves_beside_alarm(status: &Status) -> bool {
+    use trine_protocol::AlarmKind::{CertificateExpiryClose, TwoWriters};
+    (status.has(TwoWriters) || status.has(CertificateExpiryClose))
+        && status
+            .nodes
+            .iter()
+            .all(|node| node.writable || (node.sync && node.state == trine_api::NodeState::Running))
 }
 
 /// Whether the cluster is a clone whose fetches fail.

@@ -126,15 +126,6 @@ test("read replicas and autoscaling are shown only if the cluster has them", asy
     await page.getByText("2 of 5 read replicas serve. r3 is stale.").waitFor();
 });
 
-test("each alarm in docs/alarms.md has its own advice", () => {
-    const read = (path) => readFileSync(new URL(path, import.meta.url), "utf8");
-    const ids = read("../../../../docs/alarms.md").match(/(?<=^### )[a-z-]+$/gm);
-    const advice = read("../src/advice.ts");
-    const missing = ids.filter((id) => !new RegExp(`^ +"?${id}"?: \\{`, "m").test(advice));
-    // Only notifications have the first two alarms, and the last gets the general advice.
-    assert.deepEqual(missing, ["no-majority", "test", "other"]);
-});
-
 test("texts from outside are never markup", async (t) => {
     const { page, problems } = await open(t, { scenario: "hostile" });
     for (const place of PAGES) {

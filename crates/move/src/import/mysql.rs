@@ -172,7 +172,9 @@ async fn restore(session: &mut Conn, from: impl BufRead) -> MoveResult<RestoreSu
 
 /// The tokens at the beginning of a statement, in capitals. Names lose their quotes.
 fn words(text: &[u8]) -> Vec<String> {
-    let all = mysql_words(text.get(..MAX_SCANNED_BYTES).unwrap_or(text), true);
+    // Comments of any length may come first.
+    let start = trine_endpoint::mysql_tokens(text, true).next().map_or(0, |(at, _)| at);
+    let all = mysql_words(text.get(..start + MAX_SCANNED_BYTES).unwrap_or(text), true);
     all.iter().map(|word| unquoted(word).to_ascii_uppercase()).collect()
 }
 

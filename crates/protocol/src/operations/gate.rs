@@ -46,12 +46,22 @@ pub enum Disruption<'a> {
     Demotion,
 }
 
-/// The proof that [`admit`] has agreed.
+/// The proof that [`admit`] has agreed. Whatever stops, rebuilds or replaces a node by plan takes one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DisruptionPermit {
     /// Why writes will wait until the node is back.
     pub warning: Option<Obstacle>,
+}
+
+impl DisruptionPermit {
+    /// Returns the permit for a restart that consensus has recorded as the turn of `node`. It is void if a
+    /// failover has made the node the primary since.
+    #[must_use]
+    pub fn of_turn(state: &ClusterState, node: &NodeName) -> Option<Self> {
+        state.specification.turn.as_ref().filter(|turn| turn.node == *node)?;
+        (state.primary() != Some(node) || !state.has_successor()).then_some(Self { warning: None })
+    }
 }
 
 /// Decides whether `step` may begin now.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::ReplacedPart::{self, Data, Log, Machine};
 use super::ReplacementReason::{self, Failed, Lost, Slow};
 use super::{ProbedDisks, Replacement, ReplacementHistory, ReplacementStep};
-use crate::{ClusterState, Disruption, Moment, NodeName, NodeReport, Readiness, SlowPart, admit};
+use crate::{AlarmKind, ClusterState, Disruption, Moment, NodeName, NodeReport, Readiness, SlowPart, admit};
 
 /// After so many replacements in a row, the cause is something that a new part does not mend.
 const MAX_IN_A_ROW: usize = 3;
@@ -85,7 +85,7 @@ impl ReplacementRule {
                 fault = self.without_state.contains(node).then_some((Machine, Failed)).or(fault);
                 // One late report does not end a fault.
                 fault = fault.or_else(|| self.faults.get(node).and_then(|((known, _), _)| *known));
-                fault = fault.filter(|_| !state.troubles.contains_key(&format!("not-joined/{node}")));
+                fault = fault.filter(|_| state.trouble_of(AlarmKind::NotJoined, node).is_none());
             }
             // A person may have replaced the machine, too.
             let revoked = state.specification.machines.revoked.get(node).copied().unwrap_or(0);
@@ -281,7 +281,7 @@ pub fn check_other_copies(
 fn fault_of(state: &ClusterState, reports: &ReplacementReports<'_>, node: &NodeName) -> Option<Fault> {
     let Some((_, disks)) = reports.get(node) else {
         // A node that has never joined has another trouble: a person is setting it up.
-        return state.troubles.contains_key(&format!("agent-unreachable/{node}")).then_some((Machine, Lost));
+        return state.trouble_of(AlarmKind::AgentUnreachable, node).map(|_| (Machine, Lost));
     };
     if let Some((part, _)) = disks.parts.iter().find(|(_, disk)| disk.failure.is_some()) {
         return Some((*part, Failed));

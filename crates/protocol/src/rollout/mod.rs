@@ -18,8 +18,8 @@ pub use forecast::forecast;
 pub use step::{NextStep, PendingRestart, RolloutReport, RolloutStep};
 
 use crate::{
-    ClusterState, Disruption, Leadership, NodeName, NodeReport, OperationKind, OperationStage, Readiness,
-    admit,
+    ClusterState, Disruption, DisruptionPermit, Leadership, NodeName, NodeReport, OperationKind,
+    OperationStage, Readiness, admit,
 };
 
 /// The recent reports of the nodes. A node that is not here counts as away.
@@ -84,6 +84,10 @@ fn take(step: RolloutStep) -> Part {
     Err(NextStep::Take(step))
 }
 
+fn give_turn(_: &DisruptionPermit, node: &NodeName, because: &str) -> Part {
+    take(RolloutStep::Restart { node: node.clone(), because: because.to_owned() })
+}
+
 fn wait(why: String) -> Part {
     Err(NextStep::Wait(why))
 }
@@ -142,8 +146,7 @@ impl Rollout<'_> {
                     self.end_epoch(because)?;
                 }
                 Some(PendingRestart::Database(because) | PendingRestart::Agent(because)) => {
-                    self.admit(Disruption::Restart(node))?;
-                    return take(RolloutStep::Restart { node: node.clone(), because: because.clone() });
+                    return give_turn(&self.admit(Disruption::Restart(node))?, node, because);
                 }
                 Some(PendingRestart::Later(_)) | None => {}
             }
@@ -215,8 +218,8 @@ impl Rollout<'_> {
         take(RolloutStep::RenewEpoch { primary, because })
     }
 
-    fn admit(&self, step: Disruption<'_>) -> Part {
-        admit(self.state, self.nodes, step).map(drop).or_else(|why| wait(why.to_string()))
+    fn admit(&self, step: Disruption<'_>) -> Result<DisruptionPermit, NextStep> {
+        admit(self.state, self.nodes, step).map_err(|why| NextStep::Wait(why.to_string()))
     }
 
     fn works(&self, node: &NodeName) -> bool {

@@ -67,7 +67,7 @@ struct Record {
     suspicion: u32,
     calm: u32,
     /// What the latest bad second showed.
-    finding: Option<String>,
+    finding: Option<(SlowPart, String)>,
 }
 
 impl SlownessMonitor {
@@ -93,10 +93,17 @@ impl SlownessMonitor {
             record.judge(&Comparison { state, speeds, node, own, flush_floor_ms }, network.as_ref());
             if record.suspicion >= SLOW || (state.is_slow(node) && record.calm < CALM) {
                 let known = || state.slow_part(node).map(|part| part.headline().to_owned());
-                verdicts.nodes.extend(record.finding.clone().or_else(known).map(|text| (node.clone(), text)));
+                let found = record.finding.clone().map(|(_, text)| text);
+                verdicts.nodes.extend(found.or_else(known).map(|text| (node.clone(), text)));
             }
         }
         verdicts
+    }
+
+    /// Returns the part of each node that was last found slow.
+    #[must_use]
+    pub fn parts(&self) -> BTreeMap<NodeName, SlowPart> {
+        self.nodes.iter().filter_map(|(node, of)| Some((node.clone(), of.finding.as_ref()?.0))).collect()
     }
 
     fn suspicion(&self, node: &NodeName) -> u32 {
@@ -109,7 +116,7 @@ impl Record {
         let finding = SlowPart::ALL.into_iter().find_map(|part| {
             let figures =
                 if part == SlowPart::Network { network?.clone() } else { self.habits.outlier(c, part)? };
-            (!self.habits.is_busy(c, part)).then(|| format!("{}: {figures}", part.headline()))
+            (!self.habits.is_busy(c, part)).then(|| (part, format!("{}: {figures}", part.headline())))
         });
         if finding.is_some() {
             (self.suspicion, self.calm, self.finding) = (CERTAIN.min(self.suspicion + 1), 0, finding);

@@ -43,8 +43,8 @@ impl SlowPart {
         }
     }
 
-    /// Returns the words by which the trouble `slow/NODE` names the part. The state stores them, and
-    /// [`slow_part`](crate::ClusterState::slow_part) reads them, so they are the same in every version.
+    /// Returns the words by which the trouble `slow/NODE` names the part. Nodes that run a release read
+    /// the part from them.
     #[must_use]
     pub const fn headline(self) -> &'static str {
         match self {

@@ -9,16 +9,15 @@
 use super::ClusterState;
 use super::events::NewEvent;
 use super::restraint::notice;
-use crate::controller::STEPPED_DOWN;
+use crate::problem::released::has_stepped_down;
 use crate::{Change, Command, EventKind, NodeName, OperatorRequest};
 
 const TROUBLES_WITHIN_MS: u64 = 5 * 60_000;
 const FAILOVERS_WITHIN_MS: u64 = 10 * 60_000;
 const FAILOVERS: usize = 3;
 
-/// The troubles that speak of a node's machine. Lag, settings or certificates tell nothing about its zone.
-const KINDS: &[&str] =
-    &["agent-unreachable", "standby-lost", "database-unwell", "disk-fails", "disk-missing", "slow"];
+/// In the evidence of a new epoch: the primary that a person has stopped.
+pub(crate) const STOPPED: &str = "stopped";
 
 /// What a command means for caution.
 pub(super) enum Sign {
@@ -29,8 +28,10 @@ pub(super) enum Sign {
     Repair,
 }
 
+/// Whether a trouble speaks of a node's machine. Lag, settings or certificates tell nothing about its zone.
 fn counts(id: &str) -> bool {
-    id.split_once('/').is_some_and(|(kind, _)| KINDS.contains(&kind))
+    use crate::AlarmKind::{self, AgentUnreachable, Disk, DiskMissing, Slow, StandbyLost, Unwell};
+    matches!(AlarmKind::of(id), AgentUnreachable | StandbyLost | Unwell | Disk | DiskMissing | Slow)
 }
 
 impl ClusterState {
@@ -54,12 +55,13 @@ impl ClusterState {
     pub(super) fn sign_of(&self, command: &Command) -> Option<Sign> {
         let is_watched = |node: &NodeName| self.restraints.watched.contains(node);
         match &command.change {
-            Change::BeginEpoch { because, prefer, .. } => {
+            Change::BeginEpoch { because, prefer, evidence, .. } => {
                 // The epochs that fail before one opens are all a part of one failover.
                 let led = self.leadership().filter(|led| led.opened && is_watched(&led.primary))?;
                 let is_planned = led.successor.is_some()
                     || prefer.as_ref() == Some(&led.primary)
-                    || because.ends_with(STEPPED_DOWN);
+                    || evidence.contains_key(STOPPED)
+                    || has_stepped_down(because);
                 (!is_planned && self.has_successor()).then_some(Sign::Failover)
             }
             Change::BeginTrouble { id, about, .. } if counts(id) => {

@@ -13,7 +13,7 @@
 use super::apply::ChangeResult;
 use super::events::{self, NewEvent};
 use super::{ClusterState, Trouble, cut_text};
-use crate::controller::TOO_FEW_STANDBYS;
+use crate::problem::TOO_FEW_STANDBYS;
 use crate::{Durability, EventKind, Evidence, FeatureLevel, TroubleSeverity};
 
 impl ClusterState {

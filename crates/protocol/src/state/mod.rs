@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Change, ClusterSettings, Event, Member, OperatorRequest};
 use crate::{Epoch, FeatureLevel, NodeName, Position, Restraints, Specification, SyncRule};
 
+pub(crate) use self::caution::STOPPED;
+pub use self::troubles::differing_copies;
 pub use apply::ApplyOutcome;
 pub use slowness::SlowMove;
 pub use trouble_record::Trouble;

@@ -9,7 +9,7 @@
 use super::apply::ChangeResult;
 use super::events::NewEvent;
 use super::{ClusterState, cut_text};
-use crate::controller::{NOT_OPEN, TOO_FEW_STANDBYS};
+use crate::problem::{NOT_OPEN, TOO_FEW_STANDBYS};
 use crate::{
     Command, Disruption, Durability, EventKind, Evidence, FeatureLevel, NodeName, Obstacle, ReplacedPart,
     Replacement, ReplacementHistory, ReplacementReason, ReplacementStep,

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::apply::ChangeResult;
 use super::events::NewEvent;
 use super::{ClusterState, Trouble};
-use crate::{Change, Disruption, Epoch, EventKind, NodeName, OperatorRequest, SlowPart};
+use crate::problem::released;
+use crate::{AlarmKind, Change, Disruption, Epoch, EventKind, NodeName, OperatorRequest, SlowPart};
 
 /// How long a move is remembered.
 const MEMORY_MS: u64 = 3_600_000;
@@ -23,8 +24,7 @@ impl ClusterState {
     /// Returns the trouble `slow/NODE`.
     #[must_use]
     pub fn slow_trouble(&self, node: &NodeName) -> Option<&Trouble> {
-        let mut troubles = self.troubles.iter();
-        troubles.find(|(id, _)| id.strip_prefix("slow/") == Some(node.as_str())).map(|(_, trouble)| trouble)
+        self.trouble_of(AlarmKind::Slow, node)
     }
 
     /// Returns `true` if the node is much slower than its peers, and not just busy.
@@ -36,8 +36,11 @@ impl ClusterState {
     /// Returns what is slow on a slow node.
     #[must_use]
     pub fn slow_part(&self, node: &NodeName) -> Option<SlowPart> {
-        let (_, text) = self.slow_trouble(node)?.text.split_once(": ")?;
-        SlowPart::ALL.into_iter().find(|part| text.starts_with(part.headline()))
+        let trouble = self.slow_trouble(node)?;
+        match trouble.part() {
+            Some(name) => SlowPart::ALL.into_iter().find(|part| part.as_str() == name),
+            None => released::slow_part(&trouble.text),
+        }
     }
 
     /// Returns `true` if the node was left as a slow primary within the last hour. A disk that is slow only

@@ -33,6 +33,15 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    /// The name under which the evidence has the part concerned. The evidence is fixed, so a check of this
+    /// name has a later one.
+    pub(crate) const PART: &str = "part";
+
+    pub(crate) fn part(&self) -> Option<&str> {
+        let later = self.checks.iter().find(|found| found.check == Self::PART).map(|found| &found.text);
+        later.or(self.evidence.get(Self::PART)).map(String::as_str)
+    }
+
     pub(super) fn new(severity: TroubleSeverity, text: &str, since_ms: u64) -> Self {
         Self {
             about: None,

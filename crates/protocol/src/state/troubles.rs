@@ -4,11 +4,14 @@
 //! number and the size of everything here is limited. The limits are the same in every version, because they
 //! decide which commands are refused.
 
+use std::collections::BTreeMap;
+
 use super::apply::ChangeResult;
 use super::{ClusterState, Trouble, events};
-use crate::NodeName;
 use crate::command::Evidence;
+use crate::problem::released::without_node;
 use crate::trouble::{TroubleCheck, TroubleSeverity, TroubleStep};
+use crate::{AlarmKind, NodeName};
 
 /// The maximum number of troubles at a time.
 const MAX_TROUBLES: usize = 50;
@@ -29,6 +32,13 @@ const MAX_NAME_BYTES: usize = 256;
 const MAX_TARGETS: usize = 32;
 
 impl ClusterState {
+    /// Returns the trouble of this kind that is about `node` alone.
+    #[must_use]
+    pub fn trouble_of(&self, kind: AlarmKind, node: &NodeName) -> Option<&Trouble> {
+        let is_meant = |id: &str| id.split_once('/') == Some((kind.facts().id, node.as_str()));
+        self.troubles.iter().find_map(|(id, trouble)| is_meant(id).then_some(trouble))
+    }
+
     /// Records a new trouble. Leaves no event, because most troubles are over soon.
     ///
     /// # Invariants
@@ -164,6 +174,17 @@ impl ClusterState {
         let known = self.troubles.get_mut(id).filter(|trouble| trouble.since_ms == since_ms);
         known.ok_or_else(|| format!("the trouble {id} is over"))
     }
+}
+
+/// Returns the nodes whose copies differ from the others, with one sentence each, as the latest primary has
+/// reported it. A new primary continues with these differences until it has compared the copies itself.
+#[must_use]
+pub fn differing_copies(state: &ClusterState) -> BTreeMap<NodeName, String> {
+    let differs = |(id, trouble): (&String, &Trouble)| {
+        let node = trouble.about.as_ref().filter(|_| AlarmKind::of(id) == AlarmKind::CopiesDiffer)?;
+        Some((node.clone(), without_node(&trouble.text).to_owned()))
+    };
+    state.troubles.iter().filter_map(differs).collect()
 }
 
 /// Cuts a text to the length that a trouble may have.

@@ -5,39 +5,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::ObservedCluster;
-use crate::controller::{NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS};
 use crate::goal::{SyncSetting, sync_setting};
+use crate::problem::{AlarmKind, NO_PRIMARY, NOT_OPEN, Problem, Scope, TOO_FEW_STANDBYS};
 use crate::report::{CopyState, NodeReport, is_streaming};
-use crate::state::{ClusterState, Trouble, cut_text};
-use crate::trouble::{NodeProblem, ProblemKind, TroubleSeverity};
+use crate::state::{ClusterState, cut_text};
+use crate::trouble::{NodeProblem, TroubleSeverity};
 use crate::{LateWrites, NodeName, Record as _, Site, SiteStage, SlowPart, SlowVerdicts};
 
-// After these times, a trouble becomes an alarm.
-
-/// A person should know at once.
-const AT_ONCE: Duration = Duration::ZERO;
-/// A failover takes about a second.
-const NO_PRIMARY_FOR: Duration = Duration::from_secs(5);
-/// Clients give up after about this time.
-const COMMITS_WAIT_FOR: Duration = Duration::from_secs(30);
-/// A machine restarts within this time, or needs a person.
-pub(super) const MISSING_FOR: Duration = Duration::from_secs(60);
-/// Peaks of load are shorter.
+/// The delay of the alarm about a link that is only slow. Peaks of load are shorter.
 const SLOW_FOR: Duration = Duration::from_secs(180);
-/// The copy of a small database takes less.
+/// The same for a standby under repair. The copy of a small database takes less.
 const REPAIR_FOR: Duration = Duration::from_secs(300);
 
-pub(super) const AGENT_UNREACHABLE: &str = "agent-unreachable";
-const NOT_JOINED: &str = "not-joined";
-pub(super) const STANDBY_LOST: &str = "standby-lost";
-pub(crate) const LINK: &str = "link";
-pub(crate) const DISK_FAILS: &str = "disk-fails";
-const SLOW: &str = "slow";
-const COPIES_DIFFER: &str = "copies-differ";
-const WRITER_ENDPOINT: &str = "writer-endpoint";
+/// The problems in the report of each node.
+pub(super) type Problems = BTreeMap<NodeName, Vec<Problem>>;
 
-/// The number of problems of one node that count. There are fewer kinds.
+/// The number of problems of one node that count.
 const MAX_PROBLEMS: usize = 20;
 
 /// Something that is wrong now.
@@ -48,35 +31,37 @@ pub(super) struct PresentTrouble {
     pub(super) severity: TroubleSeverity,
     /// How long the trouble must last before it becomes an alarm.
     pub(super) alarm_after: Duration,
+    pub(super) part: Option<SlowPart>,
     pub(super) text: String,
 }
 
 impl PresentTrouble {
-    fn new(id: String, severity: TroubleSeverity, alarm_after: Duration, text: &str) -> Self {
-        Self { id, about: None, severity, alarm_after, text: cut_text(text).to_owned() }
+    fn new(kind: AlarmKind, text: &str) -> Self {
+        let (row, text) = (kind.facts(), cut_text(text).to_owned());
+        let id = row.id.to_owned();
+        Self { id, about: None, severity: row.severity, alarm_after: row.delay, part: None, text }
     }
 
-    /// A trouble of one node.
-    pub(super) fn of(
-        kind: &str,
-        node: &NodeName,
-        severity: TroubleSeverity,
-        alarm_after: Duration,
-        text: &str,
-    ) -> Self {
+    pub(super) fn of(kind: AlarmKind, node: &NodeName, text: &str) -> Self {
         let text = format!("{node}: {text}");
-        Self {
-            about: Some(node.clone()),
-            ..Self::new(format!("{kind}/{node}"), severity, alarm_after, &text)
-        }
+        Self { id: kind.id_for(node), about: Some(node.clone()), ..Self::new(kind, &text) }
     }
+
+    fn between(kind: AlarmKind, a: &NodeName, b: &NodeName, text: &str) -> Self {
+        Self { id: pair_id(kind, a, b), ..Self::new(kind, text) }
+    }
+}
+
+pub(super) fn pair_id(kind: AlarmKind, a: &NodeName, b: &NodeName) -> String {
+    format!("{}/{}", kind.id_for(a.min(b)), a.max(b))
 }
 
 /// Returns everything that is wrong now, by id. `fresh` contains the reports of the nodes that are not
 /// silent.
 pub(super) fn present_troubles(
     state: &ClusterState,
-    cluster: &ObservedCluster,
+    group: &BTreeSet<NodeName>,
+    problems: &Problems,
     fresh: &BTreeMap<NodeName, &NodeReport>,
     slow: &SlowVerdicts,
 ) -> BTreeMap<String, PresentTrouble> {
@@ -84,22 +69,18 @@ pub(super) fn present_troubles(
         state.held_troubles().map(|(name, text)| controller_alarm(state, name, text)).collect();
     found.extend(missing_primary(state));
     found.extend(lasting_caution(state));
-    found.extend(LateWrites::of(state).filter(|late| late.cluster_id == state.cluster_id).map(|late| {
-        PresentTrouble::new("two-writers".to_owned(), TroubleSeverity::Critical, AT_ONCE, &late.text)
-    }));
+    let late = LateWrites::of(state).filter(|late| late.cluster_id == state.cluster_id);
+    found.extend(late.map(|late| PresentTrouble::new(AlarmKind::TwoWriters, &late.text)));
     found.extend(waiting_commits(state, fresh));
-    found.extend(state.members.keys().filter_map(|node| missing_node(state, cluster, fresh, node)));
-    for (node, problems) in cluster.problems.iter().filter(|(node, _)| fresh.contains_key(*node)) {
+    found.extend(state.members.keys().filter_map(|node| missing_node(state, group, fresh, node)));
+    for (node, problems) in problems.iter().filter(|(node, _)| fresh.contains_key(*node)) {
         let problems = problems.iter().take(MAX_PROBLEMS);
         found.extend(problems.filter_map(|problem| reported_problem(state, fresh, node, problem)));
     }
-    // The rule for slow nodes has waited long enough.
-    let warning = TroubleSeverity::Warning;
-    found
-        .extend(slow.nodes.iter().map(|(node, text)| PresentTrouble::of(SLOW, node, warning, AT_ONCE, text)));
+    found.extend(slow.nodes.iter().map(|(node, text)| PresentTrouble::of(AlarmKind::Slow, node, text)));
     for ([a, b], figures) in &slow.links {
-        let text = format!("between {a} and {b}, {figures}");
-        found.push(PresentTrouble::new(format!("{LINK}/{a}/{b}"), warning, SLOW_FOR, &text));
+        let link = PresentTrouble::between(AlarmKind::Link, a, b, &format!("between {a} and {b}, {figures}"));
+        found.push(PresentTrouble { alarm_after: SLOW_FOR, ..link });
     }
     let mut by_id = BTreeMap::new();
     for trouble in found {
@@ -109,74 +90,69 @@ pub(super) fn present_troubles(
     // These troubles say why the writer endpoint serves nobody.
     let is_cause = |id: &&str| by_id.get(*id).is_some_and(|t| t.severity == TroubleSeverity::Critical);
     if [NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS].iter().any(is_cause) {
-        by_id.remove(WRITER_ENDPOINT);
+        by_id.remove(AlarmKind::WriterEndpoint.facts().id);
     }
     by_id
 }
 
-/// Returns the ids of the troubles that are away, and only stay in case they come back. `fresh` are the
-/// recent reports, and `problems` the problems in them.
+impl ClusterState {
+    /// Returns the ids of the troubles that are away, and only stay in case they come back. `fresh` are the
+    /// recent reports, and `problems` the problems in them.
+    #[must_use]
+    pub fn ending(&self, fresh: &BTreeMap<NodeName, &NodeReport>, problems: &Problems) -> BTreeSet<String> {
+        // A silent node may be the one that knows of a trouble.
+        if !self.members.keys().all(|node| fresh.contains_key(node)) {
+            return BTreeSet::new();
+        }
+        let present = present_troubles(self, &BTreeSet::new(), problems, fresh, &SlowVerdicts::default());
+        let is_away = |id: &&String| {
+            // Reports do not say what is slow.
+            !matches!(AlarmKind::of(id), AlarmKind::Slow | AlarmKind::Link)
+                && !present.contains_key(*id)
+                && !is_unknown(id, self, fresh)
+        };
+        self.troubles.keys().filter(is_away).cloned().collect()
+    }
+}
+
+/// [`ClusterState::ending`] for problems in the form that releases know.
 #[must_use]
 pub fn ending_troubles(
     state: &ClusterState,
     fresh: &BTreeMap<NodeName, &NodeReport>,
     problems: BTreeMap<NodeName, Vec<NodeProblem>>,
 ) -> BTreeSet<String> {
-    // A silent node may be the one that knows of a trouble.
-    if !state.members.keys().all(|node| fresh.contains_key(node)) {
-        return BTreeSet::new();
-    }
-    let cluster = ObservedCluster { problems, ..ObservedCluster::default() };
-    let present = present_troubles(state, &cluster, fresh, &SlowVerdicts::default());
-    let is_away = |id: &&String| {
-        // Reports do not say what is slow.
-        !matches!(id.split('/').next(), Some(SLOW | LINK))
-            && !present.contains_key(*id)
-            && !is_unknown(id, state, fresh)
-    };
-    state.troubles.keys().filter(is_away).cloned().collect()
+    state.ending(fresh, &converted(problems))
+}
+
+pub(super) fn converted(all: BTreeMap<NodeName, Vec<NodeProblem>>) -> Problems {
+    all.into_iter().map(|(node, own)| (node, own.into_iter().map(Problem::from).collect())).collect()
 }
 
 /// Returns `true` if the reports can't say whether this trouble is over: a node that the trouble names is
 /// silent, or there is no open primary that a standby could follow, or that knows whether the copies differ.
 pub(super) fn is_unknown(id: &str, state: &ClusterState, fresh: &BTreeMap<NodeName, &NodeReport>) -> bool {
-    let mut parts = id.split('/');
-    let kind = parts.next().unwrap_or_default();
-    if [AGENT_UNREACHABLE, NOT_JOINED, SLOW].contains(&kind) {
+    let kind = AlarmKind::of(id);
+    if matches!(kind, AlarmKind::AgentUnreachable | AlarmKind::NotJoined | AlarmKind::Slow) {
         return false;
     }
     // The reports of a lossy node come and go, and its own trouble says so.
     let is_gone = |n: &NodeName| !fresh.contains_key(n) && state.slow_part(n) != Some(SlowPart::Network);
     let is_silent = |node: &str| state.members.keys().any(|n| n.as_str() == node && is_gone(n));
     let has_primary = state.is_open() && state.primary().is_some_and(|primary| fresh.contains_key(primary));
-    parts.any(is_silent)
-        || (kind == STANDBY_LOST && !state.is_open())
-        || (kind == COPIES_DIFFER && !has_primary)
-}
-
-/// Returns the nodes whose copies differ from the others, with one sentence each, as the latest primary has
-/// reported it. A new primary continues with these differences until it has compared the copies itself.
-#[must_use]
-pub fn differing_copies(state: &ClusterState) -> BTreeMap<NodeName, String> {
-    let differs = |(id, trouble): (&String, &Trouble)| {
-        let node = trouble.about.as_ref().filter(|_| id.split('/').next() == Some(COPIES_DIFFER))?;
-        let text = trouble.text.strip_prefix(&format!("{node}: ")).unwrap_or(&trouble.text);
-        Some((node.clone(), text.to_owned()))
-    };
-    state.troubles.iter().filter_map(differs).collect()
+    id.split('/').skip(1).any(is_silent)
+        || (kind == AlarmKind::StandbyLost && !state.is_open())
+        || (kind == AlarmKind::CopiesDiffer && !has_primary)
 }
 
 /// Returns the trouble for an alarm of the controller. The controller has its own reasons to raise the alarm
 /// early, and people need not hear of it at once.
 fn controller_alarm(state: &ClusterState, name: &str, text: &str) -> PresentTrouble {
     let severity = state.severity_of(name);
-    let alarm_after = match name {
-        _ if severity == TroubleSeverity::Warning => MISSING_FOR,
-        NO_PRIMARY => NO_PRIMARY_FOR,
-        NOT_OPEN | TOO_FEW_STANDBYS => COMMITS_WAIT_FOR,
-        _ => AT_ONCE,
-    };
-    PresentTrouble::new(name.to_owned(), severity, alarm_after, text)
+    // While commits go on, it is no more urgent than a lost standby.
+    let like =
+        if severity == TroubleSeverity::Warning { AlarmKind::StandbyLost } else { AlarmKind::of(name) };
+    PresentTrouble { id: name.to_owned(), severity, ..PresentTrouble::new(like, text) }
 }
 
 fn missing_primary(state: &ClusterState) -> Option<PresentTrouble> {
@@ -206,7 +182,7 @@ fn lasting_caution(state: &ClusterState) -> Option<PresentTrouble> {
         "nothing is replaced or moved for {node}, because the cluster is cautious ({why}): repair {node}, or \
          run `trine resume`"
     );
-    Some(PresentTrouble::new("caution".to_owned(), TroubleSeverity::Warning, MISSING_FOR, &text))
+    Some(PresentTrouble::new(AlarmKind::Caution, &text))
 }
 
 /// Returns the trouble that fewer standbys stream than must acknowledge.
@@ -229,32 +205,26 @@ fn waiting_commits(state: &ClusterState, fresh: &BTreeMap<NodeName, &NodeReport>
 /// Returns the trouble of a member that does not report, or that does not follow the primary.
 fn missing_node(
     state: &ClusterState,
-    cluster: &ObservedCluster,
+    group: &BTreeSet<NodeName>,
     fresh: &BTreeMap<NodeName, &NodeReport>,
     node: &NodeName,
 ) -> Option<PresentTrouble> {
-    let of = |kind, alarm_after, text| {
-        Some(PresentTrouble::of(kind, node, TroubleSeverity::Warning, alarm_after, text))
-    };
+    let of = |kind, text| PresentTrouble::of(kind, node, text);
     let Some(report) = fresh.get(node) else {
-        return if cluster.group.contains(node) {
-            of(AGENT_UNREACHABLE, MISSING_FOR, "no report from its agent")
+        return Some(if group.contains(node) {
+            of(AlarmKind::AgentUnreachable, "no report from its agent")
         } else {
-            of(
-                NOT_JOINED,
-                MISSING_FOR,
-                "its agent has not joined the cluster: start the agent, or see its log",
-            )
-        };
+            of(AlarmKind::NotJoined, "its agent has not joined the cluster: start the agent, or see its log")
+        });
     };
     if !state.is_open() || state.primary() == Some(node) || is_streaming(report, state.epoch) {
         return None;
     }
     if report.data == CopyState::Complete && report.needs.is_none() {
-        of(STANDBY_LOST, MISSING_FOR, "its database does not receive the primary's log")
-    } else {
-        of(STANDBY_LOST, REPAIR_FOR, "its copy of the data is missing, or is being repaired")
+        return Some(of(AlarmKind::StandbyLost, "its database does not receive the primary's log"));
     }
+    let repair = of(AlarmKind::StandbyLost, "its copy of the data is missing, or is being repaired");
+    Some(PresentTrouble { alarm_after: REPAIR_FOR, ..repair })
 }
 
 /// Returns the trouble for a problem that `node` reports.
@@ -262,71 +232,16 @@ fn reported_problem(
     state: &ClusterState,
     fresh: &BTreeMap<NodeName, &NodeReport>,
     node: &NodeName,
-    problem: &NodeProblem,
+    Problem { kind, other, text }: &Problem,
 ) -> Option<PresentTrouble> {
-    use TroubleSeverity::{Critical, Warning};
-    let (kind, severity, alarm_after) = match problem.kind {
-        ProblemKind::GoalFails => ("goal-fails", Warning, MISSING_FOR),
-        ProblemKind::CannotLead => ("cannot-lead", Warning, MISSING_FOR),
-        // The engine has waited long enough before it reported these two.
-        ProblemKind::Database => ("database", Warning, AT_ONCE),
-        ProblemKind::ReplayStuck => ("replay-stuck", Warning, AT_ONCE),
-        ProblemKind::NotReady => ("database-not-ready", Warning, MISSING_FOR),
-        ProblemKind::Unwell => ("database-unwell", Warning, MISSING_FOR),
-        ProblemKind::Disk => (DISK_FAILS, Warning, MISSING_FOR),
-        ProblemKind::DiskSpace => ("disk-space", Critical, AT_ONCE),
-        ProblemKind::DiskMissing => ("disk-missing", Warning, AT_ONCE),
-        ProblemKind::Lag => ("lag", Warning, SLOW_FOR),
-        ProblemKind::Link => (LINK, Warning, MISSING_FOR),
-        ProblemKind::MemberLists => ("member-lists", Warning, MISSING_FOR),
-        ProblemKind::Settings => ("settings-differ", Warning, MISSING_FOR),
-        ProblemKind::CopiesDiffer => (COPIES_DIFFER, Critical, AT_ONCE),
-        ProblemKind::Notifications => ("notifications-waiting", Warning, MISSING_FOR),
-        ProblemKind::Rollout => ("rollout-stopped", Warning, SLOW_FOR),
-        ProblemKind::Replacement => ("replacement-stopped", Warning, AT_ONCE),
-        ProblemKind::DnsUpdate => ("dns-update-fails", Warning, MISSING_FOR),
-        ProblemKind::WriterEndpoint => (WRITER_ENDPOINT, Critical, MISSING_FOR),
-        ProblemKind::CertificateExpiry => ("certificate-expiry", Warning, AT_ONCE),
-        ProblemKind::CertificateExpiryClose => ("certificate-expiry-close", Critical, AT_ONCE),
-        ProblemKind::CertificateFiles => ("certificate-files", Warning, MISSING_FOR),
-        ProblemKind::Store => ("store", Warning, MISSING_FOR),
-        ProblemKind::Replicas => ("replicas", Warning, MISSING_FOR),
-        ProblemKind::Autoscaling => ("autoscaling", Warning, MISSING_FOR),
-        ProblemKind::Other if problem.text.starts_with(NodeProblem::EXPOSED_ACCOUNTS) => {
-            return Some(PresentTrouble::new("exposed-accounts".to_owned(), Warning, AT_ONCE, &problem.text));
+    match (kind.facts().scope, other) {
+        (Scope::Cluster, _) => Some(PresentTrouble::new(*kind, text)),
+        (_, Some(other)) if !state.members.contains_key(other) => None,
+        // If the other node is silent, that is the trouble.
+        (Scope::Pair, Some(other)) if !fresh.contains_key(other) => None,
+        (Scope::Pair, Some(other)) => {
+            Some(PresentTrouble::between(*kind, node, other, &format!("{node}: {text}")))
         }
-        ProblemKind::Other if problem.text.starts_with(NodeProblem::TWO_WRITERS) => {
-            return Some(PresentTrouble::new("two-writers".to_owned(), Critical, AT_ONCE, &problem.text));
-        }
-        ProblemKind::Other => ("other", Warning, MISSING_FOR),
-    };
-    if matches!(
-        problem.kind,
-        ProblemKind::Notifications
-            | ProblemKind::Rollout
-            | ProblemKind::Replacement
-            | ProblemKind::DnsUpdate
-            | ProblemKind::WriterEndpoint
-            | ProblemKind::Replicas
-            | ProblemKind::Autoscaling
-    ) {
-        // Whichever node reports this, it is a trouble of the cluster.
-        return Some(PresentTrouble::new(kind.to_owned(), severity, alarm_after, &problem.text));
+        _ => Some(PresentTrouble::of(*kind, other.as_ref().unwrap_or(node), text)),
     }
-    let Some(other) = &problem.other else {
-        return Some(PresentTrouble::of(kind, node, severity, alarm_after, &problem.text));
-    };
-    if !state.members.contains_key(other) {
-        return None;
-    }
-    if matches!(problem.kind, ProblemKind::CopiesDiffer | ProblemKind::DiskMissing) {
-        return Some(PresentTrouble::of(kind, other, severity, alarm_after, &problem.text));
-    }
-    // Both nodes may report the problem between them: this is one trouble. If the other node is silent, that
-    // is the trouble.
-    fresh.contains_key(other).then(|| {
-        let (first, second) = if node < other { (node, other) } else { (other, node) };
-        let text = format!("{node}: {}", problem.text);
-        PresentTrouble::new(format!("{kind}/{first}/{second}"), severity, alarm_after, &text)
-    })
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::conditions::{AGENT_UNREACHABLE, LINK, MISSING_FOR, PresentTrouble, STANDBY_LOST};
-use crate::{ClusterState, NodeName, SlowPart, TroubleSeverity};
+use super::conditions::{PresentTrouble, pair_id};
+use crate::AlarmKind::{AgentUnreachable, Link, StandbyLost};
+use crate::{ClusterState, NodeName, SlowPart};
 
 pub(super) fn merge_links(state: &ClusterState, troubles: &mut BTreeMap<String, PresentTrouble>) {
     let links_of = |node: &NodeName, troubles: &BTreeMap<String, PresentTrouble>| -> Vec<String> {
-        let ids = state.members.keys().map(|other| format!("{LINK}/{}/{}", node.min(other), node.max(other)));
+        let ids = state.members.keys().map(|other| pair_id(Link, node, other));
         ids.filter(|id| troubles.contains_key(id)).collect()
     };
     let is_blamed = |node: &NodeName| state.slow_part(node) == Some(SlowPart::Network);
@@ -17,12 +18,12 @@ pub(super) fn merge_links(state: &ClusterState, troubles: &mut BTreeMap<String, 
         let mut ids = links_of(node, troubles);
         if is_blamed(node) {
             // A lossy network also breaks the reports and the stream, again and again.
-            ids.extend([AGENT_UNREACHABLE, STANDBY_LOST].map(|kind| format!("{kind}/{node}")));
+            ids.extend([AgentUnreachable, StandbyLost].map(|kind| kind.id_for(node)));
             troubles.retain(|id, _| !ids.contains(id));
         } else if ids.len() > 1 {
             let texts: Vec<String> = ids.iter().filter_map(|id| Some(troubles.remove(id)?.text)).collect();
             let text = format!("{} of its links are bad: {}", texts.len(), texts.join("; "));
-            let merged = PresentTrouble::of(LINK, node, TroubleSeverity::Warning, MISSING_FOR, &text);
+            let merged = PresentTrouble::of(Link, node, &text);
             troubles.insert(merged.id.clone(), merged);
         }
     }

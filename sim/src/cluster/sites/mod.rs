@@ -53,8 +53,15 @@ struct SiteRun<'a> {
     overlap: Option<u64>,
 }
 
-pub(super) fn run(plan: &Plan, sites: &SitePlan, folders: &Folders, trace: &Trace) -> RunOutcome {
-    let (second, conditions) = (Plan { seed: !plan.seed, ..plan.clone() }, RunConditions::default());
+pub(super) fn run(
+    plan: &Plan,
+    sites: &SitePlan,
+    scrambles: Option<bool>,
+    folders: &Folders,
+    trace: &Trace,
+) -> RunOutcome {
+    let (second, conditions) =
+        (Plan { seed: !plan.seed, ..plan.clone() }, RunConditions { scrambles, ..Default::default() });
     let mut outcome = RunOutcome::default();
     let mut run = || -> Checked {
         let (dir, mut rng) = (tempfile::tempdir_in(folders.path())?, StdRng::seed_from_u64(plan.seed));

@@ -12,8 +12,8 @@ fn has_alarm(cluster: &Cluster) -> Result<bool> {
     Ok(String::from_utf8(cluster.trine(&["alarms"])?.stdout)?.contains("two-writers"))
 }
 
-/// The end of the alarm takes a minute.
-fn two_writers(awaits_end: bool) -> Result<()> {
+#[test]
+fn two_writers_of_one_store_both_raise_an_alarm_and_go_on() -> Result<()> {
     let store = TestStore::create("two-sites")?;
     let options = store.options(Options::network().set("store.interval_ms=200"));
     scenario("two-sites", &options, |s| {
@@ -27,20 +27,10 @@ fn two_writers(awaits_end: bool) -> Result<()> {
         wait_until("the alarm of the new site", SOON, || has_alarm(&new))?;
         wait_until("the alarm of the old site", SOON, || has_alarm(old))?;
         writer.wait_acked(5)?;
+        ensure!(String::from_utf8(old.trine(&["status"])?.stdout)?.contains("degraded"));
+        ensure!(String::from_utf8(old.trine(&["doctor"])?.stdout)?.contains("(two-writers)"));
         new.kill_node("n1")?;
-        wait_until("the end of the alarm", SOON, || Ok(!awaits_end || !has_alarm(old)?))
+        wait_until("the end of the alarm", 2 * SOON, || Ok(!has_alarm(old)?))
     });
     Ok(())
-}
-
-#[test]
-fn two_writers_of_one_store_both_raise_an_alarm_and_go_on() -> Result<()> {
-    two_writers(false)
-}
-
-mod soak {
-    #[test]
-    fn the_alarm_ends_with_the_second_writer() -> anyhow::Result<()> {
-        super::two_writers(true)
-    }
 }

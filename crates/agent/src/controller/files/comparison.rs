@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trine_config::{Config, ConfigError, HIDDEN, SettingKey, is_settable, public_value};
 use trine_platform::error_chain;
-use trine_protocol::{ClusterState, NodeName, NodeProblem, ProblemKind, Values};
+use trine_protocol::{AlarmKind, ClusterState, NodeName, Problem, Values};
 
 use super::values::{self, LEASE, PROFILE};
 use crate::node::{FileFinding, Mismatch};
@@ -23,8 +23,7 @@ impl Comparison<'_> {
         for (other, theirs) in lists.iter().filter(|(other, _)| config.member(other).is_some()) {
             for difference in self.unless_owned(differences(&own, theirs)) {
                 let text = difference.words(&here, &format!("on node {other}"));
-                let problem =
-                    NodeProblem { kind: ProblemKind::MemberLists, other: Some(other.clone()), text };
+                let problem = Problem::with(other, AlarmKind::MemberLists, text);
                 let cure =
                     "make [[members]] the same in every trine.toml, and restart these agents".to_owned();
                 self.found.push(FileFinding { from: Mismatch::Members, problem, cure });
@@ -50,9 +49,9 @@ impl Comparison<'_> {
                 let kind = match table.unwrap_or(key) {
                     _ if is_unknown || with(difference.own).count() >= there.len() => continue,
                     "store." | "autoscaling." if !(has_table(own) && has_table(theirs)) => continue,
-                    "store." => ProblemKind::Store,
-                    "autoscaling." | "[autoscaling]" => ProblemKind::Autoscaling,
-                    _ => ProblemKind::Settings,
+                    "store." => AlarmKind::Store,
+                    "autoscaling." | "[autoscaling]" => AlarmKind::Autoscaling,
+                    _ => AlarmKind::Settings,
                 };
                 let words = difference
                     .words(&format!("on {}", self.config.node), &format!("on {}", there.join(", ")));
@@ -72,7 +71,7 @@ impl Comparison<'_> {
                 *value = HIDDEN.to_string();
             }
             let text = format!("the agent would not start again: {}", error_chain(&error));
-            self.add(Mismatch::Start, ProblemKind::Settings, text, "correct the file".to_owned());
+            self.add(Mismatch::Start, AlarmKind::Settings, text, "correct the file".to_owned());
             started_with.clone()
         });
         let cluster = values::of_cluster(self.state);
@@ -85,7 +84,7 @@ impl Comparison<'_> {
             }
             let words = difference.words("in the cluster", "in trine.toml");
             let cure = set_or(key, now.get(key), "correct the file");
-            self.add(Mismatch::Cluster, ProblemKind::Settings, words, cure);
+            self.add(Mismatch::Cluster, AlarmKind::Settings, words, cure);
         }
         let in_force = values::of_file(self.config);
         for difference in differences(&now, started_with) {
@@ -98,7 +97,7 @@ impl Comparison<'_> {
                 _ => continue,
             };
             let words = difference.words("in trine.toml now", "at the agent's start");
-            self.add(from, ProblemKind::Settings, words, set_or(key, own, otherwise));
+            self.add(from, AlarmKind::Settings, words, set_or(key, own, otherwise));
         }
     }
 
@@ -115,8 +114,8 @@ impl Comparison<'_> {
         all.filter(|difference| !self.is_owned(difference.key)).collect()
     }
 
-    fn add(&mut self, from: Mismatch, kind: ProblemKind, text: String, cure: String) {
-        let new = FileFinding { from, problem: NodeProblem { kind, other: None, text }, cure };
+    fn add(&mut self, from: Mismatch, kind: AlarmKind, text: String, cure: String) {
+        let new = FileFinding { from, problem: Problem::new(kind, text), cure };
         if !self.found.contains(&new) {
             self.found.push(new);
         }

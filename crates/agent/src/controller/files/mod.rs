@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use trine_config::{Config, ConfigError};
 use trine_engine_core::{Finding, Severity};
 use trine_platform::Blocking;
-use trine_protocol::{NodeName, NodeProblem, NodeSpecification, ProblemKind, Values};
+use trine_protocol::{AlarmKind, NodeName, NodeSpecification, Problem, Values};
 use trine_transport::Peers;
 
 use self::comparison::Comparison;
@@ -74,11 +74,10 @@ async fn compare(node: &Node) {
     let mut comparison = Comparison { config: &config, state: &state, found: Vec::new() };
     comparison.found.extend(files.refusal.get().map(|why| FileFinding {
         from: Mismatch::Refused,
-        problem: NodeProblem {
-            kind: ProblemKind::Settings,
-            other: None,
-            text: format!("it has refused new settings, and runs with the earlier ones ({why})"),
-        },
+        problem: Problem::new(
+            AlarmKind::Settings,
+            format!("it has refused new settings, and runs with the earlier ones ({why})"),
+        ),
         cure: "correct them, and start the node again".to_owned(),
     }));
     comparison.with_member_lists(&files.addresses.borrow());

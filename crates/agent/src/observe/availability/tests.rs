@@ -11,7 +11,7 @@ use trine_endpoint::Route;
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_metrics::{Instrument, Reading};
 use trine_platform::{BoxStream, Listener};
-use trine_protocol::{Epoch, OperatorRequest, ProblemKind};
+use trine_protocol::{AlarmKind, Epoch, OperatorRequest};
 
 use super::*;
 use crate::node::ClusterView;
@@ -281,7 +281,7 @@ async fn probes_that_keep_failing_are_a_problem() {
     let p = TestProber::new().await;
     tokio::spawn(p.prober().run());
     let is_problem =
-        || own_report(&p.t.node).problems.iter().any(|problem| problem.kind == ProblemKind::WriterEndpoint);
+        || own_report(&p.t.node).problems.iter().any(|problem| problem.kind == AlarmKind::WriterEndpoint);
     let all = [1, 2, 3].map(|last: u8| IpAddr::from([10, 0, 0, last]));
     p.network.lost.lock().unwrap().extend(all);
     sleep(Duration::from_secs(10)).await;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use trine_protocol::{
-    Actor, ActorRole, ApplyOutcome, Change, ClusterState, Command, Evidence, FeatureLevel, OperatorRequest,
-    RestraintChange, RestraintMonitor, RolloutStep, SpecificationEdit, TroubleSeverity,
+    Actor, ActorRole, ApplyOutcome, Change, ClusterState, Command, Controller, Evidence, FeatureLevel,
+    OperatorRequest, ReceivedReport, RestraintChange, RestraintMonitor, RolloutStep, SpecificationEdit,
+    TroubleSeverity,
 };
 
 use super::common::{apply, at, begin_epoch, elect_primary, name, names, open_cluster, reports, rule};
@@ -186,4 +187,21 @@ fn a_zone_is_avoided_for_a_time_if_another_can_lead() {
     assert_eq!([1, 2, 3].map(|i| w.state.avoids(&name(i))), [true, false, false]);
     w.pass(1);
     assert!(!w.state.avoids(&name(1)));
+}
+
+#[test]
+fn a_stopped_primary_is_no_failover_whatever_the_reason_says() {
+    for (has_words, has_evidence, failovers) in [(true, false, 0), (false, true, 0), (false, false, 1)] {
+        let mut world = World::new();
+        let mut all = reports(&world.state);
+        all.get_mut(&name(1)).unwrap().stepped_down = Some(world.state.epoch);
+        let all = all.into_iter().map(|(n, report)| (n, ReceivedReport { report, at: at(0) })).collect();
+        let mut change = Controller::default().step(&world.state, &all, at(0)).remove(0);
+        let Change::BeginEpoch { because, evidence, .. } = &mut change else { panic!("{change:?}") };
+        assert!(because.ends_with("has stepped down"), "releases apply the command by these words");
+        because.retain(|_| has_words);
+        evidence.retain(|_, _| has_evidence);
+        world.apply(change);
+        assert_eq!(world.state.restraints.failovers.len(), failovers);
+    }
 }

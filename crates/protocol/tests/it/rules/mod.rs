@@ -10,6 +10,7 @@ mod log_resets;
 mod members;
 mod operations;
 mod patience;
+mod problems;
 mod replacements;
 mod rollout;
 mod service;

@@ -3,7 +3,8 @@
 use trine_protocol::{
     ApplyOutcome, AuthorityRotation, Change, ClusterState, Disruption, FeatureLevel, NextStep, Obstacle,
     OperatorRequest, PendingRestart, Readiness, Record, ReplacedPart, Replacement, ReplacementReason,
-    ReplacementStep, RolloutStep, SpecificationEdit, UpgradeOrder, UpgradeStage, admit, forecast,
+    ReplacementStep, RolloutStep, Site, SiteSource, SpecificationEdit, UpgradeOrder, UpgradeStage, admit,
+    forecast,
 };
 
 use super::common::{apply, apply_ok, name, open_cluster, reports};
@@ -56,6 +57,9 @@ fn begin(state: &ClusterState, what: &str, i: usize) -> Change {
         }
         "password" => record(state, ("secrets".into(), Some(r#"{"is_app_pending":true}"#.into()))),
         "authority" => record(state, AuthorityRotation::default().entry()),
+        "demotion" => record(state, Site::first(state, String::new()).demote(state).entry()),
+        "following" => record(state, Site::following("1".into(), SiteSource::Store, None).entry()),
+        "moving in" => record(state, Site::following("1".into(), SiteSource::Binlog, None).entry()),
         "pause" => Change::Pause { reason: String::new() },
         _ => unreachable!("{what}"),
     }
@@ -65,12 +69,12 @@ fn begin(state: &ClusterState, what: &str, i: usize) -> Change {
 /// for n3, or for the primary.
 ///
 /// `.` admitted, `!` admitted with a warning, `w` waits for the operation, `p` for a person, `s` for a
-/// standby.
+/// standby, `n` for a primary.
 #[test]
 fn each_disruption_meets_each_operation() {
     use Disruption::{
-        Drill, ForcedRebuild, ForcedSwitchover, LeaveSlowPrimary, LeaveZone, NewVoters, Rebuild, Repair,
-        Replace, Restart, Switchover, Upgrade, UseTurn,
+        Demotion, Drill, ForcedRebuild, ForcedSwitchover, LeaveSlowPrimary, LeaveZone, NewVoters, Rebuild,
+        Repair, Replace, Restart, Switchover, Upgrade, UseTurn,
     };
     let (n3, part) = (&name(3), &replacement(3));
     #[rustfmt::skip]
@@ -79,25 +83,29 @@ fn each_disruption_meets_each_operation() {
         Rebuild(n3), ForcedRebuild(n3), Repair(n3),
         Restart(n3), UseTurn(n3), NewVoters,
         Replace(part), Upgrade, Drill(n3),
+        Demotion,
     ];
     for (row, expected) in [
-        ("nothing", ".... ... ... ..."),
-        ("switchover", "wwww www w.w www"),
-        ("rebuild", "wwww www w.w www"),
-        ("restart", "w.ww www w.w www"),
-        ("replacement", "w.ww www w.w www"),
-        ("major upgrade", "w.ww www w.w www"),
-        ("machine", ".... ... ... www"),
-        ("rolled upgrade", ".... ... ... .ww"),
-        ("settings", ".... ... ... .ww"),
-        ("removal", ".... ... ... .ww"),
-        ("password", ".... ... ... .ww"),
-        ("scheduled", ".... ... ... ..."),
-        ("authority", ".... ... ... ..."),
-        ("pause", "..p. ..p p.p ppp"),
-        ("caution", "..p. ... p.p pp."),
+        ("nothing", ".... ... ... ... ."),
+        ("switchover", "wwww www w.w www w"),
+        ("rebuild", "wwww www w.w www w"),
+        ("restart", "w.ww www w.w www w"),
+        ("replacement", "w.ww www w.w www w"),
+        ("major upgrade", "w.ww www w.w www w"),
+        ("machine", ".... ... ... www w"),
+        ("rolled upgrade", ".... ... ... .ww w"),
+        ("settings", ".... ... ... .ww w"),
+        ("removal", ".... ... ... .ww w"),
+        ("password", ".... ... ... .ww w"),
+        ("scheduled", ".... ... ... ... ."),
+        ("authority", ".... ... ... ... ."),
+        ("demotion", "w.ww www w.w www w"),
+        ("following", "w.ww www wnw www w"),
+        ("moving in", ".... ... ... .ww w"),
+        ("pause", "..p. ..p p.p ppp ."),
+        ("caution", "..p. ... p.p pp. ."),
         // By a crash, or by a drill.
-        ("n2 is down", "!!ss s!s ss. s.s"),
+        ("n2 is down", "!!ss s!s ss. s.s ."),
     ] {
         let mut state = cluster();
         match row {
@@ -115,6 +123,7 @@ fn each_disruption_meets_each_operation() {
             Err(Obstacle::UnderWay(_)) => 'w',
             Err(Obstacle::Paused | Obstacle::Cautious(_)) => 'p',
             Err(Obstacle::LastCopy(..) | Obstacle::Unsound(_)) => 's',
+            Err(Obstacle::PrimaryChanges) => 'n',
             Err(other) => panic!("{row}: {other}"),
         });
         assert_eq!(String::from_iter(answers), expected.replace(' ', ""), "{row}");
@@ -123,7 +132,7 @@ fn each_disruption_meets_each_operation() {
 
 #[test]
 fn consensus_lets_only_one_of_two_admitted_disruptions_begin() {
-    let kinds = ["switchover", "rebuild", "restart", "replacement", "major upgrade"];
+    let kinds = ["switchover", "rebuild", "restart", "replacement", "major upgrade", "demotion"];
     let both_begin = |level, first, second| {
         let mut state = ClusterState { level, ..cluster() };
         let changes = [begin(&state, first, 2), begin(&state, second, 3)];

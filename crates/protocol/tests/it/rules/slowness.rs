@@ -41,6 +41,8 @@ struct Run {
     moves: Vec<u64>,
     stays: String,
     had_trouble: bool,
+    /// Whether the troubles have their parts, and no texts. Otherwise they are as a release makes them.
+    has_parts: bool,
 }
 
 impl Run {
@@ -60,6 +62,7 @@ impl Run {
             moves: Vec::new(),
             stays: String::new(),
             had_trouble: false,
+            has_parts: seed % 7 > 2,
         }
     }
 
@@ -111,7 +114,12 @@ impl Run {
             let truths = [1, 2, 3].map(|node| truth_of(node, node == self.primary));
             let (speeds, reports) = (self.speeds(truths), reports(&self.state));
             let (slowness, troubles) = &mut self.monitors;
-            troubles.set_slow(slowness.step(&self.state, &all.iter().zip(&speeds).collect()));
+            let mut slow = slowness.step(&self.state, &all.iter().zip(&speeds).collect());
+            if self.has_parts {
+                slow.nodes.values_mut().for_each(String::clear);
+                troubles.set_problems(BTreeMap::new(), slowness.parts());
+            }
+            troubles.set_slow(slow);
             self.seen.reports =
                 reports.into_iter().map(|(n, report)| (n, ReceivedReport { report, at: now })).collect();
             let changes = troubles.step(&self.state, &self.seen, now, wall_ms);
@@ -165,6 +173,19 @@ fn a_tenfold_slowdown_is_left_within_35_s_and_forgiven() {
         run.pass(45, |_, _| WELL);
         assert_eq!((run.moves.len(), run.troubles().len()), (1, 0), "seed {seed}");
     }
+}
+
+#[test]
+fn the_slow_part_changes_within_one_trouble() {
+    let mut run = Run { has_parts: true, ..Run::new(0) };
+    run.pass(30, |_, _| WELL);
+    let began = [SlowPart::DataDisk, SlowPart::LogDisk, SlowPart::DataDisk].map(|part| {
+        run.part = part;
+        run.pass(30, only(2, BROKEN));
+        assert_eq!(run.state.slow_part(&name(2)), Some(part));
+        run.state.slow_trouble(&name(2)).unwrap().since_ms
+    });
+    assert_eq!(began, [began[0]; 3]);
 }
 
 #[test]

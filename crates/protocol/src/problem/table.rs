@@ -1,0 +1,134 @@
+//! Each kind of problem, with all that follows from it. The facts in docs/alarms.md and the console's advice
+//! are generated from this table.
+
+use std::time::Duration;
+
+use crate::TroubleSeverity;
+
+/// A row of the table.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct AlarmFacts {
+    /// How the ids of such troubles begin. Programs rely on it.
+    pub id: &'static str,
+    /// How much the problem matters.
+    pub severity: TroubleSeverity,
+    /// How long the problem must last to become an alarm.
+    pub delay: Duration,
+    /// Whether the cluster is not healthy meanwhile, even if all of its databases run.
+    pub degrades: bool,
+    /// What a person should do. `NODE` stands for the node concerned.
+    pub remedy: &'static str,
+    pub(crate) scope: Scope,
+}
+
+/// What the id of a trouble names.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope {
+    /// No node, whichever reports the problem.
+    Cluster,
+    /// The problem's other node, or else the reporting one.
+    Node,
+    /// Both.
+    Pair,
+}
+
+macro_rules! table {
+    (@degrades degrades) => { true };
+    (@degrades) => { false };
+    ($($kind:ident $id:literal $scope:ident $severity:ident $delay:literal $($bad:ident)?: $to:literal)*) => {
+        /// The kind of a problem, and of the trouble and the alarm that it becomes.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum AlarmKind {
+            $(#[doc = concat!("`", $id, "`")] $kind,)*
+        }
+
+        impl AlarmKind {
+            /// Each kind that this version knows.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// Returns the kind's row.
+            #[must_use]
+            pub const fn facts(self) -> AlarmFacts {
+                match self {
+                    $(Self::$kind => AlarmFacts {
+                        id: $id,
+                        severity: TroubleSeverity::$severity,
+                        delay: Duration::from_secs($delay),
+                        degrades: table!(@degrades $($bad)?),
+                        remedy: $to,
+                        scope: Scope::$scope,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+// The delays are in seconds. A failover is over within 5, clients give up after about 30, a machine restarts
+// within 60, and peaks of load are shorter than 180. With 0, whoever finds the problem has waited enough.
+table! {
+    NoPrimary "no-primary" Cluster Critical 5 degrades:
+        "Wait if nodes still apply their log. Otherwise bring a missing node back. Only if they are gone for \
+         good, run `trine failover --accept-data-loss`: it first shows what would be lost."
+    NoMajority "no-majority" Cluster Critical 30 degrades: "Repair the network, or start the other nodes."
+    NotOpen "not-open" Cluster Critical 30 degrades: "Check the states of the standbys, and their logs."
+    TooFewStandbys "too-few-standbys" Cluster Critical 30 degrades:
+        "Start the machine or the agent of a missing standby. Commits then go on by themselves."
+    LastSurvivor "last-survivor" Cluster Critical 0 degrades: "Bring a standby back, or replace its machine."
+    WritesAlone "writes-alone" Cluster Critical 0 degrades: "Bring a standby back: new commits have one copy."
+    WriterEndpoint "writer-endpoint" Cluster Critical 60 degrades: "See whether all connections are in use."
+    AgentUnreachable "agent-unreachable" Node Warning 60 degrades:
+        "See whether the machine of NODE runs and has a network. Then start its agent. If the machine is \
+         gone for good, prepare a new one, and run `trine node replace NODE`."
+    NotJoined "not-joined" Node Warning 60 degrades: "Start the agent on NODE. If it runs, read its log."
+    Link "link" Pair Warning 60: "Check these links for delay and loss. Ports 6401 and 6500 must be open."
+    Slow "slow" Node Warning 0 degrades:
+        "Check the part of NODE that the text names. `trine switchover` moves a primary that stays."
+    MemberLists "member-lists" Pair Warning 60:
+        "Make [[members]] in trine.toml the same on both nodes, and restart their agents."
+    Settings "settings-differ" Node Warning 60: "Run the command in the text, or correct trine.toml on NODE."
+    DiskSpace "disk-space" Node Critical 0 degrades: "Free some space on NODE, or give it a larger disk."
+    DiskMissing "disk-missing" Node Warning 0 degrades: "Mount the disk on NODE, which then goes on."
+    Disk "disk-fails" Node Warning 60 degrades:
+        "Check the disk of NODE that the text names. NODE rejoins when it works again, or is replaced."
+    GoalFails "goal-fails" Node Warning 60: "Solve what the text names. The agent tries again by itself."
+    CannotLead "cannot-lead" Node Warning 60: "Solve what the text names. Another node leads meanwhile."
+    Database "database" Node Warning 0 degrades: "The text says what the database of NODE needs."
+    DatabaseFails "database-fails" Cluster Critical 0 degrades:
+        "Read the end of log/database.log on the node that the text names."
+    NotReady "database-not-ready" Node Warning 60:
+        "Wait if NODE still applies its log. Otherwise its log/database.log says what the start waits for."
+    Unwell "database-unwell" Node Warning 60:
+        "See what keeps the database of NODE busy, and read the end of its log/database.log."
+    StandbyLost "standby-lost" Node Warning 60 degrades:
+        "If a copy is under way, wait. Otherwise read the end of log/database.log on NODE. A rebuild gives \
+         NODE a new copy."
+    ReplayStuck "replay-stuck" Node Warning 0 degrades:
+        "Look for a paused replay on NODE, or for a long query there that holds it up."
+    Lag "lag" Node Warning 180 degrades: "Look for a slow disk on NODE, or for a bulk write."
+    CopiesDiffer "copies-differ" Node Critical 0 degrades:
+        "Run `trine doctor`: it says which tables differ. If the primary is right, rebuild NODE."
+    ExposedAccounts "exposed-accounts" Cluster Warning 0:
+        "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count."
+    Store "store" Node Warning 60 degrades: "The backups are at risk. Run `trine store check` on NODE."
+    TwoWriters "two-writers" Cluster Critical 0 degrades:
+        "Point all clients at one of the two writers, and stop the other. Keep its data: it has commits that \
+         the first lacks."
+    Replicas "replicas" Cluster Warning 60 degrades: "Read the log of the read replica that the text names."
+    Autoscaling "autoscaling" Cluster Warning 60 degrades: "Check the hooks and settings of [autoscaling]."
+    CertificateExpiry "certificate-expiry" Node Warning 0: "Run the command that the text names."
+    CertificateExpiryClose "certificate-expiry-close" Node Critical 0 degrades:
+        "Run the command that the text names now: NODE will be cut off."
+    CertificateFiles "certificate-files" Node Warning 60: "Correct the files on NODE before it restarts."
+    Caution "caution" Cluster Warning 60:
+        "Look for a common cause of the failures. Then repair the nodes, or run `trine resume`."
+    Replacement "replacement-stopped" Cluster Warning 0 degrades:
+        "Repair what the text names, and the cluster tries again. Or run the command in the text."
+    Rollout "rollout-stopped" Cluster Warning 180:
+        "Repair what the text names, or go back with `trine settings --revert`."
+    DnsUpdate "dns-update-fails" Cluster Warning 60 degrades: "Check the other DNS server and the key."
+    Notifications "notifications-waiting" Cluster Warning 60: "Check the target with `trine notify test`."
+    Other "other" Pair Warning 60: "Read the log of the node that the text names."
+}
