@@ -9,7 +9,7 @@ use rand::Rng;
 use rand::distr::Alphanumeric;
 use toml::{Table, Value};
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE, Secrets};
-use trine_platform::HostAddress;
+use trine_platform::{HostAddress, if_found};
 use trine_protocol::NodeName;
 use trine_store::Keyring;
 use trine_transport::Authority;
@@ -346,10 +346,8 @@ pub(crate) fn replace_text(path: &Path, text: &str) -> CliResult {
 
 /// The entries of a folder, except `lost+found`. A missing folder has none.
 pub(crate) fn list_entries(path: &Path) -> CliResult<Vec<String>> {
-    let read = match fs::read_dir(path) {
-        Ok(read) => read,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(e) => return Err(io_failure("read", path, &e)),
+    let Some(read) = if_found(fs::read_dir(path)).map_err(|e| io_failure("read", path, &e))? else {
+        return Ok(Vec::new());
     };
     let mut names = Vec::new();
     for entry in read {

@@ -9,11 +9,11 @@
 //!   ones.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use trine_agent::{PROVEN_CONFIG_FILE, REFUSAL_FILE, SOURCE_FILE};
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, SPECIFICATION_FILE, STORE_KEY_FILE, Secrets};
+use trine_platform::if_found;
 use trine_store::{Descriptor, Keyring};
 use trine_transport::Authority;
 
@@ -29,10 +29,7 @@ const ORIGIN_FILE: &str = "source.json";
 const OPTIONAL_FILES: [&str; 2] = ["secrets-history.json", "incarnation"];
 
 fn read_if_any(path: &Path) -> CliResult<Option<String>> {
-    match trine_config::typed::read_text(path) {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|e| io_failure("read", path, &e)),
-    }
+    if_found(trine_config::typed::read_text(path)).map_err(|e| io_failure("read", path, &e))
 }
 
 /// A crash leaves the old or the new text.

@@ -1,16 +1,16 @@
 //! `trine agent --replica`: makes the configuration of a read replica, and runs it.
 
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
-use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
 use trine_agent::disks::{DURABLE, DiskFault, NodeDisk, check_all, settle_for_new_copy};
 use trine_config::{Config, EngineKind, Secrets};
 use trine_engine::{EngineError, ReplicaOptions};
-use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority};
+use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority, if_found};
 use trine_replica::{
     Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, inherit_access_rules,
     inherited_parameters, replaces,
@@ -217,10 +217,7 @@ fn secrets(args: &ReplicaArgs, config: &Config) -> CliResult<Secrets> {
 /// is the one in `given` if the user has named a folder.
 fn create_identity(config: &Config, given: Option<&Path>) -> CliResult<Identity> {
     let own = config.dir.join("tls");
-    match fs::remove_dir_all(&own) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_failure("remove", &own, &e)),
-        _ => {}
-    }
+    if_found(fs::remove_dir_all(&own)).map_err(|e| io_failure("remove", &own, &e))?;
     let authority = Authority::create(&config.cluster_id);
     let authority = authority.map_err(|e| Failure::with_cause("can't create the CA", &e))?;
     create::create_certificates(&authority, &config.node, &config.certified_addresses(), &own)?;

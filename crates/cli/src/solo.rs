@@ -1,17 +1,17 @@
 //! `trine agent --solo`: makes the configuration of a group of one, and runs an instance.
 
+use std::fs;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
 use trine_agent::{AgentError, RestartReason};
 use trine_api::Client;
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
-use trine_platform::{BootClock, HostAddress, ThreadPriority};
+use trine_platform::{BootClock, HostAddress, ThreadPriority, if_found};
 use trine_solo::{SoloEnding, SoloError, SoloFolder, SoloInstance, SoloRuntimes, SoloSecrets};
 use trine_transport::Authority;
 
@@ -158,10 +158,7 @@ fn write_files(config: &Config, text: &str, solo: &SoloSecrets) -> CliResult {
         (&secrets, fs::remove_file(&secrets)),
         (&config.file, fs::remove_file(&config.file)),
     ] {
-        match removed {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_failure("remove", path, &e)),
-            _ => {}
-        }
+        if_found(removed).map_err(|e| io_failure("remove", path, &e))?;
     }
     let authority = Authority::from_pem(&solo.ca_cert, &solo.ca_key);
     let authority = authority.map_err(|e| Failure::with_cause("can't use the CA in the store", &e))?;

@@ -9,7 +9,7 @@
 //! - Files are numbered in a row. They are removed from the oldest on, once they are applied and committed.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::blocking;
+use trine_platform::if_found;
 
 /// The first byte of an acknowledgement (`kPacketMagicNum`). An offset of 8 bytes and a file name follow.
 pub(crate) const MAGIC: u8 = 0xef;
@@ -153,10 +154,7 @@ fn file_numbers(folder: &Path) -> io::Result<Vec<u64>> {
 }
 
 fn open_if_present(path: &Path) -> io::Result<Option<File>> {
-    match safe_fs::open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        opened => opened.map(Some),
-    }
+    if_found(safe_fs::open(path))
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ use trine_engine_core::common::tool::ToolOutput;
 use trine_engine_core::guard::{GuardClient, GuardCommand};
 use trine_engine_core::history::DivergedLog;
 use trine_engine_core::{EngineError, PeerConnector, SharedCredentials};
-use trine_platform::Clock;
+use trine_platform::{Clock, if_found};
 use trine_protocol::{Moment, NodeName};
 
 use binaries::{PgBinaries, data_major};
@@ -308,11 +308,8 @@ impl Postgres {
 
     fn strip_auto_conf(&self) -> Result<(), EngineError> {
         let path = self.paths.data.join("postgresql.auto.conf");
-        let text = match trine_engine_core::common::safe_fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(EngineError::io("read", path)(e)),
-        };
+        let read = if_found(trine_engine_core::common::safe_fs::read_to_string(&path));
+        let Some(text) = read.map_err(EngineError::io("read", &path))? else { return Ok(()) };
         let (rest, taken) = config::strip_auto_conf(&text);
         if taken.is_empty() {
             return Ok(());

@@ -19,6 +19,7 @@ use rustix::fs::{RenameFlags, fsync, renameat_with, symlinkat};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 use trine_engine_core::{EngineError, EpochHistory, Finding, Upstream};
+use trine_platform::if_found;
 
 use super::Postgres;
 use super::binaries::{PgBinaries, data_major};
@@ -191,9 +192,8 @@ impl PgPaths {
     pub(super) fn remove_unfinished(&self) -> Result<(), EngineError> {
         self.remove_copy(&self.fresh)?;
         let failed = || EngineError::io("read", &self.tablespaces);
-        let entries = match fs::read_dir(&self.tablespaces) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries.map_err(failed())?,
+        let Some(entries) = if_found(fs::read_dir(&self.tablespaces)).map_err(failed())? else {
+            return Ok(());
         };
         for entry in entries {
             let folder = entry.map_err(failed())?.path();
@@ -241,10 +241,7 @@ pub(super) fn has_in_place(copy: &Path) -> bool {
 pub(super) fn links(copy: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let folder = copy.join(LINKS);
     let failed = || EngineError::io("read", &folder);
-    let entries = match fs::read_dir(&folder) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(failed())?,
-    };
+    let Some(entries) = if_found(fs::read_dir(&folder)).map_err(failed())? else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     for entry in entries {
         found.extend(fs::read_link(entry.map_err(failed())?.path()).ok());

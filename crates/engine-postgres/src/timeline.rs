@@ -12,6 +12,7 @@ use std::{fs, io};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::{EngineError, Fork};
+use trine_platform::if_found;
 use trine_protocol::Epoch;
 use trine_store::LogHistory;
 
@@ -71,14 +72,10 @@ pub(super) fn read(wal: &Path, timeline: u64) -> io::Result<Option<TimelineHisto
     if timeline == 1 {
         return Ok(Some(TimelineHistory { timeline, forks: Vec::new() }));
     }
-    match safe_fs::read_to_string(&wal.join(file_name(timeline))) {
-        Ok(text) if text.trim().is_empty() => Ok(None),
-        Ok(text) => parse(&text)
-            .map(|forks| Some(TimelineHistory { timeline, forks }))
-            .ok_or_else(|| io::Error::other("it is not a history file")),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(e),
-    }
+    let text = if_found(safe_fs::read_to_string(&wal.join(file_name(timeline))))?;
+    let Some(text) = text.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+    let forks = parse(&text).ok_or_else(|| io::Error::other("it is not a history file"))?;
+    Ok(Some(TimelineHistory { timeline, forks }))
 }
 
 /// The numbers of all history files, highest first.

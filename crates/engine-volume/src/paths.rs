@@ -1,7 +1,7 @@
 //! The folders of a volume on a node.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use trine_engine_core::EngineError;
@@ -9,6 +9,7 @@ use trine_engine_core::common::copy_log::CopyLog;
 use trine_engine_core::common::files::{is_there, sync_dir};
 use trine_engine_core::common::identity_file::IdentityFile;
 use trine_engine_core::common::replace_copy::keep_old_copy;
+use trine_platform::if_found;
 use trine_volume::is_copy_entry;
 
 /// The name of the file that marks a new copy as complete.
@@ -103,10 +104,7 @@ impl Paths {
         let complete = is_there(&self.fresh.join(COMPLETE))?;
         if !is_there(&self.copy)? {
             let from = if complete { &self.fresh } else { &self.old };
-            match fs::rename(from, &self.copy) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                done => done.map_err(EngineError::io("move a copy to", &self.copy))?,
-            }
+            if_found(fs::rename(from, &self.copy)).map_err(EngineError::io("move a copy to", &self.copy))?;
             sync_dir(&self.home)?;
         }
         keep_old_copy(&self.home, &self.fresh, &self.old)?;

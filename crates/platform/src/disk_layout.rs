@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, fs, io};
 
+use crate::missing_file::if_found;
+
 /// What a node keeps on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskRole {
@@ -81,10 +83,7 @@ impl KnownDisk {
     /// There is a note, and it can't be read.
     pub fn read(dir: &Path, role: DiskRole) -> io::Result<Option<Self>> {
         let file = dir.join(Self::FOLDER).join(role.name());
-        let text = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read?,
-        };
+        let Some(text) = if_found(fs::read_to_string(&file))? else { return Ok(None) };
         let damaged = || io::Error::other(format!("{} is damaged", file.display()));
         let (id, path) = text.lines().next().and_then(|line| line.split_once(' ')).ok_or_else(damaged)?;
         Ok(Some(Self { id: (id != "-").then(|| id.to_owned()), path: path.into() }))

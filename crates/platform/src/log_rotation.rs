@@ -5,6 +5,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::missing_file::if_found;
+
 /// The maximum size of a log file, in bytes. Beside the log there is at most one older file of the same size.
 pub const MAX_LOG_SIZE: u64 = 16 << 20;
 
@@ -36,11 +38,8 @@ pub fn rotate_log(log: &Path) -> io::Result<()> {
 /// because the log is what fills the disk.
 pub fn rotate_open_log(log: &Path) -> io::Result<bool> {
     let nofollow = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
-    let file = match OpenOptions::new().read(true).write(true).custom_flags(nofollow).open(log) {
-        Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(e) => return Err(e),
-    };
+    let opened = OpenOptions::new().read(true).write(true).custom_flags(nofollow).open(log);
+    let Some(file) = if_found(opened)? else { return Ok(false) };
     let length = file.metadata()?.len();
     if length <= MAX_LOG_SIZE {
         return Ok(false);
@@ -52,10 +51,7 @@ pub fn rotate_open_log(log: &Path) -> io::Result<bool> {
 
 fn copy_end(file: &File, from: u64, to: &Path) -> io::Result<()> {
     // The old copy is removed first, because the disk may have no room for both.
-    match fs::remove_file(to) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
+    if_found(fs::remove_file(to))?;
     let mode = file.metadata()?.mode() & 0o777;
     let mut copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
     let mut source = file;

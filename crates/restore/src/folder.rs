@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use trine_platform::if_found;
 use trine_store::disk_usage;
 
 use crate::{RestoreError, RestoreResult};
@@ -103,10 +104,8 @@ impl RestoreFolder {
 
     /// Removes what an interrupted replay has left.
     pub(crate) fn remove_replay(&self) -> RestoreResult {
-        match fs::remove_dir_all(self.replay()) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(RestoreError::file("remove", &self.replay(), e)),
-            _ => Ok(()),
-        }
+        let replay = self.replay();
+        if_found(fs::remove_dir_all(&replay)).map(drop).map_err(|e| RestoreError::file("remove", &replay, e))
     }
 
     /// Turns the complete base backup into the folder for the replay.

@@ -18,7 +18,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk, geteuid};
 use serde::{Deserialize, Serialize};
 use trine_agent::disks::{NodeDisk, settle_for_new_copy};
 use trine_config::Config;
-use trine_platform::{Disk, DiskRole, FileDisk, KnownDisk};
+use trine_platform::{Disk, DiskRole, FileDisk, KnownDisk, if_found};
 use trine_protocol::Epoch;
 
 use crate::SoloError;
@@ -117,10 +117,8 @@ impl SoloFolder {
     /// `None`: there is no data, or nothing is known about it.
     pub(crate) fn record(&self) -> Result<Option<DiskRecord>, SoloError> {
         let path = self.node().join(RECORD.0).join(RECORD.1);
-        match fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(SoloError::file("read", &path)),
-        }
+        let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        if_found(read).map_err(SoloError::file("read", &path))
     }
 
     fn write_record(&self, record: &DiskRecord) -> Result<(), SoloError> {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
+use trine_platform::if_found;
 
 use crate::{DiskSpace, Growth, Ino};
 
@@ -242,11 +243,7 @@ impl DirectoryStorage {
         if let Some(file) = open.get(&part) {
             return Ok(Some(file.clone()));
         }
-        let file = match how.open(self.file_path(part)) {
-            Ok(file) => Arc::new(file),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(e),
-        };
+        let Some(file) = if_found(how.open(self.file_path(part)))?.map(Arc::new) else { return Ok(None) };
         if open.len() >= MAX_OPEN_FILES {
             // Any files can be dropped here: a caller that uses a file has its own reference, and opening a
             // file again is cheap.
@@ -365,10 +362,7 @@ impl Storage for DirectoryStorage {
         let _freed_last = File::open(self.file_path(part));
         let mut open = self.open_files();
         open.remove(&part);
-        match fs::remove_file(self.file_path(part)) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
-            _ => Ok(()),
-        }
+        if_found(fs::remove_file(self.file_path(part))).map(drop)
     }
 
     fn list(&self, folder: Folder) -> io::Result<Vec<u64>> {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use trine_engine_core::common::safe_fs::{self, Owner};
-use trine_platform::KnownDisk;
+use trine_platform::{KnownDisk, if_found};
 
 /// One line for each field.
 pub(super) struct DiskMarker {
@@ -15,10 +15,8 @@ pub(super) struct DiskMarker {
 impl DiskMarker {
     pub(super) fn read(root: &Path) -> io::Result<Option<Self>> {
         // Root may ask about the links of an agent that runs as another user.
-        let bytes = match root.canonicalize().and_then(|root| safe_fs::read(&root.join(KnownDisk::MARKER))) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read?,
-        };
+        let read = root.canonicalize().and_then(|root| safe_fs::read(&root.join(KnownDisk::MARKER)));
+        let Some(bytes) = if_found(read)? else { return Ok(None) };
         let text = String::from_utf8_lossy(&bytes);
         let mut lines = text.lines().map(str::to_owned);
         let damaged = || io::Error::other(format!("its file {} is damaged", KnownDisk::MARKER));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use trine_config::{Config, SPECIFICATION_FILE};
-use trine_platform::{Disk, FileDisk, error_chain};
+use trine_platform::{Disk, FileDisk, error_chain, if_found};
 use trine_protocol::{Machines, NodeSpecification, Record, Site, Values};
 
 use super::SwitchError;
@@ -17,10 +17,8 @@ use super::SwitchError;
 /// The file exists, and can't be read.
 pub fn loaded_specification(node_dir: &Path) -> Result<Option<NodeSpecification>, SwitchError> {
     let path = node_dir.join("state").join(SPECIFICATION_FILE);
-    match fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(SwitchError::io("read", &path)),
-    }
+    let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    if_found(read).map_err(SwitchError::io("read", &path))
 }
 
 /// Gives the node in this folder the specification with which it starts. Its agent must not run.

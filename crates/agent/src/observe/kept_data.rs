@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::sleep;
-use trine_platform::{Disk, error_chain};
+use trine_platform::{Disk, error_chain, if_found};
 use trine_protocol::{Change, EventKind, Evidence};
 
 use crate::node::Node;
@@ -115,10 +115,7 @@ fn entries_to_remove(kept: &[KeptEntry], recorded: &BTreeSet<String>, max_bytes:
 /// Lists the entries of the folder. Blocks the thread.
 pub(crate) fn kept_entries(folder: &Path) -> std::io::Result<Vec<KeptEntry>> {
     let mut found = Vec::new();
-    let listed = match std::fs::read_dir(folder) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(found),
-        listed => listed?,
-    };
+    let Some(listed) = if_found(std::fs::read_dir(folder))? else { return Ok(found) };
     for entry in listed {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use trine_engine_core::Progress;
-use trine_platform::{Blocking, LostWork, RelayThreads};
+use trine_platform::{Blocking, LostWork, RelayThreads, if_found};
 use trine_store::{
     BackupFetch, BackupFetchError, Catalog, FetchEvent, Manifest, RestorePlan, RestoreTarget, Store,
     StoreError,
@@ -134,10 +134,7 @@ fn create_folder(path: PathBuf) -> Result<(), FetchError> {
 }
 
 fn remove_folder(path: &Path) {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(folder = %path.display(), %error, "can't remove an incomplete copy");
-        }
-        _ => {}
+    if let Err(error) = if_found(fs::remove_dir_all(path)) {
+        tracing::warn!(folder = %path.display(), %error, "can't remove an incomplete copy");
     }
 }

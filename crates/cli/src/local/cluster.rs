@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use trine_config::{CONFIG_FILE, Config};
+use trine_platform::if_found;
 use trine_protocol::NodeName;
 
 use super::processes::{self, Component, Process};
@@ -73,10 +74,8 @@ pub(crate) fn canonical_path(dir: &Path) -> CliResult<PathBuf> {
     let mut missing = Vec::new();
     let mut there = dir.as_path();
     loop {
-        match fs::canonicalize(there) {
-            Ok(found) => return Ok(missing.iter().rev().fold(found, |path, name| path.join(name))),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => return Err(io_failure("use", there, &e)),
+        if let Some(found) = if_found(fs::canonicalize(there)).map_err(|e| io_failure("use", there, &e))? {
+            return Ok(missing.iter().rev().fold(found, |path, name| path.join(name)));
         }
         match (there.file_name(), there.parent()) {
             (Some(name), Some(parent)) => {
@@ -92,10 +91,9 @@ impl ClusterRecord {
     /// Reads the record in a folder. `None`: there is no record.
     pub(crate) fn read(dir: &Path) -> CliResult<Option<Self>> {
         let path = dir.join(RECORD_FILE);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(io_failure("read", &path, &e)),
+        let Some(text) = if_found(fs::read_to_string(&path)).map_err(|e| io_failure("read", &path, &e))?
+        else {
+            return Ok(None);
         };
         let record = serde_json::from_str(&text);
         record.map(Some).map_err(|e| Failure::failed(format!("{} is damaged: {e}", path.display())))

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 use trine_clone::CloneFolder;
+use trine_platform::if_found;
 
 use crate::args::DownArgs;
 use crate::create::io_failure;
@@ -175,9 +176,8 @@ fn find_processes(
 
 /// Removes all files that `trine local up` has created, and the folder if it is then empty.
 pub(crate) async fn wipe(cluster: &LocalCluster) -> CliResult {
-    let gone = |result: io::Result<()>, path: &Path| match result {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_failure("remove", path, &e)),
-        _ => Ok(()),
+    let gone = |result: io::Result<()>, path: &Path| {
+        if_found(result).map(drop).map_err(|e| io_failure("remove", path, &e))
     };
     for node in cluster.nodes.iter().chain(&cluster.replicas()) {
         // Unmount the volume first. A live volume shows the node's data a second time. The mount point of a

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use toml::Table;
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE};
+use trine_platform::if_found;
 
 use super::cluster::{LocalCluster, LocalNode, StartedAgent, load_api_token};
 use super::{down, mounts};
@@ -82,12 +83,7 @@ pub(super) async fn remove(replicas: &[&LocalNode]) -> CliResult {
     down::stop(replicas, STOP_TIMEOUT).await?;
     for replica in replicas {
         mounts::unmount_all(&replica.dir)?;
-        match fs::remove_dir_all(&replica.dir) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(io_failure("remove", &replica.dir, &e));
-            }
-            _ => {}
-        }
+        if_found(fs::remove_dir_all(&replica.dir)).map_err(|e| io_failure("remove", &replica.dir, &e))?;
     }
     Ok(())
 }

@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use trine_platform::if_found;
+
 use crate::{EngineError, common::safe_fs};
 
 /// Makes the changes of a folder's entries durable: files that were created, renamed or removed.
@@ -40,18 +42,12 @@ pub fn has_entries(folder: &Path) -> Result<bool, EngineError> {
 
 /// Removes a folder with its whole content. Does nothing when the folder does not exist.
 pub fn remove_tree(folder: &Path) -> Result<(), EngineError> {
-    match fs::remove_dir_all(folder) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(EngineError::io("remove", folder)(e)),
-        _ => Ok(()),
-    }
+    if_found(fs::remove_dir_all(folder)).map(drop).map_err(EngineError::io("remove", folder))
 }
 
 /// Removes a file. Does nothing when the file does not exist.
 pub fn remove_file(file: &Path) -> Result<(), EngineError> {
-    match safe_fs::remove(file) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(EngineError::io("remove", file)(e)),
-        _ => Ok(()),
-    }
+    if_found(safe_fs::remove(file)).map(drop).map_err(EngineError::io("remove", file))
 }
 
 /// Writes a whole file that every user can read. The write is atomic: the file has either the old or the new

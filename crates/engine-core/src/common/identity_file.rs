@@ -4,8 +4,9 @@
 //! is restored on the wrong machine. A start changes such data, and a seal counts its position in an
 //! election. So an engine compares the identity of the data with this file before it starts a database.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use trine_platform::if_found;
 
 use super::files::{remove_file, sync_dir};
 use crate::{CopyId, EngineError, common::safe_fs};
@@ -71,10 +72,8 @@ impl IdentityFile {
     }
 
     fn read(&self) -> Result<Option<CopyId>, EngineError> {
-        let text = match safe_fs::read(&self.0) {
-            Ok(text) => text,
-            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(EngineError::io("read", &self.0)(e)),
+        let Some(text) = if_found(safe_fs::read(&self.0)).map_err(EngineError::io("read", &self.0))? else {
+            return Ok(None);
         };
         let known = String::from_utf8_lossy(&text).trim().parse().ok().map(CopyId);
         if known.is_none() {

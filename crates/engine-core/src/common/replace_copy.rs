@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use trine_platform::if_found;
 
 use super::copy_log::CopyLog;
 use super::files::{is_there, remove_file, remove_tree, sync_dir};
@@ -60,10 +61,8 @@ pub fn keep_when_replaced(dir: &Path, name: Option<&str>) -> Result<(), EngineEr
 
 /// Before the copy `data` is replaced: notes durably that it is to be kept as `keep_as`, a folder in `dir`.
 pub fn plan_keeping(dir: &Path, data: &Path, keep_as: Option<&Path>) -> Result<(), EngineError> {
-    let wished = match safe_fs::read(&dir.join(KEEP_WISH)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => None,
-        read => Some(dir.join(&*String::from_utf8_lossy(&read.map_err(EngineError::io("read", dir))?))),
-    };
+    let wish = if_found(safe_fs::read(&dir.join(KEEP_WISH))).map_err(EngineError::io("read", dir))?;
+    let wished = wish.map(|name| dir.join(&*String::from_utf8_lossy(&name)));
     let keep_as = keep_as.or(wished.as_deref().filter(|path| !path.exists()));
     let Some(name) = keep_as.and_then(Path::file_name) else { return Ok(()) };
     let Some(inode) = inode_of(data)? else { return Ok(()) };
@@ -82,9 +81,8 @@ pub fn plan_keeping(dir: &Path, data: &Path, keep_as: Option<&Path>) -> Result<(
 /// or `old` is removed.
 pub fn keep_old_copy(dir: &Path, fresh: &Path, old: &Path) -> Result<(), EngineError> {
     let note = dir.join(KEEP_NOTE);
-    let content = match safe_fs::read(&note) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        read => read.map_err(EngineError::io("read", &note))?,
+    let Some(content) = if_found(safe_fs::read(&note)).map_err(EngineError::io("read", &note))? else {
+        return Ok(());
     };
     // No replacement has begun after a note that is incomplete.
     if let Some((inode, name)) = String::from_utf8_lossy(&content).trim_end().split_once(' ') {
@@ -102,10 +100,8 @@ pub fn keep_old_copy(dir: &Path, fresh: &Path, old: &Path) -> Result<(), EngineE
 
 /// `None`: there is no such folder.
 fn inode_of(folder: &Path) -> Result<Option<u64>, EngineError> {
-    match fs::symlink_metadata(folder) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        found => Ok(Some(found.map_err(EngineError::io("read", folder))?.ino())),
-    }
+    let found = if_found(fs::symlink_metadata(folder)).map_err(EngineError::io("read", folder))?;
+    Ok(found.map(|found| found.ino()))
 }
 
 /// Completes a [`replace_copy`] that a crash has interrupted. Called when the agent starts. The crash has

@@ -20,6 +20,7 @@ use rustix::time::{
     ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
     timerfd_create, timerfd_settime,
 };
+use trine_platform::if_found;
 
 use super::container::ContainerProcesses;
 use super::messages::{DatabaseExit, GuardEvent, GuardRequest, LaunchSpec};
@@ -104,10 +105,7 @@ impl Guard {
             OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&spec.lock)?;
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| io::Error::other("another guard is running here"))?;
-        match std::fs::remove_file(&spec.socket) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        if_found(std::fs::remove_file(&spec.socket))?;
         let listener = UnixListener::bind(&spec.socket)?;
         listener.set_nonblocking(true)?;
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;

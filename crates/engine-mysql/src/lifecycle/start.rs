@@ -15,6 +15,7 @@ use trine_engine_core::common::tool::{ToolOutput, environment};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::guard::messages::LaunchSpec;
 use trine_engine_core::{CopyId, CopyState, EngineError, EpochHistory, ProcessState, copy_state_after};
+use trine_platform::if_found;
 use trine_protocol::Epoch;
 
 use super::accounts::is_login_refused;
@@ -115,11 +116,8 @@ impl Mysql {
     /// Returns the identity of the copy's data.
     pub(crate) fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         let path = self.own_file(own::IDENTITY);
-        match safe_fs::read_to_string(&path) {
-            Ok(text) => Ok(text.trim().parse().ok().map(CopyId)),
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(EngineError::io("read", path)(e)),
-        }
+        let text = if_found(safe_fs::read_to_string(&path)).map_err(EngineError::io("read", path))?;
+        Ok(text.and_then(|text| text.trim().parse().ok()).map(CopyId))
     }
 
     /// Returns whether there is a copy that can be used. Reads only a few small files.

@@ -6,6 +6,7 @@ use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, sync_dir};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::history::EpochHistory;
+use trine_platform::if_found;
 
 use crate::dialect::mariadb::{last_in_list, log_ends};
 use crate::paths::own;
@@ -99,22 +100,20 @@ impl Mysql {
         self.close_fetched_channel().await?;
         self.prepare_memory_tables().await?;
         let path = self.own_file(own::COPIED_TO);
-        match safe_fs::read_to_string(&path) {
-            Ok(text) => {
-                let mut session = self.session().await?;
-                let copied = last_in_list(text.trim())
-                    .map_err(|why| EngineError::NeedsRebuild(format!("can't read its position: {why}")))?;
-                let (applied, _) = log_ends(&mut session).await?;
-                if applied.number < copied.number {
-                    let set = format!("set global gtid_slave_pos = {}", literal(text.trim()));
-                    session.run("set the position of the copy", &set).await?;
-                }
-                self.return_session(session);
-                remove_file(&path)?;
-                sync_dir(&self.paths.data)?;
+        if let Some(text) =
+            if_found(safe_fs::read_to_string(&path)).map_err(EngineError::io("read", &path))?
+        {
+            let mut session = self.session().await?;
+            let copied = last_in_list(text.trim())
+                .map_err(|why| EngineError::NeedsRebuild(format!("can't read its position: {why}")))?;
+            let (applied, _) = log_ends(&mut session).await?;
+            if applied.number < copied.number {
+                let set = format!("set global gtid_slave_pos = {}", literal(text.trim()));
+                session.run("set the position of the copy", &set).await?;
             }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-            Err(e) => return Err(EngineError::io("read", path)(e)),
+            self.return_session(session);
+            remove_file(&path)?;
+            sync_dir(&self.paths.data)?;
         }
         self.apply_saved_relay_log().await
     }

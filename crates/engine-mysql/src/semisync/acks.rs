@@ -23,6 +23,7 @@ use std::path::Path;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use trine_engine_core::common::safe_fs;
+use trine_platform::if_found;
 
 use crate::paths::BINLOG_PREFIX;
 use crate::relay_flush::MAGIC;
@@ -188,11 +189,7 @@ impl AckedFile {
     }
 
     fn open(folder: &Path, name: &str) -> io::Result<Self> {
-        match safe_fs::open(&folder.join(name)) {
-            Ok(file) => Ok(Self(Some((name.to_owned(), file)))),
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(Self(None)),
-            Err(e) => Err(e),
-        }
+        Ok(Self(if_found(safe_fs::open(&folder.join(name)))?.map(|file| (name.to_owned(), file))))
     }
 
     /// Returns whether the log still has the file `name`, which is acknowledged now.

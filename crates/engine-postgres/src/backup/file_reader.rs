@@ -5,6 +5,7 @@ use std::io::{self, Read};
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::{fast_read, safe_fs};
+use trine_platform::if_found;
 use trine_store::{CHUNK_BYTES, FileChunk};
 
 use super::files::{Entry, Roots};
@@ -67,11 +68,9 @@ impl FileReader {
     /// `None`: the file was removed meanwhile. The replay removes it, too.
     fn open_file(&self, path: String) -> Result<Option<OpenFile>, EngineError> {
         let full_path = self.roots.locate(&path);
-        match safe_fs::open(&full_path).and_then(|file| Ok((file.metadata()?.len(), file))) {
-            Ok((size, file)) => Ok(Some(OpenFile { path, rest: file.take(size), offset: 0 })),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(EngineError::io("read", full_path)(error)),
-        }
+        let opened = safe_fs::open(&full_path).and_then(|file| Ok((file.metadata()?.len(), file)));
+        let opened = if_found(opened).map_err(EngineError::io("read", full_path))?;
+        Ok(opened.map(|(size, file)| OpenFile { path, rest: file.take(size), offset: 0 }))
     }
 
     /// Keeps the file open if there is more to read.

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use trine_platform::if_found;
+
 use crate::tablespaces::LINKS;
 
 /// This file is read last: it says how far the log must be replayed for all files before it.
@@ -105,15 +107,9 @@ pub(super) fn list(data: &Path, major: u32) -> io::Result<(Roots, Vec<Entry>)> {
             if is_left_out || TEMPORARY.iter().any(|prefix| name.starts_with(prefix)) {
                 continue;
             }
-            let kind = match child.file_type() {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                kind => kind?,
-            };
+            let Some(kind) = if_found(child.file_type())? else { continue };
             if kind.is_symlink() && Path::new(&folder) == Path::new(LINKS) {
-                let below = match roots.add_tablespace(&path, major) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                    below => below?,
-                };
+                let Some(below) = if_found(roots.add_tablespace(&path, major))? else { continue };
                 folders.extend(below.iter().map(|path| format!("{path}/")));
                 entries.extend(below.into_iter().chain([path]).map(|path| Entry { path, is_folder: true }));
                 continue;

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use trine_engine_core::common::safe_fs;
+use trine_platform::if_found;
 use trine_store::FileChunk;
 
 /// The size of a page in bytes. The pages of a PostgreSQL that was built with another size are not checked.
@@ -86,10 +87,7 @@ impl PageCheck {
     pub(super) fn finish(self, locate: impl Fn(&str) -> PathBuf) -> io::Result<Option<String>> {
         let (mut damaged, mut page) = (Vec::new(), [0; PAGE_BYTES]);
         for suspect in &self.suspects {
-            let file = match safe_fs::open(&locate(&suspect.path)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                file => file?,
-            };
+            let Some(file) = if_found(safe_fs::open(&locate(&suspect.path)))? else { continue };
             if read_page(&file, suspect.offset, &mut page)?
                 && self.is_wrong(&page, suspect.block)
                 && checksum(&page, suspect.block) == suspect.checksum

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use trine_engine_core::LogRead;
 use trine_engine_core::common::safe_fs;
+use trine_platform::if_found;
 use trine_store::LogHistory;
 
 /// The size of the header of a file's first page, and of the other pages (`XLogLongPageHeaderData`).
@@ -47,10 +48,7 @@ impl WalLayout {
 
     /// Reads from `from` up to `to`, or up to the end of the file.
     pub(super) fn read(self, path: &Path, from: u64, to: u64) -> io::Result<LogRead> {
-        match self.read_if_present(path, from, to) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(LogRead::Gone),
-            other => other,
-        }
+        Ok(if_found(self.read_if_present(path, from, to))?.unwrap_or(LogRead::Gone))
     }
 
     fn read_if_present(self, path: &Path, from: u64, to: u64) -> io::Result<LogRead> {

@@ -1,8 +1,8 @@
 //! What a stop, a start as a standby and a promotion do to logical slots and their consumers.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
-use std::{fs, io};
 
 use rustix::process::{Signal, kill_process};
 use tokio::sync::watch;
@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::process_tree;
+use trine_platform::if_found;
 use trine_protocol::Epoch;
 
 use super::level::Decoding;
@@ -36,11 +37,8 @@ impl Postgres {
     /// The slots of this standby that stand for slots of the primary.
     pub(crate) fn copied_slots(&self) -> Result<BTreeSet<String>, EngineError> {
         let path = self.paths.conf.join(COPIES_FILE);
-        match fs::read_to_string(&path) {
-            Ok(text) => Ok(text.lines().map(str::to_owned).collect()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-            Err(error) => Err(EngineError::io("read", path)(error)),
-        }
+        let text = if_found(fs::read_to_string(&path)).map_err(EngineError::io("read", path))?;
+        Ok(text.unwrap_or_default().lines().map(str::to_owned).collect())
     }
 
     pub(super) fn record_copied_slots(&self, names: &BTreeSet<String>) -> Result<(), EngineError> {

@@ -24,6 +24,7 @@ use tokio::time::sleep;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 use trine_engine_core::{EngineError, Fork};
+use trine_platform::if_found;
 use trine_protocol::Epoch;
 
 use super::rejoin::parse_wal_file;
@@ -386,10 +387,8 @@ fn expand_command(command: &str, path: &str, name: &str) -> String {
 
 /// The files in a folder, in order. Empty when the folder does not exist.
 fn list_files(folder: PathBuf) -> Result<BTreeSet<String>, EngineError> {
-    let entries = match fs::read_dir(&folder) {
-        Ok(entries) => entries,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(e) => return Err(EngineError::io("read", folder)(e)),
+    let Some(entries) = if_found(fs::read_dir(&folder)).map_err(EngineError::io("read", &folder))? else {
+        return Ok(BTreeSet::new());
     };
     let name =
         |entry: fs::DirEntry| entry.file_name().into_string().ok().filter(|name| !name.starts_with('.'));

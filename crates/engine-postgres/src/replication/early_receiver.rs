@@ -10,7 +10,7 @@
 //! - While the folder exists, the database does not know how much it has received.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use trine_engine_core::common::{safe_fs, tool};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, EpochHistory, ProcessState, Upstream};
+use trine_platform::if_found;
 use trine_protocol::{Epoch, Position};
 
 use crate::Postgres;
@@ -57,13 +58,9 @@ impl Postgres {
 
     /// Called when the database has replayed all that it has, or does not run.
     pub(crate) fn forget_early_log(&self) -> Result<(), EngineError> {
-        match fs::remove_dir(self.early_folder()) {
-            // A file that is left there has not been moved, and must stay.
-            Err(e) if e.kind() != ErrorKind::NotFound => {
-                Err(EngineError::io("remove", self.early_folder())(e))
-            }
-            _ => Ok(()),
-        }
+        let folder = self.early_folder();
+        // A file that is left there has not been moved, and must stay.
+        if_found(fs::remove_dir(&folder)).map(drop).map_err(EngineError::io("remove", &folder))
     }
 
     pub(crate) fn receives_early(&self) -> bool {
