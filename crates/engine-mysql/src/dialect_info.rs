@@ -96,7 +96,7 @@ pub(super) struct SettingRules {
     /// reason.
     pub(super) fixed: &'static [(&'static str, &'static str, &'static str)],
     /// Settings that the user can't set, each with the reason: the engine computes the value, or the setting
-    /// would undo what the engine does.
+    /// would undo what the engine does. Those that both dialects have are in `settings.rs`.
     pub(super) owned: &'static [(&'static str, &'static str)],
     /// Settings that the user may change. Their values here suit a cluster better than the database's own
     /// defaults.

@@ -12,6 +12,50 @@ use super::dialect::Dialect;
 use super::dialect_info::SettingRules;
 use super::paths::MysqlPaths;
 
+/// The settings that are [owned](SettingRules::owned) in both dialects.
+const OWNED_IN_BOTH: &[(&str, &str)] = &[
+    ("server_id", "the cluster numbers its nodes"),
+    ("datadir", "it is a path in the node's folder"),
+    ("socket", "the agent and the endpoints use their own sockets"),
+    ("port", "[ports] in trine.toml decides"),
+    ("bind_address", "clients and standbys connect through the agent"),
+    ("pid_file", "the guard knows the process without it"),
+    ("log_error", "the guard keeps the log, in log/database.log"),
+    ("user", "set engine.user instead"),
+    ("init_file", "nothing may be written before the cluster knows the primary"),
+    ("slave_skip_errors", "the copies would differ"),
+    ("slave_exec_mode", "the copies would differ"),
+    ("slave_compressed_protocol", "the agents read the log on its way to a standby"),
+    ("replicate_do_db", "the copies would differ"),
+    ("replicate_ignore_db", "the copies would differ"),
+    ("replicate_do_table", "the copies would differ"),
+    ("replicate_ignore_table", "the copies would differ"),
+    ("replicate_wild_do_table", "the copies would differ"),
+    ("replicate_wild_ignore_table", "the copies would differ"),
+    ("replicate_rewrite_db", "the copies would differ"),
+    ("binlog_do_db", "the copies would differ"),
+    ("binlog_ignore_db", "the copies would differ"),
+    ("sql_log_bin", "the copies would differ"),
+    ("innodb_read_only", "a standby must be able to lead at once"),
+    ("innodb_force_recovery", "use it only by hand, while the cluster is stopped"),
+    ("skip_grant_tables", "anybody could write"),
+    ("ssl_ca", "the endpoints have the node's certificate"),
+    ("ssl_cert", "the endpoints have the node's certificate"),
+    ("ssl_key", "the endpoints have the node's certificate"),
+    (
+        "require_secure_transport",
+        "clients reach the database over a unix socket, even if they use TLS to the endpoint",
+    ),
+    ("tmpdir", "it is a path in the node's folder"),
+    ("innodb_data_home_dir", "a copy must be in one folder"),
+    ("innodb_log_group_home_dir", "a copy must be in one folder"),
+    ("innodb_undo_directory", "a copy must be in one folder"),
+    ("log_bin_index", "the agent manages the log's files"),
+    ("relay_log_index", "the agent manages the log's files"),
+    ("relay_log_info_file", "the agent manages the log's files"),
+    ("plugin_load", "use plugin_load_add instead"),
+];
+
 /// Returns a setting's name as the database writes it. To the database `-` and `_` are the same, and so are
 /// upper and lower case.
 pub(super) fn normalize_name(key: &str) -> String {
@@ -67,7 +111,7 @@ fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String>
     if any("lower_case_table_names") && !["0", "1"].contains(&value) {
         return Err("it must be 0 or 1".into());
     }
-    match rules.owned.iter().find(|(k, _)| any(k)) {
+    match OWNED_IN_BOTH.iter().chain(rules.owned).find(|(k, _)| any(k)) {
         Some((_, why)) => Err((*why).to_owned()),
         None => Ok(()),
     }
