@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_clone::CloneFolder;
-use trine_engine_core::{Finding, Severity};
+use trine_engine_core::Finding;
 use trine_platform::{Blocking, error_chain, strip_os_error_codes};
 
 use crate::node::Node;
@@ -37,13 +37,9 @@ pub(crate) async fn run_clone_monitor(node: Arc<Node>, folder: CloneFolder) {
 
 /// A finding of `trine doctor` about a clone that does not get its data.
 pub(crate) fn clone_finding(node: &Node) -> Option<Finding> {
-    node.investigation.clone_problem.borrow().as_deref().map(|problem| Finding {
-        severity: Severity::Warning,
-        what: "a clone does not get its data".to_owned(),
-        places: vec![strip_os_error_codes(problem)],
-        more: 0,
-        why: "A query that needs missing data waits while the parent's store is down. Other errors fail it."
-            .to_owned(),
-        remedy: "repair the store or the disk. `trine clone status` shows how much is missing.".to_owned(),
-    })
+    let problem = node.investigation.clone_problem.borrow().clone()?;
+    let what = "a clone does not get its data";
+    let why = "A query that needs missing data waits while the parent's store is down. Other errors fail it.";
+    let remedy = "repair the store or the disk. `trine clone status` shows how much is missing.";
+    Finding::warning(what, vec![strip_os_error_codes(&problem)], why, remedy)
 }

@@ -193,14 +193,9 @@ pub(crate) fn slow_finding(node: &Node) -> Option<Finding> {
         SlowPart::Commits => "look for a limit on the database's processes, such as that of a cgroup.",
         _ => "check the disk's health, its limits and credits, and what else uses it.",
     };
-    Some(Finding {
-        severity: Severity::Warning,
-        what: "the node is much slower than the others".to_owned(),
-        places: vec![state.slow_trouble(node.me())?.text.clone()],
-        more: 0,
-        why: "A slow primary slows every commit. A slow standby does so when another node fails.".to_owned(),
-        remedy: remedy.to_owned(),
-    })
+    let what = "the node is much slower than the others";
+    let why = "A slow primary slows every commit. A slow standby does so when another node fails.";
+    Finding::warning(what, vec![state.slow_trouble(node.me())?.text.clone()], why, remedy)
 }
 
 /// A problem's text may go on with its cure.
@@ -238,26 +233,19 @@ pub(crate) fn expiry_finding(node: &Node) -> Option<Finding> {
         OpenStore { can_delete: false, .. } => "the agent has no right to delete objects",
         OpenStore { .. } => return None,
     };
-    Some(Finding {
-        severity: Severity::Note,
-        what: "old backups do not expire by themselves".to_owned(),
-        places: vec![cause.to_owned()],
-        more: 0,
-        why: "The store grows with each backup, and with the log.".to_owned(),
-        remedy: "run `trine store gc` regularly on one machine that has the right to delete.".to_owned(),
-    })
+    let what = "old backups do not expire by themselves";
+    let why = "The store grows with each backup, and with the log.";
+    let remedy = "run `trine store gc` regularly on one machine that has the right to delete.";
+    Finding::note(what, vec![cause.to_owned()], why, remedy)
 }
 
 /// A finding of `trine doctor` about a group of one that can't renew its claim.
 pub(crate) fn claim_finding(node: &Node) -> Option<Finding> {
-    claim_problem(node).map(|problem| Finding {
-        severity: Severity::Warning,
-        what: "the claim in the store is not renewed".to_owned(),
-        places: vec![strip_os_error_codes(&problem)],
-        more: 0,
-        why: "Without the claim, the database stops, and another instance may take over.".to_owned(),
-        remedy: "repair the store, or the network between this instance and the store.".to_owned(),
-    })
+    let problem = claim_problem(node)?;
+    let what = "the claim in the store is not renewed";
+    let why = "Without the claim, the database stops, and another instance may take over.";
+    let remedy = "repair the store, or the network between this instance and the store.";
+    Finding::warning(what, vec![strip_os_error_codes(&problem)], why, remedy)
 }
 
 /// All problems that this node knows: its own, and those between this node and others.

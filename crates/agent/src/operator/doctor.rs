@@ -358,14 +358,11 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
 
 /// A finding about a node that was created by an older version and has only one certificate.
 fn shared_certificate(node: &Node) -> Option<Finding> {
-    node.config().shares_certificate().then(|| Finding {
-        severity: trine_engine_core::Severity::Warning,
-        what: "the database uses the agent's own certificate".to_owned(),
-        places: vec![node.config().node_key().display().to_string()],
-        more: 0,
-        why: "Anybody who controls the database's user can act as this node.".to_owned(),
-        remedy: "run `trine rotate certificate`, or copy the files of `trine cert` to tls/.".to_owned(),
-    })
+    let what = "the database uses the agent's own certificate";
+    let why = "Anybody who controls the database's user can act as this node.";
+    let remedy = "run `trine rotate certificate`, or copy the files of `trine cert` to tls/.";
+    let places = vec![node.config().node_key().display().to_string()];
+    Finding::warning(what, places, why, remedy).filter(|_| node.config().shares_certificate())
 }
 
 /// A finding about a node that has got another address or names in DNS, and still has its old certificate.
@@ -394,16 +391,11 @@ pub(crate) fn missing_addresses(
 fn foreign_address(host: &HostAddress, ip: IpAddr) -> Option<Finding> {
     // The system lets nobody use the address of another machine.
     let is_foreign = host.ip().is_none() && UdpSocket::bind((ip, 0)).is_err();
-    is_foreign.then(|| Finding {
-        severity: trine_engine_core::Severity::Warning,
-        what: "the node's host name does not stand for an address of this machine".to_owned(),
-        places: vec![format!("{host} is {ip}")],
-        more: 0,
-        why: "Other nodes and clients reach this node only if something forwards their connections."
-            .to_owned(),
-        remedy: "correct the name in DNS or in /etc/hosts, or the node's address in every trine.toml."
-            .to_owned(),
-    })
+    let what = "the node's host name does not stand for an address of this machine";
+    let why = "Other nodes and clients reach this node only if something forwards their connections.";
+    let remedy = "correct the name in DNS or in /etc/hosts, or the node's address in every trine.toml.";
+    let places = vec![format!("{host} is {ip}")];
+    Finding::warning(what, places, why, remedy).filter(|_| is_foreign)
 }
 
 /// Findings about unsuitable file systems, and about file systems with little free space.
@@ -448,32 +440,24 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
     // The space that the database can use. It does not run as root.
     let usable = room.f_blocks.saturating_sub(room.f_bfree) + room.f_bavail;
     if is_low(room.f_favail, room.f_files) {
-        seen.push(Finding {
-            severity: trine_engine_core::Severity::Warning,
-            what: "few free inodes on a disk".to_owned(),
-            places: vec![folder.display().to_string()],
-            more: 0,
-            why: format!(
-                "Only {} more files can be created there, even if space is free. Without inodes, a \
+        let what = "few free inodes on a disk";
+        let why = format!(
+            "Only {} more files can be created there, even if space is free. Without inodes, a \
                  database can't write.",
-                room.f_favail
-            ),
-            remedy: "delete files, or use a file system with more inodes.".to_owned(),
-        });
+            room.f_favail
+        );
+        let remedy = "delete files, or use a file system with more inodes.";
+        seen.extend(Finding::warning(what, vec![folder.display().to_string()], &why, remedy));
     }
     if is_low(room.f_bavail, usable) {
         let percent = room.f_bavail * 100 / usable.max(1);
-        seen.push(Finding {
-            severity: trine_engine_core::Severity::Warning,
-            what: "little free space on a disk".to_owned(),
-            places: vec![folder.display().to_string()],
-            more: 0,
-            why: format!(
-                "{percent} % of it is free. If the disk is full, the database stops, and another node \
+        let what = "little free space on a disk";
+        let why = format!(
+            "{percent} % of it is free. If the disk is full, the database stops, and another node \
                  must lead."
-            ),
-            remedy: "free some space, or use a larger disk.".to_owned(),
-        });
+        );
+        let remedy = "free some space, or use a larger disk.";
+        seen.extend(Finding::warning(what, vec![folder.display().to_string()], &why, remedy));
     }
     seen
 }
@@ -481,30 +465,24 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
 /// A finding about a file system that may lose commits, or let them hang. `kind` is its number in `statfs`.
 fn unsuitable_file_system(folder: &Path, kind: u32, is_trial: bool) -> Option<Finding> {
     let name_in = |list: &[(u32, &'static str)]| list.iter().find(|(number, _)| *number == kind).map(|f| f.1);
-    let finding = |name: &str, what: &str, why: &str| Finding {
-        severity: trine_engine_core::Severity::Warning,
-        what: what.to_owned(),
-        places: vec![format!("{} ({name})", folder.display())],
-        more: 0,
-        why: why.to_owned(),
-        remedy:
-            "stop the agent, move the node's folder to a disk of this machine, mount the disk at the old \
-                 path, and start the agent."
-                .to_owned(),
+    let remedy = "stop the agent, move the node's folder to a disk of this machine, mount the disk at the \
+                  old path, and start the agent.";
+    let finding = |name: &str, what: &str, why: &str| {
+        Finding::warning(what, vec![format!("{} ({name})", folder.display())], why, remedy)
     };
     if let Some(name) = name_in(&NETWORK_FILE_SYSTEMS) {
-        return Some(finding(
+        return finding(
             name,
             "a node's files are on a network or FUSE file system",
             "Commits may hang while another machine or a process fails, and a power failure may undo them.",
-        ));
+        );
     }
     let name = name_in(&MEMORY_FILE_SYSTEMS).filter(|_| !is_trial)?;
-    Some(finding(
+    finding(
         name,
         "a node's files are in memory",
         "The node loses them when its machine restarts. If all machines lose power, all data is lost.",
-    ))
+    )
 }
 
 fn is_low(free: u64, of: u64) -> bool {
