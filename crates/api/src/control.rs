@@ -1,13 +1,17 @@
 //! The interface between the API and the agent.
 
 use async_trait::async_trait;
-use trine_protocol::Actor;
+use trine_protocol::{Actor, Applications, DrillRows, DrillRowsRequest};
 
 use crate::{
-    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, DatabaseSettingsView,
-    DrillStatus, EventView, Findings, FinishedDrill, FullStatus, MetricsHistory, MetricsText, Month,
-    NodeHealth, NotificationTest, Preview, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
-    RestoreQuery, Status, Uris,
+    Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
+    BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates,
+    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
+    GrantRequest, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NodeHealth,
+    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
+    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
+    SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
+    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -44,7 +48,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: this node has not joined the cluster.
-    async fn specification(&self) -> Result<crate::SpecificationView, ApiError> {
+    async fn specification(&self) -> Result<SpecificationView, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -52,11 +56,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`] says why the change can't be made.
-    async fn change_settings(
-        &self,
-        _request: crate::SettingsRequest,
-        _actor: Actor,
-    ) -> Result<crate::SettingsPlan, ApiError> {
+    async fn change_settings(&self, _: SettingsRequest, _: Actor) -> Result<SettingsPlan, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -64,7 +64,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn rollout(&self, _revision: u64) -> Result<crate::RolloutStatus, ApiError> {
+    async fn rollout(&self, _revision: u64) -> Result<RolloutStatus, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -75,11 +75,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rotate_secret(
-        &self,
-        _request: crate::SecretRotation,
-        _actor: Actor,
-    ) -> Result<crate::Rotated, ApiError> {
+    async fn rotate_secret(&self, _: SecretRotation, _: Actor) -> Result<Rotated, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -87,7 +83,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn certificates(&self) -> Result<crate::ClusterCertificates, ApiError> {
+    async fn certificates(&self) -> Result<ClusterCertificates, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -95,11 +91,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rotate_certificates(
-        &self,
-        _request: crate::CertificateRotation,
-        _actor: Actor,
-    ) -> Result<crate::Rotated, ApiError> {
+    async fn rotate_certificates(&self, _: CertificateRotation, _: Actor) -> Result<Rotated, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -107,15 +99,15 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn upgrade_status(&self) -> Result<crate::UpgradeStatus, ApiError> {
-        Ok(crate::UpgradeStatus::default())
+    async fn upgrade_status(&self) -> Result<UpgradeStatus, ApiError> {
+        Ok(UpgradeStatus::default())
     }
 
     /// Checks, rehearses, starts or cancels an upgrade. Asks all nodes.
     ///
     /// # Errors
     /// [`ApiError`] says why this can't be done now.
-    async fn upgrade(&self, _: crate::UpgradeRequest, _: Actor) -> Result<crate::UpgradePlan, ApiError> {
+    async fn upgrade(&self, _: UpgradeRequest, _: Actor) -> Result<UpgradePlan, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -135,7 +127,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: there is no primary, or trine does not know this database's users.
-    async fn applications(&self) -> Result<trine_protocol::Applications, ApiError> {
+    async fn applications(&self) -> Result<Applications, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -145,9 +137,9 @@ pub trait Control: NodeHealth {
     /// Those of [`Control::applications`], or why the change is refused.
     async fn change_applications(
         &self,
-        _request: crate::ApplicationRequest,
-        _actor: Actor,
-    ) -> Result<crate::ApplicationOutcome, ApiError> {
+        _: ApplicationRequest,
+        _: Actor,
+    ) -> Result<ApplicationOutcome, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -155,11 +147,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// As [`Control::change_applications`].
-    async fn grant(
-        &self,
-        _request: crate::GrantRequest,
-        _actor: Actor,
-    ) -> Result<crate::ApplicationOutcome, ApiError> {
+    async fn grant(&self, _: GrantRequest, _: Actor) -> Result<ApplicationOutcome, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -167,7 +155,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: the database has no such views.
-    async fn activity(&self) -> Result<crate::Activity, ApiError> {
+    async fn activity(&self) -> Result<Activity, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -175,11 +163,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`] says what is in the way.
-    async fn change_site(
-        &self,
-        _request: crate::SiteRequest,
-        _actor: Actor,
-    ) -> Result<crate::SiteAnswer, ApiError> {
+    async fn change_site(&self, _: SiteRequest, _: Actor) -> Result<SiteAnswer, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -187,7 +171,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: there is no such session, or its node does not answer.
-    async fn end_session(&self, _request: crate::EndSessionRequest, _actor: Actor) -> Result<(), ApiError> {
+    async fn end_session(&self, _: EndSessionRequest, _: Actor) -> Result<(), ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -207,10 +191,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: no primary is open to clients, or the cluster has no volume.
-    async fn drill_rows(
-        &self,
-        _request: trine_protocol::DrillRowsRequest,
-    ) -> Result<trine_protocol::DrillRows, ApiError> {
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -261,11 +242,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`] says why the change can't be made.
-    async fn change_members(
-        &self,
-        _request: crate::MembersRequest,
-        _actor: Actor,
-    ) -> Result<crate::MembersAnswer, ApiError> {
+    async fn change_members(&self, _: MembersRequest, _: Actor) -> Result<MembersAnswer, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -310,7 +287,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn switchover(&self, _: crate::SwitchoverRequest, _: Actor) -> Result<Accepted, ApiError> {
+    async fn switchover(&self, _: SwitchoverRequest, _: Actor) -> Result<Accepted, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -318,7 +295,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rebuild(&self, _: crate::RebuildRequest, _: Actor) -> Result<Accepted, ApiError> {
+    async fn rebuild(&self, _: RebuildRequest, _: Actor) -> Result<Accepted, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -326,7 +303,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn plan_switchover(&self, _: crate::SwitchoverRequest) -> Result<crate::SwitchoverPlan, ApiError> {
+    async fn plan_switchover(&self, _: SwitchoverRequest) -> Result<SwitchoverPlan, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -334,7 +311,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn switchover_moves(&self, _epoch: u64) -> Result<crate::SessionMoves, ApiError> {
+    async fn switchover_moves(&self, _epoch: u64) -> Result<SessionMoves, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -342,7 +319,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn move_totals(&self) -> Result<crate::MoveTotals, ApiError> {
+    async fn move_totals(&self) -> Result<MoveTotals, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -350,7 +327,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: there is none.
-    async fn cancel(&self, _actor: Actor) -> Result<Accepted, ApiError> {
+    async fn cancel(&self, _: Actor) -> Result<Accepted, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -358,7 +335,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`] says why this can't be done now.
-    async fn restrain(&self, _: crate::RestraintRequest, _: Actor) -> Result<Accepted, ApiError> {
+    async fn restrain(&self, _: RestraintRequest, _: Actor) -> Result<Accepted, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -366,7 +343,7 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: there is none.
-    async fn write_alone(&self, _actor: Actor) -> Result<Accepted, ApiError> {
+    async fn write_alone(&self, _: Actor) -> Result<Accepted, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
@@ -383,7 +360,7 @@ pub trait Control: NodeHealth {
     }
 
     /// The named tokens that this node knows, also the expired ones.
-    fn named_tokens(&self) -> Vec<crate::TokenRecord> {
+    fn named_tokens(&self) -> Vec<TokenRecord> {
         Vec::new()
     }
 
@@ -391,16 +368,12 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: the request is not valid, or too few voters answer.
-    async fn change_token(
-        &self,
-        _request: crate::TokenRequest,
-        _actor: Actor,
-    ) -> Result<crate::ChangedToken, ApiError> {
+    async fn change_token(&self, _: TokenRequest, _: Actor) -> Result<ChangedToken, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
     }
 
     /// Records an event for something that `actor` has done without a decision of consensus.
-    fn record_deed(&self, _actor: Actor, _text: String) {}
+    fn record_deed(&self, _: Actor, _text: String) {}
 
     /// Whether everybody who reaches the port may read the metrics.
     fn are_metrics_public(&self) -> bool {

@@ -5,17 +5,22 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use trine_api::{
-    Accepted, ApiError, AvailabilityReport, BackupCatalog, BackupRequest, BackupStatus, Control,
-    DatabaseSettingsView, DrillStatus, EventView, Findings, FinishedDrill, MetricsHistory, MetricsText,
-    Month, MoveTotals, NotificationTest, Preview, ReplicaInstructions, ReplicaReport, Request,
-    RestorePreview, RestoreQuery, SessionMoves, Status, SwitchoverPlan, SwitchoverRequest, Uris,
+    Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
+    BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates, Control,
+    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
+    GrantRequest, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
+    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
+    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
+    SettingsRequest, SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
+    SwitchoverRequest, TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 use trine_config::{ClientTls, EngineKind, MemberConfig};
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
 use trine_protocol::{
-    Actor, Change, Epoch, EventKind, Evidence, OperationKind as Kind, OperationStage, OperatorRequest,
+    Actor, Applications, Change, DrillRows, DrillRowsRequest, Epoch, EventKind, Evidence,
+    OperationKind as Kind, OperationStage, OperatorRequest,
 };
 
 use super::data_loss::Consent;
@@ -46,19 +51,19 @@ impl Control for NodeControl {
         Ok(found.map_err(|e| ApiError::failed(e.to_string()))?.iter().map(event_view).collect())
     }
 
-    async fn specification(&self) -> Result<trine_api::SpecificationView, ApiError> {
+    async fn specification(&self) -> Result<SpecificationView, ApiError> {
         super::settings::show(&self.0).await
     }
 
     async fn change_settings(
         &self,
-        request: trine_api::SettingsRequest,
+        request: SettingsRequest,
         actor: Actor,
-    ) -> Result<trine_api::SettingsPlan, ApiError> {
+    ) -> Result<SettingsPlan, ApiError> {
         super::settings::change(&self.0, actor, request).await
     }
 
-    async fn rollout(&self, revision: u64) -> Result<trine_api::RolloutStatus, ApiError> {
+    async fn rollout(&self, revision: u64) -> Result<RolloutStatus, ApiError> {
         super::rollout::progress(&self.0, revision).await
     }
 
@@ -66,43 +71,31 @@ impl Control for NodeControl {
         let _ = self.0.consensus.state().wait_for(|s| s.last_event > after).await;
     }
 
-    async fn rotate_secret(
-        &self,
-        request: trine_api::SecretRotation,
-        actor: Actor,
-    ) -> Result<trine_api::Rotated, ApiError> {
+    async fn rotate_secret(&self, request: SecretRotation, actor: Actor) -> Result<Rotated, ApiError> {
         super::secrets::rotate(&self.0, request, actor).await
     }
 
-    async fn certificates(&self) -> Result<trine_api::ClusterCertificates, ApiError> {
+    async fn certificates(&self) -> Result<ClusterCertificates, ApiError> {
         super::certificates::list(&self.0).await
     }
 
     async fn rotate_certificates(
         &self,
-        request: trine_api::CertificateRotation,
+        request: CertificateRotation,
         actor: Actor,
-    ) -> Result<trine_api::Rotated, ApiError> {
+    ) -> Result<Rotated, ApiError> {
         super::certificates::rotate(&self.0, request, actor).await
     }
 
-    async fn change_members(
-        &self,
-        request: trine_api::MembersRequest,
-        actor: Actor,
-    ) -> Result<trine_api::MembersAnswer, ApiError> {
+    async fn change_members(&self, request: MembersRequest, actor: Actor) -> Result<MembersAnswer, ApiError> {
         super::members::change(&self.0, actor, request).await
     }
 
-    async fn upgrade_status(&self) -> Result<trine_api::UpgradeStatus, ApiError> {
+    async fn upgrade_status(&self) -> Result<UpgradeStatus, ApiError> {
         super::upgrade::status(&self.0).await
     }
 
-    async fn upgrade(
-        &self,
-        request: trine_api::UpgradeRequest,
-        actor: Actor,
-    ) -> Result<trine_api::UpgradePlan, ApiError> {
+    async fn upgrade(&self, request: UpgradeRequest, actor: Actor) -> Result<UpgradePlan, ApiError> {
         super::upgrade::request(&self.0, request, actor).await
     }
 
@@ -152,42 +145,34 @@ impl Control for NodeControl {
         Some(self.0.config().ports.health).filter(|port| *port != 0)
     }
 
-    async fn applications(&self) -> Result<trine_protocol::Applications, ApiError> {
+    async fn applications(&self) -> Result<Applications, ApiError> {
         crate::applications::list(&self.0).await
     }
 
     async fn change_applications(
         &self,
-        request: trine_api::ApplicationRequest,
+        request: ApplicationRequest,
         actor: Actor,
-    ) -> Result<trine_api::ApplicationOutcome, ApiError> {
+    ) -> Result<ApplicationOutcome, ApiError> {
         crate::applications::change(&self.0, request, actor).await
     }
 
-    async fn grant(
-        &self,
-        request: trine_api::GrantRequest,
-        actor: Actor,
-    ) -> Result<trine_api::ApplicationOutcome, ApiError> {
+    async fn grant(&self, request: GrantRequest, actor: Actor) -> Result<ApplicationOutcome, ApiError> {
         crate::applications::grant(&self.0, request, actor).await
     }
 
-    async fn change_site(
-        &self,
-        request: trine_api::SiteRequest,
-        actor: Actor,
-    ) -> Result<trine_api::SiteAnswer, ApiError> {
-        if request.action == trine_api::SiteAction::Promote && request.accept_data_loss {
+    async fn change_site(&self, request: SiteRequest, actor: Actor) -> Result<SiteAnswer, ApiError> {
+        if request.action == SiteAction::Promote && request.accept_data_loss {
             return super::forced_promotion::force(&self.0, &request, actor).await;
         }
         super::site::change(&self.0, &request, actor).await.map(Into::into)
     }
 
-    async fn activity(&self) -> Result<trine_api::Activity, ApiError> {
+    async fn activity(&self) -> Result<Activity, ApiError> {
         crate::applications::activity(&self.0).await
     }
 
-    async fn end_session(&self, request: trine_api::EndSessionRequest, actor: Actor) -> Result<(), ApiError> {
+    async fn end_session(&self, request: EndSessionRequest, actor: Actor) -> Result<(), ApiError> {
         crate::applications::end_session(&self.0, request, actor).await
     }
 
@@ -199,10 +184,7 @@ impl Control for NodeControl {
         Ok(drill_list::all_drills(&self.0).await)
     }
 
-    async fn drill_rows(
-        &self,
-        request: trine_protocol::DrillRowsRequest,
-    ) -> Result<trine_protocol::DrillRows, ApiError> {
+    async fn drill_rows(&self, request: DrillRowsRequest) -> Result<DrillRows, ApiError> {
         super::drill::drill_rows(&self.0, &request).await
     }
 
@@ -221,8 +203,8 @@ impl Control for NodeControl {
         }
     }
 
-    async fn full_status(&self) -> Result<trine_api::FullStatus, ApiError> {
-        let mut full = trine_api::FullStatus::from(self.status().await?);
+    async fn full_status(&self) -> Result<FullStatus, ApiError> {
+        let mut full = FullStatus::from(self.status().await?);
         full.operations = self.0.state().operations();
         full.site = super::site::status(&self.0, &full.status);
         // The state does not say what the rollout does next, or waits for.
@@ -235,7 +217,7 @@ impl Control for NodeControl {
         Ok(full)
     }
 
-    async fn rebuild(&self, request: trine_api::RebuildRequest, actor: Actor) -> Result<Accepted, ApiError> {
+    async fn rebuild(&self, request: RebuildRequest, actor: Actor) -> Result<Accepted, ApiError> {
         request::rebuild(&self.0, Some(actor), &request.node, request.force).await
     }
 
@@ -322,11 +304,7 @@ impl Control for NodeControl {
         }
     }
 
-    async fn restrain(
-        &self,
-        request: trine_api::RestraintRequest,
-        actor: Actor,
-    ) -> Result<Accepted, ApiError> {
+    async fn restrain(&self, request: RestraintRequest, actor: Actor) -> Result<Accepted, ApiError> {
         super::restraints::change(&self.0, actor, request).await
     }
 
@@ -350,15 +328,11 @@ impl Control for NodeControl {
         Some(self.0.secrets().api_token.clone())
     }
 
-    fn named_tokens(&self) -> Vec<trine_api::TokenRecord> {
-        trine_api::TokenRecord::all_of(&self.0.state().specification.records)
+    fn named_tokens(&self) -> Vec<TokenRecord> {
+        TokenRecord::all_of(&self.0.state().specification.records)
     }
 
-    async fn change_token(
-        &self,
-        request: trine_api::TokenRequest,
-        actor: Actor,
-    ) -> Result<trine_api::ChangedToken, ApiError> {
+    async fn change_token(&self, request: TokenRequest, actor: Actor) -> Result<ChangedToken, ApiError> {
         super::tokens::change(&self.0, request, actor).await
     }
 
