@@ -124,10 +124,10 @@ impl RelayFiles {
 
     fn flush_all(&mut self) -> io::Result<()> {
         // MySQL removes the index for a moment when it replaces it.
-        let index = open_if_present(&self.folder.join("received.index"))?;
+        let index = if_found(safe_fs::open(&self.folder.join("received.index")))?;
         let listed = index.as_ref().map(io::read_to_string).transpose()?.unwrap_or_default();
         for number in file_numbers(&self.folder)? {
-            let Some(file) = open_if_present(&self.folder.join(name_of(number)))? else { continue };
+            let Some(file) = if_found(safe_fs::open(&self.folder.join(name_of(number))))? else { continue };
             file.sync_data()?;
             // A file that is still being added makes the next flush come here again.
             if listed.lines().any(|line| line.ends_with(&name_of(number))) {
@@ -151,10 +151,6 @@ fn file_numbers(folder: &Path) -> io::Result<Vec<u64>> {
     }
     numbers.sort_unstable();
     Ok(numbers)
-}
-
-fn open_if_present(path: &Path) -> io::Result<Option<File>> {
-    if_found(safe_fs::open(path))
 }
 
 #[cfg(test)]

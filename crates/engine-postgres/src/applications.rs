@@ -54,7 +54,7 @@ const WITHOUT_IDENTITY: &str = "select c.oid::regclass::text from pg_class c whe
     indrelid = c.oid and (indisreplident or indisprimary and indimmediate and relreplident = 'd')) \
     order by 1 limit 10";
 
-fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 

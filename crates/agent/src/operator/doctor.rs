@@ -443,7 +443,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
         let what = "few free inodes on a disk";
         let why = format!(
             "Only {} more files can be created there, even if space is free. Without inodes, a \
-                 database can't write.",
+             database can't write.",
             room.f_favail
         );
         let remedy = "delete files, or use a file system with more inodes.";
@@ -454,7 +454,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
         let what = "little free space on a disk";
         let why = format!(
             "{percent} % of it is free. If the disk is full, the database stops, and another node \
-                 must lead."
+             must lead."
         );
         let remedy = "free some space, or use a larger disk.";
         seen.extend(Finding::warning(what, vec![folder.display().to_string()], &why, remedy));

@@ -31,6 +31,7 @@ use trine_platform::BoxStream;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Postgres;
+use crate::applications::quoted;
 use crate::message_limit::MAX_MESSAGE_MIB;
 use crate::session::PgSession;
 
@@ -149,10 +150,6 @@ fn page_hashes(table: &str, from: u32, to: u32) -> String {
          collate \"C\", 0))) from only {table} t where t.ctid >= '({from},0)'::tid and \
          t.ctid < '({to},0)'::tid group by 1 limit {PAGES_PER_READ}"
     )
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// Reads the content of a copy, one database after the other.
