@@ -126,6 +126,14 @@ impl PostgresEngine {
         Arc::clone(&self.inner)
     }
 
+    /// Runs an operation on the engine's own threads.
+    async fn run<F>(&self, work: impl FnOnce(Arc<Postgres>) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.threads.run(work(self.inner())).await
+    }
+
     /// The unix socket through which clients on this machine connect to the database.
     #[must_use]
     pub fn client_socket(&self) -> PathBuf {
@@ -140,8 +148,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn validate_settings(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.validate_settings(&this.parameters()).await }).await
+        self.run(|this| async move { this.validate_settings(&this.parameters()).await }).await
     }
 
     fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
@@ -161,8 +168,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { altered::read(&this.paths.data) }).await
+        self.run(|this| async move { altered::read(&this.paths.data) }).await
     }
 
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
@@ -198,8 +204,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.attach().await }).await
+        self.run(|this| async move { this.attach().await }).await
     }
 
     async fn inspect(&self) -> Inspection {
@@ -224,8 +229,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn bootstrap(&self) -> Result<CopyId, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.create_first_copy().await }).await
+        self.run(|this| async move { this.create_first_copy().await }).await
     }
 
     async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
@@ -250,13 +254,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.seal_before_replay().await }).await
+        self.run(|this| async move { this.seal_before_replay().await }).await
     }
 
     async fn seal(&self) -> Result<Sealed, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.seal().await }).await.map(Sealed::at)
+        self.run(|this| async move { this.seal().await }).await.map(Sealed::at)
     }
 
     async fn promote(
@@ -298,8 +300,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn client_error(&self) -> Option<String> {
-        let this = self.inner();
-        self.threads.run(async move { this.client_error().await }).await
+        self.run(|this| async move { this.client_error().await }).await
     }
 
     fn damage(&self) -> Option<String> {
@@ -313,8 +314,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn history(&self) -> Result<EpochHistory, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.history().await }).await
+        self.run(|this| async move { this.history().await }).await
     }
 
     async fn follow(
@@ -348,28 +348,23 @@ impl Engine for PostgresEngine {
     }
 
     async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.append_log(log).await }).await
+        self.run(|this| async move { this.append_log(log).await }).await
     }
 
     async fn check_room(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.check_room().await }).await
+        self.run(|this| async move { this.check_room().await }).await
     }
 
     async fn discard_new_copy(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.discard_new_copy().await }).await
+        self.run(|this| async move { this.discard_new_copy().await }).await
     }
 
     async fn make_room(&self) -> Result<bool, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.make_room().await }).await
+        self.run(|this| async move { this.make_room().await }).await
     }
 
     async fn refuse_writes(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.refuse_writes().await }).await
+        self.run(|this| async move { this.refuse_writes().await }).await
     }
 
     async fn rebuild_from(
@@ -399,13 +394,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { Postgres::barrier(&this, epoch).await }).await
+        self.run(|this| async move { Postgres::barrier(&this, epoch).await }).await
     }
 
     async fn running_ddl(&self, min_age: std::time::Duration) -> Result<Option<String>, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.running_ddl(min_age).await }).await
+        self.run(|this| async move { this.running_ddl(min_age).await }).await
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {
@@ -423,13 +416,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn stalled(&self, limit: std::time::Duration) {
-        let this = self.inner();
-        self.threads.run(async move { stalled(|| this.database_pid().ok(), limit).await }).await;
+        self.run(|this| async move { stalled(|| this.database_pid().ok(), limit).await }).await;
     }
 
     async fn stop(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.stop().await }).await
+        self.run(|this| async move { this.stop().await }).await
     }
 
     fn kill(&self) {
@@ -456,13 +447,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.diagnose().await }).await
+        self.run(|this| async move { this.diagnose().await }).await
     }
 
     async fn versions(&self) -> Versions {
-        let this = self.inner();
-        self.threads.run(async move { this.versions().await.unwrap_or_default() }).await
+        self.run(|this| async move { this.versions().await.unwrap_or_default() }).await
     }
 
     async fn measure(&self) -> Option<Measurements> {
@@ -478,8 +467,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn applications(&self) -> Result<Applications, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.applications().await }).await
+        self.run(|this| async move { this.applications().await }).await
     }
 
     async fn change_applications(
@@ -497,8 +485,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn client_login_error(&self) -> Option<String> {
-        let this = self.inner();
-        self.threads.run(async move { this.client_login_error().await }).await
+        self.run(|this| async move { this.client_login_error().await }).await
     }
 
     fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
@@ -507,13 +494,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn load_credentials(&self) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.load_credentials().await }).await
+        self.run(|this| async move { this.load_credentials().await }).await
     }
 
     async fn set_app_password(&self, _keeps_old: bool) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.set_app_password().await }).await
+        self.run(|this| async move { this.set_app_password().await }).await
     }
 
     async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
@@ -526,8 +511,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.delay_commits(delay).await }).await
+        self.run(|this| async move { this.delay_commits(delay).await }).await
     }
 
     async fn connect(&self) -> std::io::Result<BoxStream> {
@@ -542,13 +526,11 @@ impl Engine for PostgresEngine {
     }
 
     async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.activity().await }).await
+        self.run(|this| async move { this.activity().await }).await
     }
 
     async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
-        let this = self.inner();
-        self.threads.run(async move { this.end_session(id, only_statement).await }).await
+        self.run(|this| async move { this.end_session(id, only_statement).await }).await
     }
 
     async fn grant_right(
