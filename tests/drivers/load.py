@@ -106,15 +106,15 @@ def run_asyncpg():
     asyncio.run(run())
 
 
-def run_django():
+def django_model(*routers):
     import django
     from django.conf import settings
-    from django.core import signals
-    from django.db import connection, models, transaction
+    from django.db import models
 
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "app", "CONN_MAX_AGE": None}
     database |= {key.upper(): value for key, value in login().items()}
-    settings.configure(DATABASES={"default": database})
+    databases = {"default": database, "reader": database | {"PORT": 6433}}
+    settings.configure(DATABASES=databases, DATABASE_ROUTERS=routers)
     django.setup()
 
     class Move(models.Model):
@@ -125,19 +125,50 @@ def run_django():
             app_label = "load"
             db_table = "moves"
 
+    return Move
+
+
+def run_django():
+    from django.core import signals
+    from django.db import connection, transaction
+
+    moves = django_model().objects
     connection.cursor().execute(mark(0))
     for _ in rounds(1):
         signals.request_started.send(None)
         number = next(numbers)
         with transaction.atomic() if number % 2 else nullcontext(), connection.cursor() as cursor:
             (answer,) = cursor.execute(ASK).fetchone()
-            move = Move.objects.create(driver=DRIVER, number=number)
+            move = moves.create(driver=DRIVER, number=number)
             time.sleep(PAUSE)
         # The iterator has a cursor that outlives its transaction.
-        latest = Move.objects.filter(driver=DRIVER).order_by("-pk")[:3].iterator(chunk_size=1)
+        latest = moves.filter(driver=DRIVER).order_by("-pk")[:3].iterator(chunk_size=1)
         assert max(row.pk for row in latest) == move.pk
         signals.request_finished.send(None)
         print(answer, flush=True)
+
+
+def run_django_router():
+    """Reads each object at the reader endpoint as soon as it is saved. Prints only if a standby answers."""
+    from django.db import connection, connections, transaction
+    from django.db.models.expressions import RawSQL
+
+    class Router:
+        def db_for_read(self, _model, **_hints):
+            return "default" if connection.in_atomic_block else "reader"
+
+    moves = django_model(Router()).objects
+    connection.cursor().execute(mark(0))
+    for _ in rounds(1):
+        number = next(numbers)
+        with transaction.atomic() if number % 2 else nullcontext(), connection.cursor() as cursor:
+            (answer,) = cursor.execute(ASK).fetchone()
+            move = moves.create(driver=DRIVER, number=number)
+        if moves.annotate(on_standby=RawSQL("pg_is_in_recovery()", [])).get(pk=move.pk).on_standby:
+            print(answer, flush=True)
+        else:
+            # A session that has moved to the primary would stay there.
+            connections["reader"].close()
 
 
 def run_connector():

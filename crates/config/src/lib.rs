@@ -294,7 +294,17 @@ pub struct EndpointConfig {
 /// the value `true`.
 pub const ACCOUNT_HOSTS: &str = "endpoint.account_hosts";
 
+/// The key for strong reads.
+pub const READER_CONSISTENCY: &str = "endpoint.reader_consistency";
+
 impl Config {
+    /// Whether readers wait for all acknowledged commits.
+    #[must_use]
+    pub fn reads_strongly(&self) -> bool {
+        const KEY: Setting<Option<String>> = Setting::text(READER_CONSISTENCY);
+        self.get(KEY).is_some_and(|mode| mode == "strong")
+    }
+
     /// Whether `engine.hba` has rules by address.
     #[must_use]
     pub fn has_host_lines(&self) -> bool {

@@ -7,7 +7,7 @@ use toml::Value;
 use crate::fields::Fields;
 use crate::keys::KEYS;
 use crate::kind::Kind;
-use crate::{Config, ConfigError, SettingKey};
+use crate::{Config, ConfigError, READER_CONSISTENCY, SettingKey};
 
 /// A key of `trine.toml` with the type of its value. The key's row has the default and the allowed values.
 ///
@@ -125,7 +125,20 @@ impl Fields<'_> {
                 self.optional::<Value>(name)?;
             }
         }
-        Ok(())
+        let is_unordered = |(name, value): (&String, &String)| {
+            name.replace('-', "_").ends_with("binlog_order_commits")
+                && !["on", "1", "true"].contains(&value.to_lowercase().as_str())
+        };
+        let why = match self.get::<String>(READER_CONSISTENCY)?.as_str() {
+            "strong" if config.volume.is_some() => {
+                "the standbys of a volume run no database, so its readers use the primary anyway"
+            }
+            "strong" if config.engine.parameters.iter().any(is_unordered) => {
+                "without binlog_order_commits, no position tells which commits a standby has"
+            }
+            _ => return Ok(()),
+        };
+        Err(self.refuse(READER_CONSISTENCY, format!("use \"eventual\": {why}")))
     }
 }
 

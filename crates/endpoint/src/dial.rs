@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use trine_platform::BoxStream;
 use trine_protocol::{ClientOrigin, Epoch, KillOutcome, KillRequest};
 
 use crate::{Conn, PlacedSession, Target};
@@ -92,6 +93,35 @@ pub trait Dialer: Send + Sync + 'static {
         listens: bool,
     ) -> io::Result<Backend> {
         if listens { self.dial_for_listener(target, epoch).await } else { self.dial(target, epoch).await }
+    }
+
+    /// Whether the requests at this reader endpoint [await commits](Self::await_commits). Called for each.
+    fn reads_strongly(&self) -> bool {
+        false
+    }
+
+    /// Returns when the database `target` shows each commit that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// With [`io::ErrorKind::TimedOut`], this database is behind, and another one may do.
+    async fn await_commits(&self, _target: &Target) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Opens a connection to the standby that is to follow the primary of `epoch`, for a login only.
+    ///
+    /// # Errors
+    /// As [`dial`](Self::dial). The session then logs in after the promotion.
+    async fn dial_ahead(&self, _to: &Target, _epoch: Epoch, _origin: &ClientOrigin) -> io::Result<BoxStream> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Like [`dial_for`](Self::dial_for), with a connection from [`dial_ahead`](Self::dial_ahead).
+    ///
+    /// # Errors
+    /// As [`dial`](Self::dial).
+    async fn adopt(&self, _to: &Target, _epoch: Epoch, _ahead: BoxStream) -> io::Result<Backend> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// The sessions that the endpoints of all nodes have at the database to which this endpoint leads.

@@ -56,13 +56,24 @@ impl ForwardedSession {
     /// Forwards bytes between the forwarding node and the database. Returns when one of them closes the
     /// connection, the permit is no longer valid or `cancel` is cancelled.
     pub async fn relay(self, stream: impl Into<Conn>, backend: impl Into<Conn>) {
-        self.relay_boxed(stream.into(), backend.into()).await;
+        let tracker = Tracker::new(self.wire);
+        self.relay_boxed(stream.into(), backend.into(), tracker).await;
+    }
+
+    /// Like [`Self::relay`], for an idle session of PostgreSQL that has logged in.
+    pub async fn resume(self, stream: impl Into<Conn>, backend: impl Into<Conn>) {
+        let tracker = Tracker::Postgres(crate::postgres::PostgresTracker::logged_in());
+        self.relay_boxed(stream.into(), backend.into(), Some(tracker)).await;
     }
 
     /// The box keeps the code in this crate, which is optimized for speed.
-    fn relay_boxed(self, mut stream: Conn, backend: Conn) -> BoxFuture<'static, ()> {
+    fn relay_boxed(
+        self,
+        mut stream: Conn,
+        backend: Conn,
+        tracker: Option<Tracker>,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let tracker = Tracker::new(self.wire);
             let (busy, counters) = (self.busy.increment(), self.counters.clone());
             let half_closed = self.half_closed_timeout;
             let mut relay =

@@ -14,7 +14,9 @@ use trine_protocol::{ClientOrigin, Moment};
 
 use crate::counters::{BusySession, HeldSession};
 use crate::keyed_counter::KeyedCount;
+use crate::login_ahead::LoginAhead;
 use crate::login_queue::LoginTurn;
+use crate::postgres::EarlyLogin;
 use crate::shared::EndpointContext;
 use crate::{Backend, Conn, Route, Target, WireProtocol};
 
@@ -35,6 +37,8 @@ pub(crate) struct DatabaseConnection {
     pub(crate) load: KeyedCount<Target>,
     /// The client's turn to log in. `None`: the protocol is unknown.
     pub(crate) turn: Option<LoginTurn>,
+    /// Set if the connection has logged in before the promotion.
+    pub(crate) early: Option<Box<EarlyLogin>>,
 }
 
 /// Why no database was reached.
@@ -77,6 +81,7 @@ pub(crate) struct WaitingClient<'a> {
     pub(crate) failed: u32,
     /// Why the last attempt failed.
     pub(crate) failure: Option<String>,
+    pub(crate) ahead: &'a mut Option<LoginAhead>,
 }
 
 impl WaitingClient<'_> {
@@ -148,8 +153,13 @@ impl WaitingClient<'_> {
         }
         let load = shared.loads.increment(target.clone());
         let mut routes = self.routes.clone();
-        let dial =
-            shared.dialer.dial_for(target, route.epoch, self.origin, self.arrival == Arrival::Listener);
+        let listens = self.arrival == Arrival::Listener;
+        let ahead = self.ahead.take_if(|ahead| ahead.epoch < route.epoch).filter(|_| !listens);
+        let (stream, early) = ahead.and_then(|ahead| ahead.finish(target)).unzip();
+        let dial = match stream {
+            Some(stream) => shared.dialer.adopt(target, route.epoch, stream),
+            None => shared.dialer.dial_for(target, route.epoch, self.origin, listens),
+        };
         let connecting = timeout(shared.limits().dial_timeout, dial);
         let dialled = tokio::select! {
             biased;
@@ -173,6 +183,7 @@ impl WaitingClient<'_> {
                     busy,
                     load,
                     turn: None,
+                    early,
                 }))
             }
             Ok(Err(e)) => DialOutcome::Failed(e),

@@ -28,6 +28,7 @@ mod hold;
 mod idle_detector;
 mod keyed_counter;
 mod limits;
+mod login_ahead;
 mod login_queue;
 mod mysql;
 mod mysql_login;

@@ -1,5 +1,6 @@
 //! Forwards bytes between a client and a database, in both directions in one task.
 
+mod freshness;
 mod held_requests;
 mod move_plan;
 mod mover;
@@ -112,6 +113,7 @@ pub(crate) struct Relay<'a> {
     /// Set on the endpoint that has the client.
     dialer: Option<&'a dyn Dialer>,
     number: Option<SessionNumber<'a>>,
+    freshness: Option<Box<freshness::Freshness<'a>>>,
 }
 
 impl<'a> Relay<'a> {
@@ -161,6 +163,7 @@ impl<'a> Relay<'a> {
             login: None,
             dialer: None,
             number: None,
+            freshness: None,
         }
     }
 

@@ -175,6 +175,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             turn_wait_left: &mut turn_wait_left,
             failed,
             failure,
+            ahead: &mut None,
         };
         let connection = match waiting.connect().await {
             Ok(connection) => connection,
@@ -214,7 +215,7 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
             (client, failure) = (encrypted, None);
             continue;
         }
-        let DatabaseConnection { backend, route, target, busy, load, mut turn } = connection;
+        let DatabaseConnection { backend, route, target, busy, load, mut turn, .. } = connection;
         let mut server = backend.conn;
         let log = SessionLog { endpoint: shared.kind, client: from, database: target.clone() };
         let number = shared.number_session(&target);
@@ -248,13 +249,22 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         };
         let (mut unmovable, mut was_paused) = (None, false);
         let (ended, has_not_started, state, is_flushed) = match outcome {
-            LoginOutcome::Session { client: is, received, mut tracker, is_greeted } => {
+            LoginOutcome::Session { client: is, mut received, mut tracker, is_greeted } => {
                 client = is;
+                // Requests that have come with the login must wait like any. MySQL's tracker holds them.
+                let login_length = match (shared.wire, received.first_chunk()) {
+                    _ if !shared.dialer.reads_strongly() => usize::MAX,
+                    (WireProtocol::Postgres, Some(length)) => u32::from_be_bytes(*length) as usize,
+                    (WireProtocol::Raw, _) => 0,
+                    _ => usize::MAX,
+                };
+                let requests = received.split_off(login_length.min(received.len()));
                 tracker.iter_mut().filter(|_| is_followed).for_each(Tracker::follow_state);
                 let (half_closed, counters) = (shared.limits().half_closed_timeout, &shared.counters);
                 let limit = (!is_raw).then_some(shared.clock.patient(shared.limits().login_timeout));
                 let mut relay =
                     Relay::new(&mut client, server, received, tracker, half_closed, busy, counters);
+                relay.hold_bytes(&requests);
                 if may_begin_tls {
                     relay.offer_tls();
                 }

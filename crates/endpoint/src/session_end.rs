@@ -27,6 +27,8 @@ pub(crate) enum SessionEnd {
     RouteChanged,
     /// The lease has run out, or the standby is being promoted.
     PermitLost,
+    /// A strong reader's database is not known to have all commits, and the session can't move.
+    Stale,
     /// The wait for the standbys was cancelled.
     SyncCancelled,
     /// The client has tried what no client of an endpoint may do.
@@ -59,6 +61,14 @@ pub(crate) fn termination_message(
     let (reason, message) = match ended {
         SessionEnd::Client | SessionEnd::HalfClosed | SessionEnd::NotReady | SessionEnd::BeginsTls => {
             return None;
+        }
+        SessionEnd::Stale => {
+            return Some(TerminationMessage {
+                reason: TerminationReason::Shutdown,
+                message: format!("terminating connection: {target} may lack commits, so try again (trine)"),
+                detail: Some("The standby is behind, or no primary answers, and reads are to be strong."),
+                hint: Some("Connect again, and repeat the transaction."),
+            });
         }
         SessionEnd::Unencrypted => return Some(unencrypted()),
         SessionEnd::Server if state.has_ended || !state.is_authenticated => return None,

@@ -48,5 +48,6 @@ fn why(ended: SessionEnd) -> &'static str {
         SessionEnd::Unencrypted | SessionEnd::BeginsTls => "the connection is not encrypted",
         SessionEnd::LoginTimeout => "the client did not log in in time",
         SessionEnd::Stopped => "the endpoint is stopping",
+        SessionEnd::Stale => "its database may lack commits",
     }
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 use trine_protocol::Epoch;
 
 use crate::Target;
+use crate::counters::BusySessions;
 use crate::session_state::{SessionIdentity, SharedAnswers, Unmovable};
 
 /// The number of idle sessions that are captured or restored at a time. Others have clients that wait.
@@ -25,6 +26,8 @@ pub(crate) struct Orders {
     pub(crate) release: Option<Epoch>,
     /// For that, a session must have made no request for so long.
     pub(crate) idle_time: std::time::Duration,
+    /// Where the active sessions of this epoch's primary log in after their capture.
+    pub(crate) successor: Option<(Epoch, Target)>,
     /// The number of the grace period, in which transactions, cursors and locks may end before a pause
     /// begins. 0: there is none.
     pub(crate) grace: u64,
@@ -164,7 +167,9 @@ pub(crate) struct Records {
 pub(crate) struct SessionRegistry {
     pub(crate) orders: watch::Sender<Orders>,
     pub(crate) answers: SharedAnswers,
-    pub(crate) turns: Semaphore,
+    /// Counts the logins at the successor that have not ended.
+    pub(crate) logins_ahead: BusySessions,
+    pub(crate) turns: Arc<Semaphore>,
     pub(crate) urgent_turns: Semaphore,
     records: Mutex<Records>,
 }
@@ -174,7 +179,8 @@ impl SessionRegistry {
         Self {
             orders: watch::Sender::default(),
             answers: SharedAnswers::default(),
-            turns: Semaphore::new(BACKGROUND_TURNS),
+            logins_ahead: BusySessions::default(),
+            turns: Arc::new(Semaphore::new(BACKGROUND_TURNS)),
             urgent_turns: Semaphore::new(URGENT_TURNS),
             records: Mutex::default(),
         }

@@ -55,6 +55,23 @@ impl Tracker {
         }
     }
 
+    /// Returns `false` only if the client's next bytes surely read nothing outside of the transaction for
+    /// which the session has [waited](Self::note_fresh). Such statements should not wait: the replay may be
+    /// waiting for their transaction's locks.
+    pub(crate) fn may_begin(&mut self, bytes: &[u8]) -> bool {
+        match self {
+            Self::Postgres(t) => t.may_begin(bytes),
+            Self::MySql(t) => t.may_begin(bytes),
+        }
+    }
+
+    pub(crate) fn note_fresh(&mut self) {
+        match self {
+            Self::Postgres(t) => t.may_have_chained = false,
+            Self::MySql(t) => t.note_fresh(),
+        }
+    }
+
     /// What the requests since the last call mean for a dump.
     pub(crate) fn take_dump_step(&mut self) -> Option<DumpStep> {
         match self {

@@ -700,6 +700,21 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         self.connect().await
     }
 
+    /// An offset for strong reads. The primary's is at or after each commit that it has acknowledged, and its
+    /// standbys reach it without a further commit. A standby shows all commits up to its own.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    async fn read_offset(&self, _role: Role) -> Result<u64, EngineError> {
+        Err(EngineError::NotRunning)
+    }
+
+    /// Makes a client's connection from before the promotion like one from after it. `None`: this database
+    /// keeps no such sessions, or is no primary.
+    fn adopt_client(&self, _connection: BoxStream) -> Option<BoxStream> {
+        None
+    }
+
     /// Finds the accounts whose logins differ from those on a plain server. `keeps_hosts` is that of
     /// [`ClientOrigin`].
     ///

@@ -482,6 +482,10 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.password_hashes(&user).await }).await
     }
 
+    async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {
+        self.run(move |this| async move { this.read_offset(role).await }).await
+    }
+
     async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
         self.run(|this| async move { this.hidden_state().await }).await
     }

@@ -94,6 +94,8 @@ impl PostgresEngine {
             was_primary: AtomicBool::new(false),
             has_store: AtomicBool::new(false),
             is_stop_slow: AtomicBool::new(false),
+            is_flush_due: AtomicBool::new(false),
+            flush_lock: tokio::sync::Mutex::default(),
             is_damaged: AtomicBool::new(false),
             early_receiver: tokio::sync::Mutex::default(),
             is_replay_blocked: AtomicBool::new(false),
@@ -523,6 +525,14 @@ impl Engine for PostgresEngine {
         let database = self.inner.database_pid().map_err(std::io::Error::other)?;
         let stream = self.inner.filter_login(&self.threads, database, origin, Box::new(stream));
         Ok(self.inner.gate.guard(database, stream))
+    }
+
+    fn adopt_client(&self, connection: BoxStream) -> Option<BoxStream> {
+        Some(self.inner.gate.of(self.inner.database_pid().ok()?)?.guard(connection))
+    }
+
+    async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {
+        self.threads.run(self.inner().read_offset(role)).await
     }
 
     async fn activity(&self) -> Result<DatabaseActivity, EngineError> {

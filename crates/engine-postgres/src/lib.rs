@@ -146,6 +146,9 @@ struct Postgres {
     has_store: AtomicBool,
     /// Whether the last checkpoint before a stop was long.
     is_stop_slow: AtomicBool,
+    /// Whether a flush for strong readers has yet to begin, and the turn for it.
+    is_flush_due: AtomicBool,
+    flush_lock: tokio::sync::Mutex<()>,
     /// Whether the database has met a wrong checksum in this copy.
     is_damaged: AtomicBool,
     early_receiver: tokio::sync::Mutex<Option<replication::early_receiver::EarlyReceiver>>,

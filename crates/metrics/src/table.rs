@@ -193,6 +193,9 @@ metrics! {
         dial_errors: Counter[endpoint] "The failed attempts to reach a database";
         endpoint_bytes: Counter[endpoint, direction] kept
             "The bytes from clients (`in`) and to clients (`out`)";
+        reader_wait_seconds: Histogram[]
+            "How long the requests of strong readers have waited until their database had all commits";
+        reader_waits_failed: Counter[] "Those of these waits after which a session had to move or end";
         hold_seconds: Histogram[endpoint] kept
             "How long clients have waited for a database, of those that waited";
     }

@@ -44,6 +44,9 @@ const REBUILD_REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the primary may take to stop in a switchover before the switchover is given up.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(24);
 
+/// The same for a requested one, whose sessions first get 20 s to log in at the successor.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(44);
+
 /// How long an election may be possible only with the copy of the node that it leaves out. After this time an
 /// epoch begins that counts all nodes. A seal takes about 0.1 s, and the other nodes began theirs at the same
 /// time.
@@ -354,12 +357,12 @@ impl Controller {
         match request {
             OperatorRequest::Switchover { .. } if led.successor.is_some() => {
                 let since = first_seen(&mut self.switchover_since, state.epoch, now);
-                if now.since(since) < SWITCHOVER_TIMEOUT {
+                if now.since(since) < REQUEST_TIMEOUT {
                     return Vec::new();
                 }
                 self.switchover_since = None;
                 refuse(format!(
-                    "{} has not stopped within {SWITCHOVER_TIMEOUT:?} and remains the primary",
+                    "{} has not stopped within {REQUEST_TIMEOUT:?} and remains the primary",
                     led.primary
                 ))
             }

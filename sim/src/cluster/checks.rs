@@ -1,5 +1,6 @@
 //! The checks at the end of a run.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use trine_engine_core::CopyState;
@@ -16,14 +17,7 @@ use super::world::{MS, World};
 pub(super) fn check_run(world: &World, history: &ClientHistory, plan: &Plan) -> Vec<String> {
     let mut failures = world.violations.clone();
     let Some(primary) = primary(world) else { return vec!["there is no primary".to_owned()] };
-    let list: Vec<u64> = primary
-        .log
-        .iter()
-        .filter_map(|e| match e.kind {
-            EntryKind::Append(value) => Some(value),
-            _ => None,
-        })
-        .collect();
+    let list = appended(primary);
     failures
         .extend(list::check(&history.appends, &history.reads, &list).iter().take(5).map(ToString::to_string));
     for (key, operations) in &history.registers {
@@ -45,6 +39,25 @@ pub(super) fn check_run(world: &World, history: &ClientHistory, plan: &Plan) -> 
         failures.extend(dirty.take(3).map(|r| format!("a standby showed what was taken back: {r:?}")));
     }
     failures
+}
+
+/// Checks that each read at a reader endpoint has all values that were acknowledged before it was sent.
+pub(super) fn check_strong_reads(world: &mut World, history: &ClientHistory) {
+    let list = primary(world).map(appended).unwrap_or_default();
+    let acknowledged: BTreeMap<u64, u64> =
+        history.appends.iter().filter(|a| a.span.is_answered()).map(|a| (a.value, a.span.end())).collect();
+    world.trace(format!("{} strong reads", history.standby_reads.len()));
+    for read in &history.standby_reads {
+        let is_due = |value: &&u64| acknowledged.get(value).is_some_and(|at| *at < read.span.asked);
+        if let Some(value) = list.iter().skip(read.length).find(is_due) {
+            return world.report_violation(format!("a strong read lacks {value}: {read:?}"));
+        }
+    }
+}
+
+fn appended(db: &Database) -> Vec<u64> {
+    let value = |kind| if let EntryKind::Append(value) = kind { Some(value) } else { None };
+    db.log.iter().filter_map(|entry| value(entry.kind)).collect()
 }
 
 /// Checks that each client wrote again during a fault of the node `faulty`, and through each other node.

@@ -71,6 +71,7 @@ pub(super) struct Client {
     pub(super) history: SharedHistory,
     pub(super) writers: Vec<SocketAddr>,
     pub(super) readers: Vec<SocketAddr>,
+    pub(super) only_reads: bool,
     pub(super) rng: StdRng,
 }
 
@@ -88,7 +89,7 @@ impl Client {
         let network = SimNetwork::of(self.world.clone(), usize::MAX);
         let mut after: Option<usize> = None;
         while !lock_history(&self.history).stop {
-            let standby = self.number == 0 && self.rng.random_bool(0.3);
+            let standby = self.only_reads || (self.number == 0 && self.rng.random_bool(0.3));
             let endpoints = if standby { &self.readers } else { &self.writers };
             // After a failure, a driver tries the next address of its list. Behind a firewall, clients always
             // do: each must meet the fault, and each node must get a chance to serve.
@@ -112,7 +113,7 @@ impl Client {
     async fn session(&mut self, stream: BoxStream, node: usize, standby: bool) -> Option<()> {
         let (read, mut write) = tokio::io::split(stream);
         let mut lines = BufReader::new(read).lines();
-        let requests = if standby { 3 } else { 40 };
+        let requests = if standby && !self.only_reads { 3 } else { 40 };
         for _ in 0..requests {
             if lock_history(&self.history).stop {
                 return None;

@@ -28,6 +28,9 @@ pub struct RunConditions {
     pub sites: Option<SitePlan>,
     /// `Some`: proposals that change only a text are dropped. With `true`, each sentence is scrambled, too.
     pub scrambles: Option<bool>,
+    /// `Some`: each read at a reader endpoint must see all acknowledged commits. The value says whether the
+    /// nodes are set to that.
+    pub strong_reads: Option<bool>,
 }
 
 impl RunConditions {
@@ -43,7 +46,8 @@ impl RunConditions {
         Self { chores: Some(chores), ..Self::default() }
     }
 
-    /// Returns the conditions of a seed's plan. In every third one, the nodes' patience varies.
+    /// Returns the conditions of a seed's plan. In every third one, the nodes' patience varies, and in every
+    /// second one, reads are strong.
     #[must_use]
     pub fn drawn_for(plan: &Plan) -> Self {
         let rng = &mut StdRng::seed_from_u64(plan.seed ^ 0x7374_7261);
@@ -57,6 +61,6 @@ impl RunConditions {
         };
         let mut strains: Vec<_> = (0..changes).map(draw).collect();
         strains.sort_unstable();
-        Self { strains, ..Self::default() }
+        Self { strains, strong_reads: plan.seed.is_multiple_of(2).then_some(true), ..Self::default() }
     }
 }

@@ -108,6 +108,18 @@ impl DatabaseHandle {
         self.with(inspect)
     }
 
+    /// The answer takes time, in which the database may lose its role.
+    pub(super) async fn read_offset(
+        &self,
+        role: Role,
+        of: fn(&mut World, usize, Role) -> u64,
+    ) -> Result<u64, EngineError> {
+        self.require_role(role, "say how far its readers see")?;
+        let offset = self.with(|w, i| (!w.machine(i).db.faults.hung).then(|| of(w, i, role)));
+        self.delay(0, 2).await;
+        offset.ok_or(EngineError::NotRunning)
+    }
+
     pub(super) async fn identity(&self) -> Option<CopyId> {
         self.delay(0, 2).await;
         self.with(|w, i| w.machine(i).db.id.map(CopyId))

@@ -116,7 +116,8 @@ impl Folders {
     }
 
     /// Returns the configuration of node `i`.
-    pub(super) fn config(&self, plan: &Plan, i: usize) -> Option<Config> {
+    pub(super) fn config(&self, plan: &Plan, i: usize, is_strong: bool) -> Option<Config> {
+        let reads = if is_strong { "strong" } else { "eventual" };
         let count = if i < plan.founders() { plan.founders() } else { plan.nodes };
         let (me, kind, acks) = (name(i)?, plan.product.engine().as_str(), plan.acks.min(count - 1));
         let durability = if plan.available { "available" } else { "strict" };
@@ -126,7 +127,7 @@ impl Folders {
              engine = {{ kind = '{kind}', verify_every_h = 0 }}\n\
              sync = {{ acks = {acks}, durability = '{durability}', grace_ms = 5000 }}\n\
              replace = {{ spares = ['/spare'], failed_after_s = 1, slow_after_s = 0 }}\n\
-             endpoint = {{ max_connections = 100, reader_max_lag_ms = 0 }}\n",
+             endpoint = {{ max_connections = 100, reader_max_lag_ms = 0, reader_consistency = '{reads}' }}\n",
             self.path.join(me.as_str()).display()
         );
         if let Some(url) = self.store_url {

@@ -135,7 +135,9 @@ impl<'a> Simulation<'a> {
             .build();
         let mut hosts = Vec::new();
         for i in 0..plan.nodes {
-            let Some(config) = folders.config(plan, i) else { continue };
+            let Some(config) = folders.config(plan, i, conditions.strong_reads == Some(true)) else {
+                continue;
+            };
             let (world, is_founder) = (world.clone(), i < plan.founders());
             hosts.push(address(i));
             sim.host(address(i), move || {
@@ -156,9 +158,11 @@ impl<'a> Simulation<'a> {
             history: history.clone(),
             writers: endpoints(ports.writer),
             readers: endpoints(ports.reader),
+            only_reads: number == CLIENTS,
             rng: StdRng::seed_from_u64(plan.seed.wrapping_add(number as u64)),
         };
-        let clients: Vec<Client> = (0..CLIENTS).map(client).collect();
+        let clients: Vec<Client> =
+            (0..CLIENTS + usize::from(conditions.strong_reads.is_some())).map(client).collect();
         let operator =
             operator::run(requests.clone(), world.clone(), history.clone(), folders.ca(), plan.nodes);
         let has_changes = conditions.chores.is_some()
@@ -199,6 +203,9 @@ impl<'a> Simulation<'a> {
                 let mut history = lock_history(&self.history);
                 if self.conditions.clocks_stop {
                     history.forget_reads();
+                }
+                if self.conditions.strong_reads.is_some() {
+                    checks::check_strong_reads(&mut lock(&self.world), &history);
                 }
                 checks::check_run(&lock(&self.world), &history, self.plan)
             }

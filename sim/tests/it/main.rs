@@ -12,3 +12,4 @@ mod searches;
 mod semisync;
 mod sites;
 mod slowness;
+mod strong_reads;

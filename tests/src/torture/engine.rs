@@ -72,6 +72,11 @@ impl TestedEngine {
     pub fn options(self) -> Result<Options> {
         let disks = ["n1", "n2", "n3"].map(|n| (n, DiskKind::Freezable));
         let options = Options { disks: disks.to_vec(), ..Options::network().with_measured_strain() };
+        let options = if self.replicates_itself() {
+            options.set("endpoint.reader_consistency=strong")
+        } else {
+            options
+        };
         match self {
             // Allows a backup tool to read the log.
             Self::Postgres => Ok(options.set(super::applications::PREPARED_TRANSACTIONS).set(&format!(
@@ -107,6 +112,11 @@ impl TestedEngine {
         }
     }
 
+    /// Whether the database has its own replication, and so standbys that can be read.
+    pub(super) const fn replicates_itself(self) -> bool {
+        matches!(self, Self::Postgres | Self::Mariadb | Self::Mysql)
+    }
+
     /// Whether the database runs in a container.
     const fn is_contained(self) -> bool {
         matches!(self, Self::RedisDocker | Self::FirebirdDocker | Self::SqliteDocker)
@@ -116,7 +126,7 @@ impl TestedEngine {
     /// and the log of the volume uses the same port as the calls between agents.
     #[must_use]
     pub fn supports(self, kind: FaultKind, role: FaultTarget) -> bool {
-        let on_volume = !matches!(self, Self::Postgres | Self::Mariadb | Self::Mysql);
+        let on_volume = !self.replicates_itself();
         match kind {
             FaultKind::ReplicationCut => !on_volume,
             FaultKind::CantStart if on_volume => role == FaultTarget::Primary,

@@ -17,7 +17,7 @@ use super::kind::{FaultKind, FaultTarget, OUTAGES};
 use super::plan::{TorturePlan, TortureStep};
 use super::record::{StepResult, TortureRecord, seconds};
 use super::restores::{FinishedRun, Restores};
-use super::workload::{Workload, read_list};
+use super::workload::{StrongReaders, Workload, read_list};
 use crate::cluster::{Cluster, TestDatabase, trine_version};
 use crate::store::{StoreOutage, TestStore, wait_restorable};
 use crate::wait::now_ns;
@@ -45,7 +45,7 @@ pub struct RunLimits<'a> {
 }
 
 /// Runs the plan of this seed on the cluster. The record contains every problem that was found. `say` gets a
-/// line for each step.
+/// line for each step. The cluster needs [`TestedEngine::options`].
 pub fn run(
     cluster: &Cluster,
     engine: TestedEngine,
@@ -72,6 +72,8 @@ fn run_steps(
     }
     let start = now_ns();
     let workload = Workload::start(cluster, record.engine)?;
+    let readers =
+        record.engine.replicates_itself().then(|| StrongReaders::start(cluster, &workload)).transpose()?;
     let applications = limits.has_applications.then(|| Applications::start(cluster)).transpose()?;
     if limits.restores.is_some() {
         wait_restorable(cluster)?;
@@ -124,6 +126,10 @@ fn run_steps(
         record.wrong.push(format!("{e:#}"));
     }
     record.wrong.extend(applications.and_then(|all| all.stop(cluster).err()).map(|e| format!("{e:#}")));
+    if let Some(readers) = readers {
+        record.wrong.extend(readers.wait_standbys().err().map(|e| format!("{e:#}")));
+        say(&format!("          {}", readers.summary()));
+    }
     let history = workload.stop()?;
     record.seconds = seconds(now_ns() - start);
     let counts = history.counts();

@@ -4,6 +4,8 @@
 //! same node. So each node also has a *witness*: a client that prefers this node and gives up soon. Only such
 //! clients can hear an old and a new primary at the same time.
 
+mod readers;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -21,6 +23,8 @@ use super::session::{ClientSession, Failure, WorkloadRequest, WorkloadResponse};
 use crate::cluster::Cluster;
 use crate::dsn::AS_PRINTED;
 use crate::wait::{now_ns, wait_until, while_running};
+
+pub use readers::StrongReaders;
 
 /// The number of clients that append to the list.
 const APPENDERS: u32 = 4;
@@ -49,6 +53,8 @@ struct Shared {
     /// The number of acknowledged writes of each client.
     acknowledged: [AtomicU64; (APPENDERS + OVERWRITERS) as usize],
     history: Mutex<OperationLog>,
+    /// The place and the value of the last acknowledged append in the list.
+    newest_append: Mutex<(usize, u64)>,
 }
 
 /// The running clients. Dropping the value ends the clients.
@@ -225,6 +231,10 @@ impl WorkloadClient {
                 self.record(|h| {
                     h.answers.push(AnswerRecord { asked, at, by, write: write.is_some(), client })
                 });
+                if let WorkloadRequest::Append(value) = request {
+                    let mut newest = self.shared.newest_append.lock().unwrap();
+                    *newest = (response.length, value).max(*newest);
+                }
                 if write.is_some() {
                     self.shared.acknowledged[self.number as usize].fetch_add(1, Ordering::Relaxed);
                 }

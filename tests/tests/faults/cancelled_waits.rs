@@ -25,10 +25,21 @@ fn is_held(
     [first, retry]: [&str; 2],
     cancel: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
+    are_held(cluster, frozen, || client(cluster, first), || client(cluster, retry), cancel)
+}
+
+/// Like [`is_held`], with any clients.
+pub(crate) fn are_held(
+    cluster: &Cluster,
+    frozen: &[u32],
+    first: impl FnOnce() -> Result<()> + Send,
+    retry: impl FnOnce() -> Result<()> + Send,
+    cancel: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     thread::scope(|scope| {
-        let first = scope.spawn(|| client(cluster, first));
+        let first = scope.spawn(first);
         cancel()?;
-        let retry = scope.spawn(|| client(cluster, retry));
+        let retry = scope.spawn(retry);
         let said = cluster.wait_status("the reason for the silence", SOON, |now| {
             retry.is_finished() || format!("{:?}", now.nodes).contains("whose wait was cancelled")
         });

@@ -40,6 +40,7 @@ pub(crate) enum SessionCall {
         epoch: Epoch,
         is_switchover: bool,
     },
+    LogInAhead(Epoch),
     Prepare(Epoch),
     Pause(Epoch),
     Settle {
@@ -124,8 +125,14 @@ pub(crate) async fn answer_session_call(
         SessionCall::Announce { epoch, is_switchover } => {
             note_hand_over(node, from, epoch, is_switchover).await?
         }
+        SessionCall::LogInAhead(epoch) => {
+            if let [_, successor] = announced(epoch)?.nodes.as_slice() {
+                writer.log_in_ahead(epoch, target(node, successor)).await;
+            }
+        }
         SessionCall::Prepare(epoch) => {
             let notice = announced(epoch)?;
+            routes.notices.send_modify(|notices| notices.hand_over.iter_mut().for_each(|n| n.is_near = true));
             let leaving: Vec<Target> = notice.nodes.iter().map(|name| target(node, name)).collect();
             let readers = join_all(leaving.iter().map(|target| reader.left(target)));
             let is_urgent = notice.until.is_some() || node.state().is_slow(from);
@@ -206,7 +213,7 @@ async fn note_hand_over(
     let until = (!is_switchover).then(|| node.clock.now() + PRIMARY_NOTICE);
     node.routes.notices.send_modify(|notices| {
         let is_paused = notices.hand_over.as_ref().is_some_and(|last| last.epoch == epoch && last.is_paused);
-        notices.hand_over = Some(HandOverNotice { epoch, nodes, until, is_paused });
+        notices.hand_over = Some(HandOverNotice { epoch, nodes, until, is_near: is_paused, is_paused });
     });
     Ok(())
 }

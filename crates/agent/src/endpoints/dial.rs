@@ -11,41 +11,16 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use trine_endpoint::{Backend, Dialer, EndpointKind, ForwardedSession, Permit, PlacedSession, Target};
+use trine_endpoint::{Backend, Dialer, EndpointKind, PlacedSession, Target};
 use trine_platform::BoxStream;
 use trine_protocol::{ClientOrigin, Epoch, KillOutcome, KillRequest, NodeName};
 
 use super::calls::{ANSWER_TIMEOUT, PREPARE_TIMEOUT, SessionCall, ask, members, placed_sessions};
-use super::listeners::wait_for_listeners;
-use super::routes::{coordinates_moves, wire};
+use super::routes::coordinates_moves;
+use super::serve::{ACCEPTED, SessionPreface, SourceEndpoint, admit, adopt, connect_ahead};
+use super::strong_reads::{await_commits, wait_limit};
 use crate::node::{Node, weight_of_lag};
-
-/// The first line of a session that an endpoint forwards to another node.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SessionPreface {
-    pub(crate) endpoint: SourceEndpoint,
-    pub(crate) epoch: Epoch,
-    /// The session is a listener that moves.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) listens: bool,
-    #[serde(default)]
-    pub(crate) origin: ClientOrigin,
-}
-
-/// The endpoint that a session came in through.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum SourceEndpoint {
-    Writer,
-    Reader,
-}
-
-/// The answer of the serving node when it accepts the session.
-const ACCEPTED: u8 = b'+';
-/// The answer of the serving node when it refuses the session.
-const REFUSED: u8 = b'-';
 
 /// Opens the connections of one of this node's endpoints.
 #[derive(Debug)]
@@ -65,17 +40,10 @@ impl NodeDialer {
             .any(|own| own == ip || own.is_loopback() && ip == std::net::Ipv4Addr::LOCALHOST)
     }
 
-    async fn open(
-        &self,
-        target: &Target,
-        epoch: Epoch,
-        mut origin: ClientOrigin,
-        listens: bool,
-    ) -> io::Result<Backend> {
+    async fn preface(&self, epoch: Epoch, mut origin: ClientOrigin) -> SessionPreface {
         let config = self.node.config();
-        let has_host_lines = config.has_host_lines();
         origin.keeps_hosts = config.keeps_account_hosts();
-        if let Some(address) = origin.address.filter(|_| has_host_lines) {
+        if let Some(address) = origin.address.filter(|_| config.has_host_lines()) {
             origin.is_member = self.is_member(address.ip()).await;
         }
         let source = match self.kind {
@@ -83,7 +51,10 @@ impl NodeDialer {
             // The instance endpoint leads only to this node, and this node's role may be either.
             EndpointKind::Reader | EndpointKind::Instance => SourceEndpoint::Reader,
         };
-        let preface = SessionPreface { endpoint: source, epoch, listens, origin };
+        SessionPreface { endpoint: source, epoch, listens: false, is_ahead: false, origin }
+    }
+
+    async fn open(&self, target: &Target, preface: SessionPreface) -> io::Result<Backend> {
         let node = match target {
             Target::Local => {
                 let permit = admit(&self.node, &preface).await?;
@@ -98,16 +69,13 @@ impl NodeDialer {
             }
             Target::Remote(node) => node,
             Target::Replica(name) => {
-                let has_rules = has_host_lines || preface.origin.keeps_hosts;
+                let has_rules = self.node.config().has_host_lines() || preface.origin.keeps_hosts;
                 let opened = self.node.replicas.open_session(name, &preface.origin, has_rules).await;
                 return opened.map(Backend::without_permit);
             }
         };
-        let mut stream = self.node.peers.open_stream(node, &preface).await.map_err(io::Error::other)?;
-        match stream.read_u8().await? {
-            ACCEPTED => Ok(Backend::without_permit(stream)),
-            _ => Err(io::Error::other(format!("{node} does not serve this endpoint in epoch {epoch}"))),
-        }
+        let stream = self.node.peers.open_stream(node, &preface).await.map_err(io::Error::other)?;
+        accepted(stream, node, preface.epoch).await.map(Backend::without_permit)
     }
 
     /// Asks the node of `target`. The primary answers for a read replica.
@@ -126,7 +94,7 @@ impl NodeDialer {
 #[async_trait]
 impl Dialer for NodeDialer {
     async fn dial(&self, target: &Target, epoch: Epoch) -> io::Result<Backend> {
-        self.open(target, epoch, ClientOrigin::default(), false).await
+        self.open(target, self.preface(epoch, ClientOrigin::default()).await).await
     }
 
     async fn dial_for(
@@ -136,7 +104,41 @@ impl Dialer for NodeDialer {
         origin: &ClientOrigin,
         listens: bool,
     ) -> io::Result<Backend> {
-        self.open(target, epoch, origin.clone(), listens).await
+        if let Some(limit) = wait_limit(&self.node).filter(|_| self.reads_strongly()) {
+            // The login, too, should find its user and its database.
+            await_commits(&self.node, target, limit.min(ANSWER_TIMEOUT)).await?;
+        }
+        self.open(target, SessionPreface { listens, ..self.preface(epoch, origin.clone()).await }).await
+    }
+
+    fn reads_strongly(&self) -> bool {
+        self.kind == EndpointKind::Reader && wait_limit(&self.node).is_some()
+    }
+
+    async fn await_commits(&self, target: &Target) -> io::Result<()> {
+        let (node, began) = (&self.node, self.node.clock.now());
+        let Some(limit) = wait_limit(node) else { return Ok(()) };
+        let waited = await_commits(node, target, limit).await;
+        node.metrics.reader_wait_seconds.with([]).observe(node.clock.now().since(began));
+        waited.inspect_err(|_| node.metrics.reader_waits_failed.with([]).increment())
+    }
+
+    async fn dial_ahead(&self, to: &Target, epoch: Epoch, origin: &ClientOrigin) -> io::Result<BoxStream> {
+        let preface = SessionPreface { is_ahead: true, ..self.preface(epoch, origin.clone()).await };
+        let Target::Remote(name) = to else { return connect_ahead(&self.node, &preface).await };
+        accepted(self.node.peers.open_stream(name, &preface).await.map_err(io::Error::other)?, name, epoch)
+            .await
+    }
+
+    async fn adopt(&self, to: &Target, epoch: Epoch, mut ahead: BoxStream) -> io::Result<Backend> {
+        let Target::Remote(name) = to else {
+            return adopt(&self.node, epoch, ahead)
+                .await
+                .map(|(permit, to)| Backend::with_permit(to, permit));
+        };
+        ahead.write_u64(epoch.0).await?;
+        ahead.flush().await?;
+        accepted(ahead, name, epoch).await.map(Backend::without_permit)
     }
 
     async fn placed_sessions(&self) -> Vec<PlacedSession> {
@@ -205,92 +207,9 @@ impl Dialer for NodeDialer {
     }
 }
 
-/// Serves a session that the endpoint of another node has forwarded to this node.
-pub(crate) async fn serve(node: &Arc<Node>, from: &NodeName, preface: SessionPreface, mut stream: BoxStream) {
-    let opened = match admit(node, &preface).await {
-        Ok(permit) => node.connections.connect_client(preface.origin.clone()).await.map(|s| (permit, s)),
-        Err(why) => Err(why),
-    };
-    let (permit, backend) = match opened {
-        Ok(opened) => opened,
-        Err(error) => {
-            tracing::debug!(?preface, %error, "a forwarded session is refused");
-            let _ = stream.write_u8(REFUSED).await;
-            let _ = stream.shutdown().await;
-            return;
-        }
-    };
-    if stream.write_u8(ACCEPTED).await.is_err() || stream.flush().await.is_err() {
-        return;
+async fn accepted(mut stream: BoxStream, node: &NodeName, epoch: Epoch) -> io::Result<BoxStream> {
+    match stream.read_u8().await? {
+        ACCEPTED => Ok(stream),
+        _ => Err(io::Error::other(format!("{node} does not serve this endpoint in epoch {epoch}"))),
     }
-    let cancel = tokio_util::sync::CancellationToken::new();
-    let ended = cancel.clone().drop_guard();
-    let watcher = cancel_when_over(node, from, preface.epoch, cancel.clone(), permit.is_some());
-    trine_endpoint::keep_passwords(node.config().endpoint.move_sessions);
-    let mut served = ForwardedSession::new(wire(node), permit.clone(), cancel);
-    if is_primary_session(permit.as_ref()) {
-        let sessions = node.routes.sessions_of(from);
-        (served.drain, served.busy) = (Some(sessions.drain.subscribe()), sessions.busy);
-    }
-    tokio::select! {
-        () = served.relay(stream, backend) => {}
-        () = watcher => {}
-    }
-    drop(ended);
-}
-
-fn is_primary_session(permit: Option<&Arc<dyn Permit>>) -> bool {
-    permit.is_some()
-}
-
-/// Cancels the session when this node stops serving the epoch, or when the node `from` is lost. Never
-/// returns: the relay ends the session.
-async fn cancel_when_over(
-    node: &Node,
-    from: &NodeName,
-    epoch: Epoch,
-    cancel: tokio_util::sync::CancellationToken,
-    permitted: bool,
-) {
-    let (mut serving, mut reconciler) = (node.serving.changes(), node.reconciler.subscribe());
-    tokio::select! {
-        _ = serving.wait_for(|e| *e != epoch), if permitted => {}
-        // The client should hear the reason from its endpoint, and not from the stopping database.
-        _ = reconciler.wait_for(|r| r.stepped_down == Some(epoch)), if permitted => {}
-        // The kernel of a frozen agent keeps the connection open, and with it the session's locks.
-        () = node.paths.falls_silent(from) => {}
-    }
-    cancel.cancel();
-    std::future::pending::<()>().await;
-}
-
-/// The permit to serve clients as the open primary of `epoch`. `None`: this node may not do so, because it is
-/// not this primary or because its lease has run out.
-pub(crate) fn primary_permit(node: &Node, epoch: Epoch) -> Option<Arc<dyn Permit>> {
-    let state = node.state();
-    let leads = state.is_open()
-        && node.admits_writers()
-        && state.epoch == epoch
-        && node.reconciler.borrow().leading == Some(epoch)
-        && node.serving.epoch() == Some(epoch)
-        && node.serving.valid();
-    if leads { Some(node.serving.clone()) } else { None }
-}
-
-/// Checks whether this node may serve the session. A session on the primary gets a permit; a session on a
-/// standby gets `None`.
-async fn admit(node: &Node, preface: &SessionPreface) -> io::Result<Option<Arc<dyn Permit>>> {
-    let SessionPreface { endpoint: source, epoch, listens, .. } = *preface;
-    if primary_permit(node, epoch).is_some() {
-        if !listens {
-            wait_for_listeners(&node.routes, epoch, &*node.clock).await;
-        }
-        if let Some(permit) = primary_permit(node, epoch) {
-            return Ok(Some(permit));
-        }
-    }
-    if source == SourceEndpoint::Reader && crate::observe::is_readable(node) {
-        return Ok(None);
-    }
-    Err(io::Error::other(format!("this node is not the open primary of epoch {epoch} and can't serve reads")))
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use trine_endpoint::{Endpoint, MoveCounts};
+use trine_endpoint::{Endpoint, MoveCounts, WireProtocol};
 use trine_protocol::{Epoch, NodeName};
 
 use super::calls::{
     ANSWER_TIMEOUT, EndingSession, PREPARE_TIMEOUT, SessionCall, ask, ask_all, members, pause_own_sessions,
 };
-use super::routes::coordinates_moves;
-use crate::node::Node;
+use super::routes::{coordinates_moves, wire};
+use crate::node::{FullReport, Node};
 
 /// How long a survey may take, and how long a count waits for the last moves.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,6 +25,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long idle sessions may take to leave a primary that is in no hurry. Each takes about 9 ms of a core,
 /// and those that are left lengthen the pause.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long sessions may take before that to log in at the successor. The controller allows a request this
+/// time, unless it runs an older version.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a primary whose agent stops waits for open transactions.
 const STOP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,6 +67,14 @@ async fn drain(node: &Node, epoch: Epoch, is_switchover: bool, limit: Duration) 
     let asked = if coordinates_moves(node) { all.as_slice() } else { &[] };
     let (told, _) = ask_all::<()>(node, asked, &announce, ANSWER_TIMEOUT).await;
     let is_urgent = !is_switchover || node.state().is_slow(node.me());
+    let is_current = |of: &FullReport| of.status.agent_version.as_deref() == Some(env!("CARGO_PKG_VERSION"));
+    if !is_urgent
+        && wire(node) == WireProtocol::Postgres
+        && node.state().request.is_some()
+        && node.cluster_view.borrow().reports.values().all(is_current)
+    {
+        ask_all::<()>(node, &told, &SessionCall::LogInAhead(epoch), LOGIN_TIMEOUT).await;
+    }
     let patience = if is_urgent { PREPARE_TIMEOUT } else { RELEASE_TIMEOUT };
     let (_, late) = ask_all::<Option<usize>>(node, &told, &SessionCall::Prepare(epoch), patience).await;
     let is_partial = late.into_iter().flatten().any(|sessions| sessions > 0);

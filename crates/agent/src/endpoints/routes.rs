@@ -1,9 +1,11 @@
 //! Chooses where this node's endpoints lead.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use trine_config::Setting;
 use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, WireProtocol};
 use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName, SiteStage};
 
@@ -18,6 +20,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long readers may take to leave the primary when a standby serves again.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
+const WAIT_MS: Setting<u64> = Setting::number("endpoint.reader_wait_ms");
+
 /// Updates the endpoints' routes and limits whenever something changes that they depend on.
 pub(crate) async fn run_router(node: Arc<Node>) {
     let mut state = node.consensus.state();
@@ -30,6 +34,7 @@ pub(crate) async fn run_router(node: Arc<Node>) {
     let mut readers_on_primary = None;
     let mut paths = node.paths.changes();
     let mut limits = None;
+    let mut behind = node.routes.strong.behind.subscribe();
     loop {
         update_limits(&node, &mut limits);
         follow_hand_over(&node);
@@ -56,6 +61,7 @@ pub(crate) async fn run_router(node: Arc<Node>) {
             _ = promises.changed() => {}
             _ = paths.changed() => {}
             _ = configs.changed() => {}
+            _ = behind.changed() => {}
             // A node that is cut off hears of no change: its copy only grows old.
             () = node.ticks.wait(RECHECK_INTERVAL) => {}
         }
@@ -64,7 +70,10 @@ pub(crate) async fn run_router(node: Arc<Node>) {
 
 /// Gives the endpoints their limits, unless these are still `last`.
 fn update_limits(node: &Node, last: &mut Option<EndpointLimits>) {
-    let mut limits = node.config().endpoint.limits();
+    let config = node.config();
+    let wait_ms = if config.reads_strongly() { config.get(WAIT_MS) } else { 0 };
+    node.routes.strong.wait_ms.store(wait_ms, Ordering::SeqCst);
+    let mut limits = config.endpoint.limits();
     let stays_closed =
         node.site().is_some_and(|site| !site.admits_writers() && site.stage != SiteStage::Promoting);
     if stays_closed || node.paths.is_cut_off() || is_about_to_be_shut_out(&node.state(), node.me()) {
@@ -146,15 +155,18 @@ fn follow_hand_over(node: &Node) {
 /// primary.
 fn route_readers(node: &Node, on_primary: &mut Option<(Epoch, Moment)>) {
     let (state, now, notices) = (node.state(), node.clock.now(), node.routes.notices.borrow().clone());
-    let names = notices.stopping.keys().chain(notices.hand_over.iter().flat_map(|notice| &notice.nodes));
+    let ending = notices.hand_over.iter().flat_map(|of| of.nodes.iter().skip(usize::from(!of.is_near)));
+    let names = notices.stopping.keys().chain(ending);
     let mut leaving: Vec<Target> = names.map(|name| target(node, name)).collect();
     let mut route = reader_route(node, &leaving);
     if let Destination::To(targets) = &mut route.destination
         && let Some(primary) = state.primary().map(|name| target(node, name))
     {
+        // A second of lag brings strong readers here, and must not end their transactions later.
+        let may_stay = |at| now.since(at) < RETURN_TIMEOUT || node.config().reads_strongly();
         if targets.contains(&primary) {
             *on_primary = Some((state.epoch, now));
-        } else if on_primary.is_some_and(|(epoch, at)| epoch == state.epoch && now.since(at) < RETURN_TIMEOUT)
+        } else if on_primary.is_some_and(|(epoch, at)| epoch == state.epoch && may_stay(at))
             && node.endpoints.reader.get().is_some_and(|reader| reader.sessions_of(&primary) > 0)
         {
             for list in [targets, &mut route.spare, &mut leaving] {
@@ -244,6 +256,7 @@ fn reader_route(node: &Node, leaving: &[Target]) -> Route {
                 || is_avoided(&state, name)
                 || !node.paths.takes_sessions(name)
                 || leaving.contains(&target)
+                || node.routes.strong.behind.borrow().contains(name)
             {
                 spare.push(target.clone());
             }

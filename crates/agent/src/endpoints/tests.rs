@@ -7,7 +7,7 @@ use trine_endpoint::{Destination, Dialer, EndpointKind, Route, Target};
 use trine_engine_core::{ProcessState, Role};
 use trine_protocol::Epoch;
 
-use super::dial::{SessionPreface, SourceEndpoint};
+use super::serve::{SessionPreface, SourceEndpoint};
 use super::*;
 use crate::node::{ClusterView, Node};
 use crate::observe::{own_report, run_inspector, run_reporter};
@@ -49,6 +49,7 @@ async fn forward(node: &Arc<Node>, epoch: u64) -> u8 {
             endpoint: SourceEndpoint::Writer,
             epoch: Epoch(epoch),
             listens: false,
+            is_ahead: false,
             origin: Default::default(),
         },
     );

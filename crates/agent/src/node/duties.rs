@@ -113,6 +113,8 @@ impl Fencing {
 duty! {
     /// Lets clients and other nodes use the database. For the endpoints and the calls of peers.
     Connections:
+    fn adopt_client(connection: BoxStream) -> Option<BoxStream>;
+    async fn read_offset(role: trine_engine_core::Role) -> Result<u64, EngineError>;
     async fn delay_commits(delay: std::time::Duration) -> Result<(), EngineError>;
     async fn connect_client(origin: ClientOrigin) -> io::Result<BoxStream>;
     async fn end_session(id: u64, only_statement: bool) -> Result<bool, EngineError>;

@@ -1,10 +1,12 @@
 //! The routes that the tasks set and the endpoints read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use trine_endpoint::{BusySessions, MoveCounts, Route};
-use trine_protocol::{Epoch, Moment, NodeName};
+use trine_protocol::{Epoch, Moment, NodeName, Position};
 
 /// The end of an epoch that its primary has announced.
 #[derive(Clone, Debug)]
@@ -14,6 +16,8 @@ pub(crate) struct HandOverNotice {
     pub(crate) nodes: Vec<NodeName>,
     /// Set if the primary's agent stops. A switchover lasts as long as the cluster's state says.
     pub(crate) until: Option<Moment>,
+    /// Until then, readers may still use the primary.
+    pub(crate) is_near: bool,
     pub(crate) is_paused: bool,
 }
 
@@ -33,12 +37,27 @@ pub(crate) struct PeerSessions {
     pub(crate) busy: BusySessions,
 }
 
+/// What the strong readers of this node's endpoint share.
+#[derive(Debug, Default)]
+pub(crate) struct StrongReads {
+    /// `endpoint.reader_wait_ms`, or 0 for eventual reads. Each request reads it.
+    pub(crate) wait_ms: AtomicU64,
+    /// The queues for each node's database, as the primary (`true`) or as a standby.
+    pub(crate) queues: Mutex<BTreeMap<(NodeName, bool), mpsc::UnboundedSender<Waiter>>>,
+    /// The standbys that have made a reader wait in vain, until they have caught up.
+    pub(crate) behind: watch::Sender<BTreeSet<NodeName>>,
+}
+
+/// The position that a request waits for, and where it wants to hear of the database's.
+pub(crate) type Waiter = (Position, oneshot::Sender<Position>);
+
 /// The routes of the endpoints.
 #[derive(Debug)]
 pub(crate) struct RouteTable {
     pub(crate) writer: watch::Sender<Route>,
     pub(crate) reader: watch::Sender<Route>,
     pub(crate) instance: watch::Sender<Route>,
+    pub(crate) strong: StrongReads,
     pub(crate) notices: watch::Sender<RouteNotices>,
     pub(crate) forwarded: watch::Sender<BTreeMap<NodeName, PeerSessions>>,
     /// The number of listeners that come before all other sessions of this epoch.
@@ -63,6 +82,7 @@ impl Default for RouteTable {
             reader: hold("the cluster has no standby yet"),
             instance: hold("this node's database has no role yet"),
             notices: watch::Sender::default(),
+            strong: StrongReads::default(),
             forwarded: watch::Sender::default(),
             awaited_listeners: watch::Sender::default(),
             moves_before: watch::Sender::default(),

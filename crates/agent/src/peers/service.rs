@@ -126,6 +126,9 @@ impl Service for NodeService {
         if let Ok(EnginePreface { engine: ask }) = serde_json::from_value(preface.clone()) {
             return self.node.connections.serve(&from, ask, stream).await;
         }
+        if let Ok(preface) = serde_json::from_value(preface.clone()) {
+            return crate::endpoints::tell_positions(&self.node, preface, stream).await;
+        }
         match serde_json::from_value(preface) {
             Ok(preface) => crate::endpoints::serve(&self.node, &from, preface, stream).await,
             Err(error) => tracing::warn!(%from, %error, "can't read the first line of a stream"),

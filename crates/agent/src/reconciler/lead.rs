@@ -26,8 +26,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a clean stop may take while a standby waits to take over, and otherwise how long it may make no
 /// progress. After this time, the database is killed.
 ///
-/// The controller gives a switchover up after 24 s. That leaves this time after the waits for the sessions
-/// and for the successor.
+/// The controller gives a switchover up only when it has had this time, after the waits for the sessions and
+/// for the successor.
 const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long a slow primary may take to send the end of its log. Every commit that has waited for the sync

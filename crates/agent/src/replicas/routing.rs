@@ -63,7 +63,10 @@ fn expire(node: &Arc<Node>) {
 /// Sets the route and this node's problem. Returns whether there are replicas.
 fn publish(node: &Node) -> bool {
     let statuses = replica_statuses(node);
-    let routed = statuses.iter().map(|s| RoutedReplica { name: s.name.clone(), is_open: s.weight > 0.0 });
+    // They get their log through the store, too late for strong readers.
+    let serve = !node.config().reads_strongly();
+    let routed =
+        statuses.iter().map(|s| RoutedReplica { name: s.name.clone(), is_open: serve && s.weight > 0.0 });
     let routed: Vec<RoutedReplica> = routed.collect();
     node.routes.reader.send_if_modified(|route| {
         let is_news = route.replicas != routed;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use trine_config::{PARAMETERS, is_settable};
+use trine_config::{PARAMETERS, READER_CONSISTENCY, is_settable};
 use trine_engine_core::Finding;
-use trine_protocol::{Change, ClusterState, SpecificationEdit, Values};
+use trine_protocol::{Change, ClusterState, SiteStage, SpecificationEdit, Values};
 use trine_store::SiteAccess;
 
 use super::chain::Chain;
@@ -16,17 +16,26 @@ pub(super) fn own_settings(node: &Core) -> Values {
     values.retain(|key, _| (is_settable(key) || key.starts_with(PARAMETERS)) && !key.ends_with("_mb_s"));
     // This node may not have loaded them yet.
     let wanted = node.state().specification.values.clone();
-    values.extend(wanted.into_iter().filter(|(key, _)| SiteAccess::RETENTION.contains(&key.as_str())));
+    values.extend(
+        wanted
+            .into_iter()
+            .filter(|(key, _)| SiteAccess::RETENTION.contains(&key.as_str()) || key == READER_CONSISTENCY),
+    );
     values
 }
 
-/// The change after which this site keeps all that the leading one keeps. `None`: it does already.
+/// The change after which this site keeps all that the leading one keeps, and in a promotion reads as
+/// strongly. `None`: it does already.
 pub(super) fn adopt_retention(node: &Core, state: &ClusterState, leader: &Values) -> Option<Change> {
     let (own, number) = (own_settings(node), |of: &Values, key: &str| of.get(key)?.parse::<u64>().ok());
     let longer = SiteAccess::RETENTION.into_iter().filter(|key| number(leader, key) > number(&own, key));
+    let is_strong = |of: &Values| of.get(READER_CONSISTENCY).is_some_and(|mode| mode.contains("strong"));
+    let is_promoted = state.site().is_some_and(|site| site.stage == SiteStage::Promoting);
+    let longer =
+        longer.chain((is_promoted && is_strong(leader) && !is_strong(&own)).then_some(READER_CONSISTENCY));
     let edit = SpecificationEdit {
         after: state.specification.revision,
-        summary: "the retention of the leading site".to_owned(),
+        summary: "the retention or the consistency of the leading site".to_owned(),
         values: longer.map(|key| (key.to_owned(), leader.get(key).cloned())).collect(),
         ..SpecificationEdit::default()
     };
@@ -46,7 +55,8 @@ pub(crate) async fn differing_settings(node: &Core) -> Option<Finding> {
     let (own, mut places) = (own_settings(node), BTreeSet::new());
     for (name, theirs) in others.iter().filter(|(_, theirs)| !theirs.is_empty()) {
         let keys = own.keys().chain(theirs.keys()).filter(|key| own.get(*key) != theirs.get(*key));
-        places.extend(keys.map(|key| format!("{key} on {name}")));
+        // A following site refuses this one.
+        places.extend(keys.filter(|key| *key != READER_CONSISTENCY).map(|key| format!("{key} on {name}")));
     }
     Finding::warning(
         "settings differ between the sites",

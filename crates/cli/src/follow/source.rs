@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use trine_agent::{SOURCE_FILE, fit_specification, hand_down};
-use trine_config::{Config, STORE_KEY_FILE, Secrets};
+use trine_config::{Config, READER_CONSISTENCY, STORE_KEY_FILE, Secrets};
 use trine_move::{MovePlan, Server};
 use trine_protocol::{MoveOrders, NodeSpecification, Record, Site, SiteSource, Values};
 use trine_store::{SiteAccess, Store, StoreUrl, StoredClaim};
@@ -104,7 +104,10 @@ impl Source {
         }
         let describes_database = own.contains_key("database") || own.contains_key("preset");
         let mut set = if describes_database { Vec::new() } else { backup::with_preset(old, &[])? };
-        let (kept, values) = backup::with_original((&store, u64::MAX), own_set, None).await?;
+        let (mut kept, mut values) = backup::with_original((&store, u64::MAX), own_set, None).await?;
+        // Strong reads need a primary.
+        kept.retain(|setting| !setting.starts_with(READER_CONSISTENCY));
+        values.0.remove(READER_CONSISTENCY);
         set.extend(kept.into_iter().filter(|setting| !own_set.contains(setting)));
         set.push(format!("store.url={}", toml::Value::from(text)));
         if old.counts_transactions() {
@@ -183,6 +186,12 @@ impl Source {
 
     /// Writes the files of the cluster. Returns what it will do.
     pub(crate) fn write(self, plan: &mut ClusterPlan, out: &Path) -> CliResult<String> {
+        if plan.seed_config()?.0.reads_strongly() {
+            return Err(Failure::wrong_use(
+                "a cluster that follows can't know what its source has acknowledged",
+            )
+            .hint("set endpoint.reader_consistency after `trine promote`"));
+        }
         if let Some(key) = self.share_secrets(&mut plan.secrets)? {
             create_folder(&out.join("ca"), 0o700)?;
             create_file(&out.join("ca").join(STORE_KEY_FILE), &key, 0o600)?;

@@ -8,7 +8,7 @@ use trine_protocol::Epoch;
 
 use super::Endpoint;
 use crate::session_registry::{Hold, MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict};
-use crate::{Target, Unmovable};
+use crate::{Target, Unmovable, WireProtocol};
 
 /// How long a survey waits for transactions to end, and for the database's answers.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(1);
@@ -54,6 +54,19 @@ impl Endpoint {
             .collect()
     }
 
+    /// If PostgreSQL has many sessions, logs the active ones in at the standby that will lead after `epoch`.
+    pub async fn log_in_ahead(&self, epoch: Epoch, successor: Target) {
+        let sessions = &self.shared.sessions;
+        if self.shared.wire == WireProtocol::Postgres && sessions.count(|_| true) > FEW_SESSIONS {
+            sessions.orders.send_if_modified(|orders| {
+                orders.successor = Some((epoch, successor));
+                false
+            });
+            self.capture_all(None, Duration::ZERO).await;
+            let _ = sessions.logins_ahead.watch().wait_for(|pending| *pending == 0).await;
+        }
+    }
+
     /// Captures the idle sessions before the pause that ends `epoch`. If there are many, they also leave the
     /// primary. Each of these comes back with its next request, with the next epoch, or after
     /// [`Self::call_off`].
@@ -82,9 +95,13 @@ impl Endpoint {
         late()
     }
 
-    /// Undoes [`Self::prepare`].
+    /// Undoes [`Self::prepare`] and [`Self::log_in_ahead`].
     pub fn call_off(&self) {
-        let undo = |orders: &mut Orders| orders.release.take().is_some() | (take(&mut orders.grace) > 0);
+        let undo = |orders: &mut Orders| {
+            orders.release.take().is_some()
+                | orders.successor.take().is_some()
+                | (take(&mut orders.grace) > 0)
+        };
         self.shared.sessions.orders.send_if_modified(undo);
     }
 

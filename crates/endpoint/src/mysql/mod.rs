@@ -16,6 +16,7 @@ pub(crate) mod ddl;
 mod effects;
 mod error;
 mod exchange;
+mod freshness;
 mod fuzzing;
 mod greeting;
 mod holdings;

@@ -66,6 +66,10 @@ pub(super) struct ProtocolState {
     pub(super) backend: Option<u32>,
     /// The server's latest status flags.
     pub(super) status: u16,
+    /// An error has come since, which has no flags, and may have ended the transaction.
+    pub(super) is_status_old: bool,
+    /// A transaction has ended since a strong reader's last wait, and may have begun the next one.
+    pub(super) may_have_ended: bool,
     pub(super) has_response: bool,
     pub(super) is_authenticated: bool,
     pub(super) has_quit: bool,
@@ -422,9 +426,10 @@ impl ProtocolState {
             self.refuse(SessionRefusal::Unreadable(why));
         }
         if let Some(status) = step.status {
-            self.status = status;
+            (self.status, self.is_status_old) = (status, false);
         }
         if step.done {
+            self.is_status_old |= packet.head.first() == Some(&reply::ERR);
             self.unanswered.pop_front();
             self.start_response();
         } else if self.response == CommandResponse::File {

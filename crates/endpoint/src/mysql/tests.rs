@@ -377,3 +377,21 @@ fn arbitrary_bytes_are_passed_over() {
         assert!(flaws > 0 || t.is_idle());
     }
 }
+
+#[test]
+fn only_reads_of_a_transaction_and_its_end_need_no_wait() {
+    let waits = |t: &mut MySqlTracker, text: &str| t.may_begin(&packet(0, &[&[3], text.as_bytes()].concat()));
+    let mut t = after(&login(BASE, 0));
+    assert!(waits(&mut t, "select 1"));
+    for said in [query(), ok(1, 3)] {
+        say(&mut t, &said);
+    }
+    assert!(["commit; select 1", "call p()", "begin"].iter().all(|text| waits(&mut t, text)));
+    assert!(!waits(&mut t, "/* a */ SELECT 1;") && !waits(&mut t, "commit"));
+    assert!(waits(&mut t, "select 1"), "the commit may have chained");
+    for said in [query(), err(1, 1213)] {
+        say(&mut t, &said);
+    }
+    t.note_fresh();
+    assert!(waits(&mut t, "select 1"), "only new flags say whether a deadlock has left a transaction");
+}

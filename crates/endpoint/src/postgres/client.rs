@@ -10,7 +10,7 @@ pub(super) struct ClientScanner {
     /// The number of bytes of the current message that have not arrived yet.
     left: usize,
     kind: u8,
-    started: bool,
+    pub(super) started: bool,
     /// The client has sent an invalid message. The server will answer with an error.
     lost: bool,
 }

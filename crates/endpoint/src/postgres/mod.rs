@@ -11,7 +11,7 @@ mod startup;
 
 pub(crate) use cancellation::Cancellation;
 pub(crate) use message::fatal;
-pub(crate) use moving::fuzzing;
+pub(crate) use moving::{EarlyLogin, LoginPlan, fuzzing};
 pub(crate) use replication_filter::ReplicationRefusal;
 pub(crate) use startup::{PostgresStartupError, StartupRequest, has_line_break, is_reserved, read_startup};
 
@@ -52,6 +52,10 @@ pub(crate) struct PostgresTracker {
     backend: u32,
     /// The status in the last `ReadyForQuery`: `I` between transactions. 0: there was none yet.
     status: u8,
+    /// A transaction has ended since a strong reader's last wait. With `AND CHAIN`, no status shows this.
+    pub(crate) may_have_chained: bool,
+    /// An `Execute` is among the unanswered requests.
+    executes: bool,
     /// Set if the client has asked for a replication session.
     replication: Option<Box<ReplicationFilter>>,
     /// Set if the session may have to move.
@@ -62,6 +66,13 @@ impl PostgresTracker {
     /// Creates the tracker of a session. The startup packet must be passed to [`Self::on_client_bytes`], too.
     pub(crate) fn new() -> Self {
         Self { queries: 1, ..Self::default() }
+    }
+
+    /// Creates the tracker of a session that has logged in, and is idle.
+    pub(crate) fn logged_in() -> Self {
+        let mut tracker = Self { status: b'I', ..Self::default() };
+        tracker.client.started = true;
+        tracker
     }
 
     /// Like [`Self::new`], and also filters the session if `startup` asks for replication.
@@ -101,6 +112,30 @@ impl PostgresTracker {
         Ok(())
     }
 
+    /// See [`Tracker::may_begin`](crate::tracker::Tracker::may_begin).
+    pub(crate) fn may_begin(&self, mut bytes: &[u8]) -> bool {
+        let mut is_within = matches!(self.status, b'T' | b'E')
+            && self.queries == 0
+            && !self.executes
+            && !self.may_have_chained;
+        while let Some((&[kind, a, b, c, d], rest)) = bytes.split_first_chunk()
+            && let Some((body, rest)) =
+                header::body(u32::from_be_bytes([a, b, c, d])).and_then(|len| rest.split_at_checked(len))
+        {
+            let mut text = body.iter().rev().skip_while(|byte| b"\0; \n".contains(byte));
+            match kind {
+                b'p' | b'X' | b'S' | b'H' | b'C' | b'd' => {}
+                b'P' | b'B' | b'D' if is_within => {}
+                // This may be a commit.
+                b'E' if is_within => is_within = false,
+                b'Q' if is_within && text.all(|byte| *byte != b';') => is_within = false,
+                _ => return true,
+            }
+            bytes = rest;
+        }
+        !bytes.is_empty() || !self.client.between_messages()
+    }
+
     /// What the requests since the last call mean for a dump.
     pub(crate) fn take_dump_step(&mut self) -> Option<DumpStep> {
         self.followed.as_mut()?.take_export().then_some(DumpStep::Lead)
@@ -113,7 +148,9 @@ impl PostgresTracker {
             session.is_replaced = false;
         }
         let Self { client, queries, syncs, unsynced, copy_in, terminated, replication, followed, .. } = self;
+        let executes = &mut self.executes;
         let seen = |kind, length| {
+            *executes |= kind == b'E';
             if let Some(filter) = replication {
                 filter.on_client_message(kind, length);
             }
@@ -175,11 +212,18 @@ impl PostgresTracker {
                 _ => {}
             }
         };
+        let may_have_chained = &mut self.may_have_chained;
         let cut = server.scan(bytes, seen, |kind, piece, is_last| {
+            // The tags COMMIT and ROLLBACK may arrive in pieces, so one letter stands for each.
+            *may_have_chained |= kind == b'C'
+                && !piece.starts_with(b"LOCK")
+                && !piece.starts_with(b"MOVE")
+                && piece.iter().any(|letter| b"MK".contains(letter));
             if let Some(session) = followed {
                 session.recorder.on_server_piece(kind, piece, is_last);
             }
         });
+        self.executes &= self.in_request();
         if !self.in_request()
             && let Some(session) = &mut self.followed
         {
@@ -267,6 +311,18 @@ impl PostgresTracker {
         self.followed.as_mut().ok_or(Unmovable::Disabled)?.capture(backend, context, for_client).await
     }
 
+    /// What a login needs, according to the last capture.
+    pub(crate) fn login_plan(&self) -> Option<LoginPlan> {
+        self.followed.as_ref()?.login_plan()
+    }
+
+    /// Says whether the connection of the next restore has logged in already.
+    pub(crate) fn set_early_login(&mut self, login: Option<Box<EarlyLogin>>) {
+        if let Some(session) = &mut self.followed {
+            session.early = login;
+        }
+    }
+
     /// Logs in on a new connection, and gives it the state of the last capture. Only a success changes the
     /// tracker.
     pub(crate) async fn restore(
@@ -310,6 +366,25 @@ mod tests {
         let negotiation = msg(b'v', &[0, 3, 0, 0, 0, 0, 0, 0]);
         assert!(!is_not_ready(&negotiation));
         assert!(is_not_ready(&[negotiation, msg(b'E', b"SFATAL\0C57P03\0\0")].concat()));
+    }
+
+    #[test]
+    fn only_single_statements_of_a_transaction_need_no_wait() {
+        let all = |kinds: &[u8]| kinds.iter().flat_map(|kind| msg(*kind, b"select 1;\0")).collect::<Vec<_>>();
+        let mut t = started();
+        assert!(t.may_begin(&all(b"Q")) && t.may_begin(&all(b"PS")) && !t.may_begin(&all(b"X")));
+        t.on_server_bytes(&[msg(b'C', b"LOCK TABLE\0"), msg(b'Z', b"T")].concat());
+        for waits in [all(b"QQ"), all(b"BEBES"), msg(b'Q', b"end; table t\0"), all(b"Q")[..7].to_vec()] {
+            assert!(t.may_begin(&waits), "{waits:?}");
+        }
+        t.on_client_bytes(&all(b"PDH"));
+        assert!(!t.may_begin(&all(b"BES")) && !t.may_begin(&all(b"Q")));
+        t.on_client_bytes(&all(b"BES"));
+        assert!(t.may_begin(&all(b"Q")), "the unanswered statement may be a commit");
+        for byte in [msg(b'C', b"COMMIT\0"), msg(b'Z', b"T")].concat() {
+            t.on_server_bytes(&[byte]);
+        }
+        assert!(t.may_begin(&all(b"Q")), "the transaction is a chained one");
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Relay<'_> {
         let mut buf = [0; 4096];
         let read = ready!(self.client.poll_read_into(cx, &mut buf));
         let bytes = read.ok().and_then(|len| buf.get(..len)).filter(|bytes| !bytes.is_empty());
-        self.held.extend(bytes.ok_or(SessionEnd::Client)?);
+        self.hold_bytes(bytes.ok_or(SessionEnd::Client)?);
         Poll::Ready(Ok(()))
     }
 

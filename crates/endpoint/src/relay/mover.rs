@@ -14,6 +14,7 @@ use super::move_plan::{Captured, MovePlan, MoveStep};
 use super::{Event, Relay};
 use crate::hold::{Arrival, HoldError, WaitingClient};
 use crate::keyed_counter::KeyedCount;
+use crate::login_ahead::LoginAhead;
 use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
 use crate::session_refusal::SessionRefusal;
@@ -29,6 +30,9 @@ const QUIT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Idle sessions leave a new primary to the waiting clients for this time.
 const HEAD_START: Duration = Duration::from_millis(100);
+
+/// A session without a request for this time will hardly wait for its login at the next primary.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a reader waits for a standby that is behind its last one.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
@@ -47,6 +51,7 @@ pub(crate) struct Mover<'a, 'r> {
     failure: Option<Unmovable>,
     /// The number of the client's bytes at which a capture had no turn.
     put_off_at: Option<u64>,
+    ahead: Option<LoginAhead>,
 }
 
 impl<'a, 'r> Mover<'a, 'r> {
@@ -58,6 +63,10 @@ impl<'a, 'r> Mover<'a, 'r> {
         client: SocketAddr,
         load: KeyedCount<Target>,
     ) -> (SessionEnd, Option<Unmovable>) {
+        let requests = HeldRequests::new();
+        if shared.kind == EndpointKind::Reader {
+            relay.read_at(monitor.target.clone(), requests.hold.clone());
+        }
         while relay.login.is_some() {
             if let Event::End(ended) = relay.check_and_forward(monitor).await {
                 return (ended, None);
@@ -67,7 +76,6 @@ impl<'a, 'r> Mover<'a, 'r> {
         let key = relay.tracker.as_ref().map(Tracker::cancel_key).unwrap_or_default();
         let backend = relay.tracker.as_ref().and_then(Tracker::backend_id);
         let plan = MovePlan::new(&monitor.orders.borrow());
-        let requests = HeldRequests::new();
         let record = shared.sessions.register(SessionRecord {
             verdict: SessionVerdict { client, identity: identity.clone(), obstacle: None },
             target: Some(monitor.target.clone()),
@@ -95,6 +103,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             requests,
             failure: None,
             put_off_at: None,
+            ahead: None,
         };
         let ended = loop {
             if let Err(ended) = mover.step().await {
@@ -153,9 +162,14 @@ impl<'a, 'r> Mover<'a, 'r> {
         if orders.is_closing {
             return self.close().await;
         }
-        self.plan.observe(drain, orders.leaving.contains(&self.monitor.target), &orders);
+        self.ahead.take_if(|ahead| orders.successor.as_ref().is_none_or(|(epoch, _)| *epoch != ahead.epoch));
+        let is_behind = self.relay.is_behind();
+        self.plan.observe(drain, is_behind || orders.leaving.contains(&self.monitor.target), &orders);
         if let Some(why) = self.obstacle() {
             self.plan.record(Captured::Stuck(why), sent, &orders);
+        }
+        if is_behind && matches!(self.plan.captured(sent), Some(Captured::Stuck(_))) {
+            return Err(SessionEnd::Stale);
         }
         let is_idle = self.relay.is_replication() || self.relay.tracker.as_ref().is_none_or(Tracker::is_idle);
         if is_idle {
@@ -173,7 +187,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         // An obstacle may end with the present transaction.
         let looks_again = !is_idle && (is_late || (self.plan.is_leaving && self.relay.is_followed));
         (self.relay.drain, self.relay.wants_rest) = (drain, next.is_some() || looks_again || goes_on);
-        self.relay.passes_at = goes_on.then_some(sent).or(self.put_off_at.filter(|_| !drain));
+        self.relay.passes_at = goes_on.then_some(sent).or(self.put_off_at.filter(|_| !drain && !is_behind));
         let step = match next.filter(|_| self.relay.is_resting()) {
             None if drain && is_overdue && !is_idle && self.relay.awaits_client() => Some(MoveStep::Park),
             step => step,
@@ -307,11 +321,27 @@ impl<'a, 'r> Mover<'a, 'r> {
                 return Err(SessionEnd::Server);
             }
         };
+        if self.ahead.is_none()
+            && captured == Captured::Movable
+            && relay.last_request.is_some_and(|at| at.elapsed() < ACTIVE_WITHIN)
+            && let (Some((epoch, successor)), Tracker::Postgres(tracker)) =
+                (orders.successor.clone(), tracker)
+            && epoch == self.monitor.began.epoch
+            && let Some(plan) = tracker.login_plan()
+        {
+            self.ahead = Some(LoginAhead::start(shared, plan, relay.origin.clone(), epoch, successor));
+        }
         relay.pass_on(&for_client);
         self.plan.record(captured, relay.up.sent, orders);
         let is_released = turn.is_some() && orders.release == Some(self.monitor.began.epoch);
         let is_idle = relay.last_request.is_none_or(|at| at.elapsed() >= orders.idle_time);
-        if is_released && is_idle && captured == Captured::Movable && relay.is_resting() {
+        // A session with a login at the successor stays where an administrator can find and end it.
+        if is_released
+            && is_idle
+            && self.ahead.is_none()
+            && captured == Captured::Movable
+            && relay.is_resting()
+        {
             return self.leave(turn).await;
         }
         Ok(())
@@ -378,6 +408,9 @@ impl<'a, 'r> Mover<'a, 'r> {
             (record.target, record.cancel_keys.1) = (Some(database.clone()), tracker.cancel_key());
             record.backends.1 = backend;
         });
+        if shared.kind == EndpointKind::Reader {
+            self.relay.read_at(next.target.clone(), self.requests.hold.clone());
+        }
         self.plan = MovePlan::new(&next.orders.borrow());
         *self.monitor = next;
         Ok(())
@@ -400,6 +433,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             turn_wait_left: &mut turn_wait,
             failed: 0,
             failure: None,
+            ahead: &mut self.ahead,
         };
         let tracker = relay.tracker.as_mut().ok_or(SessionEnd::Server)?;
         let why = loop {
@@ -412,6 +446,9 @@ impl<'a, 'r> Mover<'a, 'r> {
             let mut monitor = shared.monitor(waiting.routes, to.route, to.target.clone(), to.backend.permit);
             let (mut backend, context, mut for_client) =
                 (to.backend.conn, shared.move_context(&to.target), Vec::new());
+            if let Tracker::Postgres(tracker) = tracker {
+                tracker.set_early_login(to.early);
+            }
             let restore = tracker.restore(&mut backend, &context, &mut for_client);
             match unless_ended(
                 &mut monitor,
@@ -437,7 +474,7 @@ impl<'a, 'r> Mover<'a, 'r> {
 
     fn fail(&mut self, why: Unmovable) -> SessionEnd {
         self.failure = Some(why);
-        SessionEnd::RouteChanged
+        if self.relay.is_behind() { SessionEnd::Stale } else { SessionEnd::RouteChanged }
     }
 }
 

@@ -60,6 +60,9 @@ impl Relay<'_> {
                 return Ok(());
             }
             if !self.held.is_empty() {
+                if !self.poll_fresh(cx)? {
+                    return Ok(());
+                }
                 let held = std::mem::take(&mut self.held);
                 // A replacement may have made them more than the buffer takes.
                 let (now, later) = held.split_at(held.len().min(buf.len()));
@@ -95,6 +98,10 @@ impl Relay<'_> {
             self.up.eof = len == 0;
             self.last_request = self.login.is_none().then(Instant::now);
             self.only_opening &= self.up.eof;
+            if self.reads_strongly() {
+                self.hold_bytes(buf.get(..std::mem::take(&mut len)).unwrap_or_default());
+                continue;
+            }
             len = self.accept(buf.get_mut(..len).unwrap_or_default())?;
         }
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
@@ -141,7 +148,7 @@ impl Relay<'_> {
         }
         let Poll::Ready(read) = self.client.poll_read_into(cx, room) else { return Ok(false) };
         let len = read.map_err(|_| Event::End(SessionEnd::Client))?;
-        self.held.extend_from_slice(room.get(..len).unwrap_or_default());
+        self.hold_bytes(room.get(..len).unwrap_or_default());
         self.up.eof = len == 0;
         self.only_opening &= self.up.eof;
         Ok(len > 0)

@@ -6,6 +6,7 @@ mod ddl;
 pub(super) mod diagnose;
 pub(super) mod inspect;
 pub(super) mod measure;
+mod read_offset;
 pub(super) mod senders;
 pub(super) mod stalled_commit;
 pub(super) mod writer_probe;

@@ -436,6 +436,14 @@ impl Engine for SimEngine {
         self.handle.process()
     }
 
+    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
+        let of = |w: &mut crate::cluster::world::World, i, role| {
+            let db = &w.machine(i).db;
+            (if role == Role::Primary { db.flushed } else { db.replayed }) as u64
+        };
+        self.handle.read_offset(role, of).await
+    }
+
     async fn connect(&self) -> io::Result<BoxStream> {
         self.handle.connect().await
     }

@@ -377,6 +377,18 @@ impl Engine for SemiSyncEngine {
         self.handle.process()
     }
 
+    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
+        let of = |w: &mut crate::cluster::world::World, i, role| {
+            let (product, applied) = (w.product, w.machine(i).db.replayed);
+            if role == Role::Primary {
+                w.own_position(i)
+            } else {
+                w.machine(i).db.log_number(product, applied)
+            }
+        };
+        self.handle.read_offset(role, of).await
+    }
+
     async fn connect(&self) -> io::Result<BoxStream> {
         self.handle.connect().await
     }

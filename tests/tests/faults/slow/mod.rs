@@ -73,6 +73,7 @@ mod store_copies;
 mod store_mysql;
 mod store_verification;
 mod store_volume;
+mod strong_reads;
 mod survivor;
 mod timing;
 mod torture;

@@ -79,6 +79,9 @@ fn there_and_back(database: TestDatabase) {
         first.trine_ok(&["switchover"])?;
         here.wait_acked(20)?;
         wait_readable(second, &here)?;
+        let (site, word) = if first.is_on_volume() { (first, "volume") } else { (second, "follows") };
+        let strong = site.trine_ok(&["set", "endpoint.reader_consistency=strong", "--yes"]);
+        ensure!(strong.as_ref().is_err_and(|refusal| refusal.to_string().contains(word)), "{strong:?}");
         let address = SocketAddr::new(second.node("n1").address.parse()?, HEALTH_PORT);
         wait_until("the metrics of a following site", SOON, || {
             let metrics = second.node_namespace("n1").enter(move || get(address, "/metrics"))?;
@@ -109,6 +112,18 @@ fn there_and_back(database: TestDatabase) {
 #[test]
 fn sites_switch_there_and_back_without_a_loss_or_a_new_copy() {
     there_and_back(TestDatabase::Postgres);
+}
+
+#[test]
+fn a_promoted_site_reads_as_strongly_as_the_one_before() {
+    with_two_sites(TestDatabase::Postgres, |first, second, _writer, _| {
+        first.trine_ok(&["set", "endpoint.reader_consistency=strong", "--yes"])?;
+        switch(first, second)?;
+        let read = |site: &Cluster| checks::select(site, &site.endpoints()?.reader, "select 1", SOON);
+        ensure!(second.trine_ok(&["settings"])?.contains("strong") && read(second)?.len() == 1);
+        ensure!(read(first).is_err(), "a following site has answered a strong read");
+        Ok(())
+    });
 }
 
 mod soak {

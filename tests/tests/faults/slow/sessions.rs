@@ -1,8 +1,9 @@
 //! Sessions move to another database at a switchover, and before the restart of a standby.
 
-mod application;
+pub(super) mod application;
 mod cancels;
-mod client;
+pub(super) mod client;
+mod early_logins;
 mod endings;
 mod top;
 
@@ -17,11 +18,11 @@ use trine_tests::{Cluster, Options, scenario, wait_until};
 use application::Application;
 use client::{LONG, Received, Session, WRITER, server_of, server_sql};
 
-const NODES: [&str; 3] = ["n1", "n2", "n3"];
-const COUNT: &str = "update counter set n = n + 1";
+pub(super) const NODES: [&str; 3] = ["n1", "n2", "n3"];
+pub(super) const COUNT: &str = "update counter set n = n + 1";
 
 /// Returns a session of the writer endpoint.
-fn create_tables(cluster: &Cluster) -> Result<Session> {
+pub(super) fn create_tables(cluster: &Cluster) -> Result<Session> {
     let mut session = Session::open(cluster, "n1", WRITER)?;
     // The numbers have no unique key, so an insert that runs twice leaves two rows.
     session.run("create table moves (id serial primary key, driver text, number int)")?;
@@ -32,14 +33,14 @@ fn create_tables(cluster: &Cluster) -> Result<Session> {
 
 /// The nodes, beginning with the primary. After three switchovers to the second one, each node has been the
 /// old primary, the new one, and neither.
-fn in_turn(cluster: &Cluster) -> Result<[&'static str; 3]> {
+pub(super) fn in_turn(cluster: &Cluster) -> Result<[&'static str; 3]> {
     let (mut nodes, primary) = (NODES, cluster.wait_healthy()?.primary);
     nodes.rotate_left(NODES.iter().position(|node| primary.as_deref() == Some(*node)).context("no primary")?);
     Ok(nodes)
 }
 
 /// Returns the new primary.
-fn switch_over(cluster: &Cluster) -> Result<&'static str> {
+pub(super) fn switch_over(cluster: &Cluster) -> Result<&'static str> {
     let [_, next, _] = in_turn(cluster)?;
     print!("{}", cluster.trine_ok(&["switchover", "--to", next])?);
     Ok(next)

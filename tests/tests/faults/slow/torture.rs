@@ -8,12 +8,12 @@ use trine_tests::scenario::scenario_with;
 use trine_tests::store::TestStore;
 use trine_tests::torture::faults::{AffectedNodes, Damage, inject, repair};
 use trine_tests::torture::restores::Restores;
-use trine_tests::torture::workload::{Workload, read_list};
+use trine_tests::torture::workload::{StrongReaders, Workload, read_list};
 use trine_tests::torture::{
     FaultKind, FaultTarget, HardwareShare, PlannedFault, RunLimits, TestedEngine, TortureStep, report, run,
 };
 use trine_tests::volume::redis_scenario;
-use trine_tests::{Options, redis, scenario};
+use trine_tests::{Options, redis, scenario, wait_until};
 
 /// Runs this number of faults of a plan, and all checks. At least `possible` of the faults must have been
 /// possible.
@@ -149,6 +149,25 @@ fn what_is_lost_is_found() {
         anyhow::ensure!(faults.iter().any(|f| f.contains("is lost")), "nothing was found: {faults:?}");
         anyhow::ensure!(faults.iter().any(|f| f.contains("register")), "no register shows it: {faults:?}");
         s.cluster.sql(&next, "app")?.rows("alter role app reset synchronous_commit").map(drop)
+    });
+}
+
+/// The checks find an old answer if the reader endpoint does not wait.
+#[test]
+fn an_old_read_is_found() {
+    scenario("torture-old-read", &Options::network().set("endpoint.reader_consistency=eventual"), |s| {
+        let standbys = s.cluster.wait_healthy()?.standbys();
+        let on_standbys =
+            |sql: &str| standbys.iter().try_for_each(|node| s.cluster.sql(node, "app")?.rows(sql).map(drop));
+        let workload = Workload::start(&s.cluster, TestedEngine::Postgres)?;
+        StrongReaders::start(&s.cluster, &workload)?.wait_standbys()?;
+        on_standbys("select pg_wal_replay_pause()")?;
+        wait_until("an old read", Duration::from_secs(30), || Ok(!workload.history().impossible.is_empty()))?;
+        on_standbys("select pg_wal_replay_resume()")?;
+        let faults = workload.stop()?.check(&read_list(&s.cluster, TestedEngine::Postgres)?.1);
+        let is_old = |fault: &String| fault.contains("misses the acknowledged");
+        anyhow::ensure!(!faults.is_empty() && faults.iter().all(is_old), "{faults:?}");
+        Ok(())
     });
 }
 

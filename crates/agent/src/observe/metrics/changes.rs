@@ -50,6 +50,7 @@ pub(super) async fn count_changes(node: &Node) {
 /// at 1.
 fn show_zeros(metrics: &Metrics) {
     let _ = metrics.observer_failures.with([]);
+    let _ = (metrics.reader_wait_seconds.with([]), metrics.reader_waits_failed.with([]));
     for kind in EVENTS {
         let _ = metrics.events.with([kind.as_str()]);
     }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use trine_api::SettingsRequest;
 use trine_config::typed::shorten;
 use trine_config::{
-    HIDDEN, SettingKey, check_acks, member_key, public_value, shown_value, typed_key, typed_value,
+    HIDDEN, READER_CONSISTENCY, SettingKey, check_acks, member_key, public_value, shown_value, typed_key,
+    typed_value,
 };
 use trine_protocol::{ClusterState, Specification, SpecificationEdit};
 
@@ -41,6 +42,15 @@ impl Draft {
         };
         draft.change_values(specification, asked)?;
         draft.change_rules(state)?;
+        if draft.after.config.reads_strongly()
+            && !draft.before.config.reads_strongly()
+            && state.site().is_some_and(|site| !site.admits_writers())
+        {
+            return Err(format!(
+                "{READER_CONSISTENCY}: this cluster follows a source, and can't know what that has \
+                 acknowledged: set it after `trine promote`"
+            ));
+        }
         draft.note_overridden_profile();
         Ok(draft)
     }

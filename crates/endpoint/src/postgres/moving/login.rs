@@ -34,6 +34,7 @@ pub(super) enum HeardLogin {
     Unrepeatable,
 }
 
+#[derive(Clone)]
 pub(super) enum Credential {
     Trust,
     Md5(String),

@@ -17,20 +17,48 @@ mod statements;
 mod stored_code;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use self::exchange::{Exchange, Inbox};
 use self::login::{Credential, HeardLogin};
 use self::recorder::Recorder;
+use self::settings::Settings;
 use self::snapshot::{Snapshot, read_lock_holders};
-use self::wire::{Parameters, put_message};
+use self::wire::{Parameters, Request, put_message};
 use crate::Conn;
 use crate::session_state::{MoveContext, MoveError, Unmovable};
+
+/// All that a login on another server needs.
+pub(crate) struct LoginPlan {
+    startup: Vec<u8>,
+    credential: Credential,
+    names: BTreeSet<String>,
+}
+
+/// A new session on the next primary, and the settings with which it has begun.
+pub(crate) struct EarlyLogin {
+    cancel_key: Vec<u8>,
+    parameters: Parameters,
+    names: BTreeSet<String>,
+    settings: Settings,
+}
+
+impl LoginPlan {
+    pub(crate) async fn log_in(self, backend: &mut Conn) -> Result<EarlyLogin, MoveError> {
+        let mut unused = Vec::new();
+        let mut server = Exchange::new(backend, Parameters::new(), &mut unused);
+        let cancel_key = login::log_in(&mut server, &self.startup, &self.credential).await?;
+        let (settings, _) = Settings::read(&mut server, &self.names, None).await?;
+        Ok(EarlyLogin { cancel_key, parameters: server.inbox.parameters, names: self.names, settings })
+    }
+}
 
 /// All that an endpoint knows of a session that may have to move.
 pub(super) struct FollowedSession {
     pub(super) recorder: Recorder,
     captured: Option<(Snapshot, Credential)>,
+    pub(super) early: Option<Box<EarlyLogin>>,
     /// What `lastval` gave at the last capture.
     last_value: Option<i64>,
     /// The client's next message has been intercepted already.
@@ -46,7 +74,7 @@ impl fmt::Debug for FollowedSession {
 
 impl FollowedSession {
     pub(super) fn new() -> Self {
-        Self { recorder: Recorder::new(), captured: None, last_value: None, is_replaced: false }
+        Self { recorder: Recorder::new(), captured: None, early: None, last_value: None, is_replaced: false }
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
@@ -124,6 +152,12 @@ impl FollowedSession {
         self.capture_last_value(server).await.map(|()| snapshot)
     }
 
+    pub(super) fn login_plan(&self) -> Option<LoginPlan> {
+        let (snapshot, credential) = self.captured.as_ref()?;
+        let (startup, names) = (self.recorder.startup.clone(), snapshot.settings.unlisted_names());
+        Some(LoginPlan { startup, credential: credential.clone(), names })
+    }
+
     pub(super) async fn restore(
         &mut self,
         backend: &mut Conn,
@@ -132,13 +166,26 @@ impl FollowedSession {
     ) -> Result<(), MoveError> {
         let (snapshot, credential) = self.captured.as_ref().ok_or(Unmovable::Inspection)?;
         let mut server = Exchange::new(backend, Parameters::new(), for_client);
-        let cancel_key = login::log_in(&mut server, &self.recorder.startup, credential).await?;
+        let names = snapshot.settings.unlisted_names();
+        let (cancel_key, fresh) = match self.early.take() {
+            Some(early) => {
+                server.inbox.parameters = early.parameters;
+                // The answer shows that the session is still there, and says that the recovery is over.
+                server.ask_once(&Request::default()).await?;
+                (early.cancel_key, (early.names == names).then_some(early.settings))
+            }
+            None => (login::log_in(&mut server, &self.recorder.startup, credential).await?, None),
+        };
         if context.is_reader {
             snapshot.wait_for_position(&mut server).await?;
         }
-        snapshot.restore(&mut server, &self.recorder).await?;
+        let fresh = match fresh {
+            Some(fresh) => fresh,
+            None => Settings::read(&mut server, &names, None).await?.0,
+        };
+        snapshot.restore(&mut server, &self.recorder, &fresh).await?;
         // The next capture may have no other way to learn these names.
-        for name in snapshot.settings.unlisted_names() {
+        for name in names {
             if snapshot.settings.value(&name).is_some() {
                 self.recorder.hints.add_setting(name.as_bytes());
             }

@@ -126,15 +126,15 @@ impl Snapshot {
         Err(io::Error::other("the standby lacks changes that the session may have read").into())
     }
 
-    /// Gives the state to a session that has just logged in.
+    /// Gives the state to a session that has just logged in, and has the settings `fresh`.
     pub(super) async fn restore(
         &self,
         server: &mut Exchange<'_>,
         recorder: &Recorder,
+        fresh: &Settings,
     ) -> Result<(), MoveError> {
-        let (fresh, _) = Settings::read(server, &self.settings.unlisted_names(), None).await?;
         let mut request = server.request();
-        let checks = self.replay(&self.settings.changes(&fresh)?, &mut request);
+        let checks = self.replay(&self.settings.changes(fresh)?, &mut request);
         if !checks.is_empty() {
             let answer = server.ask_once(&request).await?;
             let failed = checks.iter().find(|check| match &check.row {

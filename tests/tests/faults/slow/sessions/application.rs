@@ -33,7 +33,7 @@ const MYSQL_DRIVERS: &[Driver] = &[
     ("pdo", "load.php", "sqlalchemy", 1),
 ];
 
-pub(super) struct Application {
+pub(crate) struct Application {
     name: &'static str,
     sessions: usize,
     child: Child,
@@ -43,13 +43,17 @@ pub(super) struct Application {
 
 impl Application {
     /// Starts each driver of the cluster's database. They are spread over the endpoints of all nodes.
-    pub(super) fn start_all(cluster: &Cluster) -> Result<Vec<Self>> {
+    pub(crate) fn start_all(cluster: &Cluster) -> Result<Vec<Self>> {
         let drivers = if is_postgres(cluster) { POSTGRES_DRIVERS } else { MYSQL_DRIVERS };
         let nodes = cluster.nodes().iter().cycle();
         drivers.iter().zip(nodes).map(|(driver, node)| Self::start(cluster, *driver, &node.address)).collect()
     }
 
-    fn start(cluster: &Cluster, (name, file, url_for, sessions): Driver, host: &str) -> Result<Self> {
+    pub(crate) fn start(
+        cluster: &Cluster,
+        (name, file, url_for, sessions): Driver,
+        host: &str,
+    ) -> Result<Self> {
         let select = |marker: &str| format!("select concat({marker}, ' on ', {})", server_sql(cluster));
         let statements: [String; 2] = match name {
             // This pool resets all settings of a session that comes back.
@@ -77,7 +81,7 @@ impl Application {
     }
 
     /// Waits until each of the program's first sessions has committed on `server` in its present epoch.
-    pub(super) fn wait_commits_on(&mut self, server: &str) -> Result<()> {
+    pub(crate) fn wait_commits_on(&mut self, server: &str) -> Result<()> {
         let end = format!(" on {server}");
         wait_until(&format!("a commit of each session of {}{end}", self.name), LONG, || {
             let Ok(commits) = self.commits() else { return Ok(true) };
@@ -88,7 +92,7 @@ impl Application {
     }
 
     /// Ends the program, and checks that each of its acknowledged rows exists once.
-    pub(super) fn finish(mut self, session: &mut Session) -> Result<()> {
+    pub(crate) fn finish(mut self, session: &mut Session) -> Result<()> {
         let (name, count) = (self.name, self.commits()?.len());
         drop(self);
         let ask = format!("select number from moves where driver = '{name}' and number < {count} order by 1");

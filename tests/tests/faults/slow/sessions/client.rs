@@ -6,44 +6,46 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use futures::future::join_all;
+use mysql_async::prelude::Queryable as _;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
-use tokio_postgres::{AsyncMessage, CancelToken, NoTls, SimpleQueryMessage};
+use tokio_postgres::{AsyncMessage, CancelToken, NoTls, SimpleQueryMessage, Statement};
 use trine_tests::mariadb::{self, NodeSession};
 use trine_tests::sql::SecretsFile;
 use trine_tests::{Cluster, wait_for, wait_until};
 
 use crate::slow::drivers::is_postgres;
 
-pub(super) const LONG: Duration = Duration::from_secs(90);
-pub(super) const WRITER: u16 = 6432;
-pub(super) const READER: u16 = 6433;
+pub(crate) const LONG: Duration = Duration::from_secs(90);
+pub(crate) const WRITER: u16 = 6432;
+pub(crate) const READER: u16 = 6433;
 
 /// An expression that has another value on each node.
-pub(super) fn server_sql(cluster: &Cluster) -> &'static str {
+pub(crate) fn server_sql(cluster: &Cluster) -> &'static str {
     if is_postgres(cluster) { "current_setting('cluster_name')" } else { "@@global.server_id" }
 }
 
 /// The value of [`server_sql`] on a node.
-pub(super) fn server_of(cluster: &Cluster, node: &str) -> Result<String> {
+pub(crate) fn server_of(cluster: &Cluster, node: &str) -> Result<String> {
     cluster.parameter(node, if is_postgres(cluster) { "cluster_name" } else { "server_id" })
 }
 
 /// The values that a client has got, and the error that has ended it.
 #[derive(Default)]
-pub(super) struct Received {
+pub(crate) struct Received {
     values: Mutex<Vec<String>>,
     error: Mutex<Option<String>>,
 }
 
 impl Received {
-    pub(super) fn error(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<String> {
         self.error.lock().unwrap().clone()
     }
 
     /// Waits until the values meet a condition, and returns them. Fails as soon as the client has an error.
-    pub(super) fn wait(&self, what: &str, is_it: impl Fn(&[String]) -> bool) -> Result<Vec<String>> {
+    pub(crate) fn wait(&self, what: &str, is_it: impl Fn(&[String]) -> bool) -> Result<Vec<String>> {
         wait_until(what, LONG, || Ok(self.error().is_some() || is_it(&self.values.lock().unwrap())))?;
         match self.error() {
             Some(error) => bail!("while waiting for {what}: {error}"),
@@ -52,7 +54,7 @@ impl Received {
     }
 
     /// Waits for the answer to a request that is sent after this call.
-    pub(super) fn wait_more(&self, what: &str) -> Result<Vec<String>> {
+    pub(crate) fn wait_more(&self, what: &str) -> Result<Vec<String>> {
         let before = self.values.lock().unwrap().len();
         self.wait(what, |values| values.len() > before + 1)
     }
@@ -64,26 +66,28 @@ enum Connection {
 }
 
 /// What the login has given to a client for cancelling its statements.
-pub(super) enum CancelKey {
+#[derive(Clone)]
+pub(crate) enum CancelKey {
     Postgres(Box<CancelToken>),
     Mysql(u32),
 }
 
-pub(super) struct Session {
+pub(crate) struct Session {
     connection: Connection,
     runtime: Runtime,
     port: u16,
+    prepared: Option<Statement>,
     /// What PostgreSQL sends without a request: notifications, and a fatal error.
-    pub(super) unasked: Arc<Received>,
+    pub(crate) unasked: Arc<Received>,
 }
 
 impl Session {
-    pub(super) fn open(cluster: &Cluster, node: &str, port: u16) -> Result<Self> {
+    pub(crate) fn open(cluster: &Cluster, node: &str, port: u16) -> Result<Self> {
         Self::open_as(cluster, "app", node, port)
     }
 
     /// The user must have the password of `app`.
-    pub(super) fn open_as(cluster: &Cluster, user: &str, node: &str, port: u16) -> Result<Self> {
+    pub(crate) fn open_as(cluster: &Cluster, user: &str, node: &str, port: u16) -> Result<Self> {
         let (node, is_postgres) = (cluster.node(node), is_postgres(cluster));
         let login =
             format!("{user}:{}@{}:{port}/app", SecretsFile::read(&node.dir)?.app_password, node.address);
@@ -96,12 +100,12 @@ impl Session {
             } else {
                 Connection::Mysql(runtime.block_on(mariadb::connect(&format!("mysql://{login}"), LONG))?)
             };
-            Ok(Self { connection, runtime, port, unasked })
+            Ok(Self { connection, runtime, port, prepared: None, unasked })
         })
     }
 
     /// Opens a session that the reader endpoint of `node` has led to `standby`.
-    pub(super) fn open_reader(cluster: &Cluster, node: &str, standby: &str) -> Result<Self> {
+    pub(crate) fn open_reader(cluster: &Cluster, node: &str, standby: &str) -> Result<Self> {
         let server = server_of(cluster, standby)?;
         // The table may not have reached the standby yet.
         let ask = format!("select {} from counter", server_sql(cluster));
@@ -118,16 +122,12 @@ impl Session {
     }
 
     /// Returns the first column of the result, with a line for each row.
-    pub(super) fn run(&mut self, sql: &str) -> Result<String> {
+    pub(crate) fn run(&mut self, sql: &str) -> Result<String> {
         let connection = &mut self.connection;
         let column = async move {
             let column: Vec<String> = match connection {
                 Connection::Postgres(client) => {
-                    let first = |message: SimpleQueryMessage| match message {
-                        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
-                        _ => None,
-                    };
-                    client.simple_query(sql).await?.into_iter().filter_map(first).collect()
+                    client.simple_query(sql).await?.into_iter().filter_map(first_field).collect()
                 }
                 Connection::Mysql(conn) => {
                     mariadb::text_rows(conn, sql).await?.iter().filter_map(|row| row[0].clone()).collect()
@@ -141,8 +141,55 @@ impl Session {
         })
     }
 
+    /// Returns the text that a query selects. The first call prepares it, so all calls need the same query.
+    pub(crate) fn run_prepared(&mut self, sql: &str) -> Result<String> {
+        let (connection, prepared) = (&mut self.connection, &mut self.prepared);
+        let value = async move {
+            let value: String = match connection {
+                Connection::Postgres(client) => {
+                    let statement = match prepared.clone() {
+                        Some(statement) => statement,
+                        None => prepared.insert(client.prepare(sql).await?).clone(),
+                    };
+                    client.query_one(&statement, &[]).await?.try_get(0)?
+                }
+                // The driver keeps the statement.
+                Connection::Mysql(conn) => {
+                    conn.exec_first::<String, _, _>(sql, ()).await?.context("no row")?
+                }
+            };
+            anyhow::Ok(value)
+        };
+        self.runtime.block_on(async { timeout(LONG, value).await })?
+    }
+
+    /// Sends all requests at once, and returns the last value. MySQL's driver can only send them in turn.
+    pub(crate) fn pipeline(&mut self, requests: &[&str]) -> Result<String> {
+        let connection = &mut self.connection;
+        let last = async move {
+            let mut values: Vec<String> = Vec::new();
+            match connection {
+                Connection::Postgres(client) => {
+                    for answer in join_all(requests.iter().map(|sql| client.simple_query(sql))).await {
+                        values.extend(answer?.into_iter().filter_map(first_field));
+                    }
+                }
+                Connection::Mysql(conn) => {
+                    for sql in requests {
+                        let mut results = conn.query_iter(*sql).await?;
+                        while !results.is_empty() {
+                            values.extend(results.collect::<String>().await?);
+                        }
+                    }
+                }
+            }
+            values.pop().context("no row")
+        };
+        self.runtime.block_on(async { timeout(LONG, last).await })?
+    }
+
     /// Repeats a statement until it fails, or until the result is dropped.
-    pub(super) fn repeat(mut self, sql: String) -> Arc<Received> {
+    pub(crate) fn repeat(mut self, sql: String) -> Arc<Received> {
         let received = Arc::new(Received::default());
         let wanted = Arc::downgrade(&received);
         thread::spawn(move || {
@@ -158,13 +205,13 @@ impl Session {
     }
 
     /// Waits until an idle session of PostgreSQL is ended with these words.
-    pub(super) fn expect_end(&self, words: &str) -> Result<()> {
+    pub(crate) fn expect_end(&self, words: &str) -> Result<()> {
         let error = wait_for("the end of a session", LONG, || Ok(self.unasked.error()))?;
         ensure!(error.contains(words), "the session has not ended with {words:?}, but with {error}");
         Ok(())
     }
 
-    pub(super) fn cancel_key(&self) -> CancelKey {
+    pub(crate) fn cancel_key(&self) -> CancelKey {
         match &self.connection {
             Connection::Postgres(client) => CancelKey::Postgres(Box::new(client.cancel_token())),
             Connection::Mysql(conn) => CancelKey::Mysql(conn.id()),
@@ -172,7 +219,7 @@ impl Session {
     }
 
     /// Sends a statement, and returns whether it is unanswered after half a second.
-    pub(super) fn is_left_waiting(&mut self, sql: &str) -> bool {
+    pub(crate) fn is_left_waiting(&mut self, sql: &str) -> bool {
         let answered = async {
             match &mut self.connection {
                 Connection::Postgres(client) => drop(client.simple_query(sql).await),
@@ -183,7 +230,7 @@ impl Session {
     }
 
     /// Checks that a single cancel through `node` ends a statement of this session, but not the session.
-    pub(super) fn expect_cancel(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
+    pub(crate) fn expect_cancel(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
         let (sleep, words) = sleep_and_cancel_texts(cluster);
         let key = self.cancel_key();
         let port = self.port;
@@ -199,11 +246,18 @@ impl Session {
 }
 
 /// A statement that runs until it is cancelled, and words of its error.
-pub(super) fn sleep_and_cancel_texts(cluster: &Cluster) -> (&'static str, &'static str) {
+pub(crate) fn sleep_and_cancel_texts(cluster: &Cluster) -> (&'static str, &'static str) {
     if is_postgres(cluster) {
         ("select pg_sleep(600)", "user request")
     } else {
         ("select 1 from counter where sleep(600)", "interrupted")
+    }
+}
+
+fn first_field(message: SimpleQueryMessage) -> Option<String> {
+    match message {
+        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+        _ => None,
     }
 }
 
@@ -224,7 +278,7 @@ async fn connect_postgres(uri: &str, unasked: Arc<Received>) -> Result<tokio_pos
     Ok(client)
 }
 
-pub(super) fn has_sleeper(cluster: &Cluster) -> Result<bool> {
+pub(crate) fn has_sleeper(cluster: &Cluster) -> Result<bool> {
     for node in cluster.nodes() {
         let sleepers = if is_postgres(cluster) {
             cluster
@@ -242,7 +296,7 @@ pub(super) fn has_sleeper(cluster: &Cluster) -> Result<bool> {
     Ok(false)
 }
 
-pub(super) fn cancel(cluster: &Cluster, node: &str, port: u16, key: CancelKey) -> Result<()> {
+pub(crate) fn cancel(cluster: &Cluster, node: &str, port: u16, key: CancelKey) -> Result<()> {
     match key {
         CancelKey::Postgres(token) => {
             let address = format!("{}:{port}", cluster.node(node).address);

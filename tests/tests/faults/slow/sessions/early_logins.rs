@@ -1,0 +1,119 @@
+//! Many sessions of PostgreSQL log in at the successor before a switchover's pause, and keep these backends.
+
+use std::time::UNIX_EPOCH;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use trine_tests::{Cluster, Options, Scenario, scenario, wait_until};
+
+use super::client::{LONG, Session, WRITER};
+use super::{COUNT, create_tables, in_turn, switch_over};
+use crate::cancelled_waits::are_held;
+use crate::sync_rules::freeze_receivers;
+
+const PER_ENDPOINT: usize = 50;
+const BACKENDS: &str = "from pg_stat_activity where usename = 'app'";
+
+/// A session that has a number both in a setting and in a prepared statement.
+struct Marked {
+    session: Session,
+    number: usize,
+}
+
+impl Marked {
+    fn mark(&mut self, number: usize) -> Result<()> {
+        self.number = number;
+        self.session.run(&format!("set app.mark = {number}"))?;
+        self.session.run(&format!("prepare mark as select {number}")).map(drop)
+    }
+
+    fn check(&mut self) -> Result<()> {
+        let setting = self.session.run_prepared("select current_setting('app.mark')")?;
+        let (statement, number) = (self.session.run("execute mark")?, self.number.to_string());
+        ensure!(setting == number && statement == number, "session {number} has {setting} and {statement}");
+        Ok(())
+    }
+}
+
+#[test]
+fn sessions_keep_the_backends_of_their_early_logins() {
+    scenario("early-logins", &Options::network().set("engine.parameters.max_connections=250"), |s| {
+        let (cluster, [first, _, last]) = (&s.cluster, in_turn(&s.cluster)?);
+        create_tables(cluster)?;
+        let mut pool = Vec::new();
+        for (number, node) in [[first; PER_ENDPOINT], [last; PER_ENDPOINT]].concat().into_iter().enumerate() {
+            let mut one = Marked { session: Session::open(cluster, node, WRITER)?, number };
+            one.mark(number)?;
+            one.check()?;
+            pool.push(one);
+        }
+        dead_backends_are_replaced(cluster, &mut pool).context("with backends that die")?;
+        late_changes_arrive(cluster, &mut pool).context("with late changes")?;
+        pool.chunks_mut(PER_ENDPOINT).try_for_each(|of_node| a_cancelled_wait_is_not_shown(s, of_node))
+    });
+}
+
+/// Checks that each session has its state and can write, and that there are no other backends.
+fn all_go_on(cluster: &Cluster, pool: &mut [Marked]) -> Result<()> {
+    pool.iter_mut().try_for_each(|one| one.check().and_then(|()| one.session.run(COUNT).map(drop)))?;
+    in_turn(cluster)?.into_iter().zip([pool.len(), 0, 0]).try_for_each(|(node, count)| {
+        wait_until(&format!("{count} backends on {node}"), LONG, || {
+            Ok(cluster.sql(node, "app")?.rows(&format!("select 1 {BACKENDS}"))?.len() == count)
+        })
+    })
+}
+
+fn dead_backends_are_replaced(cluster: &Cluster, pool: &mut [Marked]) -> Result<()> {
+    let successor = cluster.sql(in_turn(cluster)?[1], "app")?;
+    let kill =
+        format!("select pg_terminate_backend(pid) {BACKENDS} and state = 'idle' and pg_is_in_recovery()");
+    thread::scope(|scope| {
+        let switchover = scope.spawn(|| switch_over(cluster));
+        while successor.rows(&kill)?.is_empty() {
+            ensure!(!switchover.is_finished(), "no session has logged in early: {:?}", switchover.join());
+        }
+        switchover.join().unwrap()
+    })?;
+    all_go_on(cluster, pool)
+}
+
+fn late_changes_arrive(cluster: &Cluster, pool: &mut [Marked]) -> Result<()> {
+    let primary = thread::scope(|scope| {
+        let switchover = scope.spawn(|| switch_over(cluster));
+        while !switchover.is_finished() {
+            for one in pool.iter_mut().step_by(10) {
+                one.check()?;
+                one.session.run("deallocate mark")?;
+                one.mark(one.number + 1000)?;
+            }
+        }
+        switchover.join().unwrap()
+    })?;
+    all_go_on(cluster, pool)?;
+    // The promotion writes the history of the new timeline.
+    let superuser = cluster.sql(primary, "app")?;
+    let timeline = superuser.value("select substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)")?;
+    let history = cluster.node(primary).data().join(format!("pg_wal/{timeline}.history"));
+    let promoted = fs::metadata(history)?.modified()?.duration_since(UNIX_EPOCH)?.as_secs_f64();
+    let late = superuser
+        .value(&format!("select count(*) {BACKENDS} and backend_start > to_timestamp({promoted})"))?;
+    ensure!(late == "0", "{late} sessions have logged in after the promotion");
+    Ok(())
+}
+
+fn a_cancelled_wait_is_not_shown(s: &Scenario, sessions: &mut [Marked]) -> Result<()> {
+    let [.., first, retry] = sessions else { unreachable!("each endpoint has many sessions") };
+    let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
+    let insert = format!(
+        "set client_min_messages = error; insert into moves (id) values ({}) on conflict do nothing",
+        first.number
+    );
+    let cancel = format!("select pg_cancel_backend(pid) {BACKENDS} and wait_event = 'SyncRep'");
+    are_held(
+        &s.cluster,
+        &freeze_receivers(s)?,
+        || first.session.run(&insert).map(drop),
+        || retry.session.run(&insert).map(drop),
+        || wait_until("an insert that waits", LONG, || Ok(superuser.value(&cancel)? == "t")),
+    )
+}
