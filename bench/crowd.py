@@ -1,113 +1,197 @@
 """Takes many sessions through a switchover and a failover. Each session sends a query every two seconds.
 
-Needs root, psycopg2 and PyMySQL. Usage: unshare -n python3 crowd.py TRINE postgres|mariadb SESSIONS…
+Needs root. Usage: unshare -n python3 crowd.py TRINE postgres|mariadb SESSIONS…
 """
 
-# mypy: disable-error-code="import-not-found, import-untyped"
-
-import json
+import argparse
+import asyncio
 import os
 import random
-import resource
-import subprocess
+import shutil
+import signal
 import sys
 import tempfile
-import threading
 import time
-from contextlib import closing
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-import psycopg2
-import pymysql
+from cluster import WRITER_PORT, Cluster, argument_parser, local_cluster, print_row, run
+from wire import Address, ServerError, connect
 
-TRINE, ENGINE, COUNTS = os.path.abspath(sys.argv[1]), sys.argv[2], [int(count) for count in sys.argv[3:]]
-
-
-def trine(*arguments: str) -> Any:
-    done = subprocess.run([TRINE, *arguments, "--dir", "c"], capture_output=True, check=False)
-    if done.returncode != 0:
-        raise OSError(f"trine {arguments[0]} has failed: {done.stderr.decode()}")
-    return json.loads(done.stdout) if "--json" in arguments else None
+PLAIN_PORT = 7000
+RETRY_SECONDS, PATIENCE_SECONDS = 0.1, 300
 
 
-class Session(threading.Thread):
-    def __init__(self) -> None:
-        super().__init__(daemon=True)
-        self.logins, self.asked, self.longest_wait, self.is_wanted = 0, 0.0, 0.0, True
-        self.start()
+class Session:
+    def __init__(self, address: Address) -> None:
+        self.logins, self.longest_wait, self.error = 0, 0.0, ""
+        # When the first query that was sent after `marked` got its answer; 0 until then.
+        self.marked, self.answered = 0.0, 0.0
+        self.greeted = 0.0
+        self.due = asyncio.Event()
+        self.task = asyncio.create_task(self.work(address))
 
-    def run(self) -> None:
-        while self.is_wanted:
+    async def rest(self, seconds: float) -> None:
+        timer = asyncio.get_running_loop().call_later(seconds, self.due.set)
+        await self.due.wait()
+        timer.cancel()
+
+    async def work(self, address: Address) -> None:
+        await self.rest(random.uniform(0, 2))
+        waits_since = time.monotonic()
+        while True:
             try:
-                self.work()
-            except (psycopg2.Error, pymysql.Error):
-                time.sleep(0.5)
-
-    def work(self) -> None:
-        if ENGINE == "postgres":
-            connection = psycopg2.connect(**address, dbname="app")
-            connection.autocommit = True
-        else:
-            # PyMySQL would read all CA certificates for each connection.
-            options = {"database": "app", "autocommit": True, "connect_timeout": 60, "ssl_disabled": True}
-            connection = pymysql.connect(**address, **options)
-        self.logins += 1
-        with closing(connection):
-            while self.is_wanted:
-                asked = time.monotonic()
-                connection.cursor().execute("select 1")
-                self.asked, self.longest_wait = asked, max(self.longest_wait, time.monotonic() - asked)
-                time.sleep(random.uniform(1.5, 2.5))
+                async with connect(address) as client:
+                    self.logins, self.greeted = self.logins + 1, client.greeted
+                    while True:
+                        self.due.clear()
+                        asked = time.monotonic()
+                        await client.query("select 1")
+                        self.longest_wait = max(self.longest_wait, time.monotonic() - waits_since)
+                        if asked >= self.marked and not self.answered:
+                            self.answered = time.monotonic()
+                        await self.rest(random.uniform(1.5, 2.5))
+                        waits_since = time.monotonic()
+            except (OSError, EOFError, ServerError) as error:
+                self.error = repr(error)
+                await asyncio.sleep(RETRY_SECONDS)
 
 
-def until_all_work(sessions: list[Session]) -> None:
+@asynccontextmanager
+async def crowd(address: Address, count: int) -> AsyncIterator[list[Session]]:
+    sessions = [Session(address) for _ in range(count)]
+    try:
+        yield sessions
+    finally:
+        for session in sessions:
+            session.task.cancel()
+        await asyncio.wait([session.task for session in sessions])
+
+
+async def next_answers(sessions: list[Session], *, at_once: bool = False) -> tuple[float, float]:
+    """Waits for the answer to each session's next query.
+
+    Returns when the first session was greeted anew or answered, and when the last one was answered.
+    """
     began = time.monotonic()
-    while any(session.asked < began for session in sessions):
-        time.sleep(0.1)
+    for session in sessions:
+        session.marked, session.answered = began, 0
+        if at_once:
+            session.due.set()
+    for session in sessions:
+        while not session.answered:
+            if session.task.done():
+                session.task.result()
+            if time.monotonic() > began + PATIENCE_SECONDS:
+                raise TimeoutError(f"a session gets no answer; its last error: {session.error or 'none'}")
+            await asyncio.sleep(0.05)
+    first = min(s.greeted if s.greeted >= began else s.answered for s in sessions)
+    return first, max(s.answered for s in sessions)
 
 
-def measure(count: int) -> str:
-    sessions = [Session() for _ in range(count)]
-    until_all_work(sessions)
+async def prepare_plain(program: Path, address: Address, limit: int, folder: Path) -> list[str | Path]:
+    """Creates a plain server's data, and returns the command that starts it."""
+    data, user = folder / "data", folder.owner()
+    options = [f"--port={address.port}", f"--max_connections={limit}"]
+    if address.engine == "postgres":
+        await run(program.with_name("initdb"), data, "--no-sync", "--auth-host=scram-sha-256", user=user)
+        sql = f"create user app password '{address.password}'\ncreate database app owner app\n"
+        await run(program, "--single", "-D", data, "postgres", input=sql, user=user)
+        return [program, "-D", data, "-k", folder, "-h", address.host, *options]
+    basics = ["--no-defaults", f"--datadir={data}", "--skip-name-resolve"]
+    await run("mariadb-install-db", *basics, "--skip-test-db", user=user)
+    sql = f"create database app;\ngrant all on app.* to app identified by '{address.password}';\n"
+    (folder / "init.sql").write_text(sql)
+    files = [f"--init-file={folder}/init.sql", f"--socket={folder}/socket"]
+    return [program, *basics, *files, f"--bind-address={address.host}", f"--back-log={limit}", *options]
+
+
+async def control(node: Any, address: Address, count: int, limit: int) -> float:
+    """Returns how long a plain server with the program of the node's database takes to let a crowd in."""
+    program = Path(Path(f"/proc/{node['database_pid']}/cmdline").read_text().partition("\0")[0])
+    user = Path(node["data_dir"]).owner()
+    log = await asyncio.to_thread(open, "plain.log", "a")
+    with log, tempfile.TemporaryDirectory(dir=Path.cwd()) as folder:
+        shutil.chown(folder, user)
+        command = await prepare_plain(program, address, limit, Path(folder))
+        # A session of its own gives it a scheduling group apart from the clients, as the nodes have.
+        server = await asyncio.create_subprocess_exec(*command, user=user, stderr=log, start_new_session=True)
+        try:
+            async with crowd(address, 1) as sessions:
+                await next_answers(sessions, at_once=True)
+            # The clients gather in the listen queue, as they do at an endpoint without a primary.
+            server.send_signal(signal.SIGSTOP)
+            asyncio.get_running_loop().call_later(1 + count / 2000, server.send_signal, signal.SIGCONT)
+            async with crowd(address, count) as sessions:
+                first, last = await next_answers(sessions, at_once=True)
+            return last - first
+        finally:
+            server.send_signal(signal.SIGCONT)
+            server.terminate()
+            await server.wait()
+
+
+def machine_time() -> float:
+    user, nice, system, _, _, irq, softirq = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")
+
+
+async def switchover(cluster: Cluster, sessions: list[Session]) -> list[str]:
     for session in sessions:
         session.logins, session.longest_wait = 0, 0
     began = time.monotonic()
-    trine("switchover")
+    await cluster.trine("switchover")
     took = time.monotonic() - began
-    until_all_work(sessions)
-    ended, longest = sum(s.logins > 0 for s in sessions), max(s.longest_wait for s in sessions)
-    primary = trine("status", "--json")["primary"]
-    began = time.monotonic()
-    # The clients are connected to the former primary's node, which stays.
-    trine("local", "kill-node", primary)
-    until_all_work(sessions)
-    back = time.monotonic() - began
-    for session in sessions:
-        session.is_wanted = False
-    for session in sessions:
-        session.join()
-    trine("local", "start-node", primary)
-    return f"| {count} | {took:.1f} s | {longest:.1f} s | {ended} | {back:.1f} s |"
+    await next_answers(sessions)
+    errors = [session.error for session in sessions if session.logins]
+    for error, times in Counter(errors).items():
+        print(f"{times} sessions have ended: {error}", file=sys.stderr)
+    return [f"{took:.2f} s", f"{max(s.longest_wait for s in sessions):.2f} s", str(len(errors))]
 
 
-subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-print("| sessions | a switchover takes | longest wait | sessions ended | all are back after a failover |")
-print("|---:|---:|---:|---:|---:|")
-with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
-    os.chmod(work, 0o755)
-    os.chdir(work)
-    limits = [f"--set={key}.max_connections={max(COUNTS) + 500}" for key in ("engine.parameters", "endpoint")]
-    try:
-        trine("local", "up", "--engine", ENGINE, *limits)
-        for wanted in COUNTS:
-            while (status := trine("status", "--json"))["health"] != "healthy":
-                time.sleep(0.5)
-            uri = urlsplit(trine("endpoints", "--json")["writer"])
-            host = next(node["address"] for node in status["nodes"] if node["role"] == "primary")
-            address = {"host": host, "port": 6432, "user": uri.username, "password": uri.password}
-            print(measure(wanted), flush=True)
-    finally:
-        subprocess.run("grep -h ' WARN ' c/n*/log/agent.log >&2", shell=True, check=False)
-        subprocess.run([TRINE, "local", "down", "--dir", "c"], capture_output=True, check=False)
+async def measure(cluster: Cluster, count: int, limit: int, *, with_failover: bool) -> None:
+    # The clients use the first primary's node, which is a standby's by the time of the kill.
+    address = await cluster.address((await cluster.nodes("primary"))[0], WRITER_PORT)
+    async with crowd(address, count) as sessions:
+        for _ in range(2):
+            await next_answers(sessions)
+        own, machine = time.process_time(), machine_time()
+        cells = await switchover(cluster, sessions)
+        if with_failover:
+            [victim] = await cluster.nodes("primary")
+            killed = time.monotonic()
+            await cluster.trine("local", "kill-node", victim["name"])
+            first, last = await next_answers(sessions, at_once=True)
+        share = (time.process_time() - own) / (machine_time() - machine)
+    if with_failover:
+        await cluster.trine("local", "start-node", victim["name"])
+        [primary] = await cluster.nodes("primary")
+        plain = await control(primary, replace(address, port=PLAIN_PORT), count, limit)
+        cells += [f"{seconds:.2f} s" for seconds in (last - killed, last - first, plain)]
+        cells.append(f"{(last - first) / plain:.2f}" if plain else "")
+    print_row(f"{count:,}", *cells, f"{100 * share:.0f} %")
+
+
+async def main(args: argparse.Namespace) -> None:
+    titles = ["sessions", "a switchover takes", "longest wait", "sessions ended"]
+    if not args.no_failover:
+        titles += ["all are back after a failover", "first to last", "on a plain server", "ratio"]
+    titles.append("clients' share of processor time")
+    limit = max(args.sessions) + 500
+    limits = [f"{key}.max_connections={limit}" for key in ("engine.parameters", "endpoint")]
+    async with local_cluster(args, *limits) as cluster:
+        print_row(*titles)
+        print("|" + "---:|" * len(titles))
+        for count in args.sessions:
+            await measure(cluster, count, limit, with_failover=not args.no_failover)
+
+
+if __name__ == "__main__":
+    parser = argument_parser(__doc__)
+    parser.add_argument("sessions", type=int, nargs="+")
+    parser.add_argument("--no-failover", action="store_true", help="skip the failover and its control")
+    asyncio.run(main(parser.parse_args()))

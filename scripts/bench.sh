@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
 # The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, `patroni` runs only
-# bench/patroni.sh, and `scenarios` only bench/scenarios.sh. `day GIB` and `crowd ENGINE N…` run these
+# bench/patroni.sh, and `scenarios` only bench/scenarios.sh. `day`, `crowd` and `reads` run these
 # scripts in bench/. PROFILE=release measures the program that compiles sooner.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,7 +10,7 @@ export CARGO_TARGET_DIR
 bash scripts/install.sh bench
 bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
 cargo build --profile "${PROFILE:=dist}" -p trine -p trine-bench -p trine-tests
-if [[ ${1:-} =~ ^(day|crowd)$ ]]; then
+if [[ ${1:-} =~ ^(day|crowd|reads)$ ]]; then
     for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
     bash scripts/drivers-for-tests.sh
     exec bash scripts/as-root.sh unshare -n /var/cache/trine-drivers/bin/python "bench/$1.py" \
