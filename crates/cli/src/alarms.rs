@@ -62,16 +62,22 @@ pub(crate) fn summary(status: &Status, colors: Colors, width: usize) -> Vec<Stri
     lines
 }
 
+/// Without a majority, no alarm can be raised or ended.
+pub(crate) fn lost_majority(s: &Status, colors: Colors, width: usize) -> Vec<String> {
+    let by = s.answered_by.as_ref().map_or_else(|| "the answering node".to_owned(), ToString::to_string);
+    let text = format!("{by} can't reach a majority of the voters: this status may be old");
+    print::wrap(&text, width, 2).iter().filter(|_| s.leader.is_none()).map(|l| colors.warning(l)).collect()
+}
+
 /// Formats everything that is known about the troubles, in lines of at most [`WIDTH`] characters.
 fn lines(status: &Status, colors: Colors) -> Vec<String> {
-    if status.troubles.is_empty() && status.alarms.is_empty() {
+    let mut all = vec![lost_majority(status, colors, WIDTH)];
+    all.extend(status.troubles.is_empty().then(|| summary(status, colors, WIDTH)));
+    all.extend(status.troubles.iter().map(|trouble| details(trouble, colors)));
+    all.retain(|paragraph| !paragraph.is_empty());
+    if all.is_empty() {
         return vec!["no alarms, and nothing is being investigated".to_owned()];
     }
-    if status.troubles.is_empty() {
-        return summary(status, colors, WIDTH);
-    }
-    // An empty line separates two troubles.
-    let all: Vec<Vec<String>> = status.troubles.iter().map(|trouble| details(trouble, colors)).collect();
     all.join(&String::new())
 }
 
@@ -146,6 +152,7 @@ mod tests {
             "endpoints": {"writer": [], "reader": [], "api": []}, "nodes": [],
         }))
         .unwrap();
+        assert!(lines(&status, Colors::none())[0].contains("can't reach a majority"), "an all-clear");
         status.troubles = vec![trouble("lag/n2", None), known, alarm];
         let shown = summary(&status, Colors::none(), WIDTH);
         assert!(shown[0].starts_with("! n2 is lost (since "), "{shown:?}");

@@ -190,11 +190,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
         lines.extend(print::wrap(&sessions, width, 4));
     }
     lines.extend(alarms::summary(s, colors, width));
-    if s.leader.is_none() {
-        let by = s.answered_by.as_ref().map_or_else(|| "the answering node".to_owned(), ToString::to_string);
-        let text = format!("{by} can't reach a majority of the voters: this status may be old");
-        lines.extend(print::wrap(&text, width, 2).iter().map(|l| colors.warning(l)));
-    }
+    lines.extend(alarms::lost_majority(s, colors, width));
     lines
 }
 

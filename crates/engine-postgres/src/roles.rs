@@ -243,6 +243,9 @@ impl Postgres {
 
     /// Findings about the roles that users would want to know.
     pub(super) async fn role_findings(&self, session: &PgSession) -> Result<Vec<Finding>, EngineError> {
+        const READ_ONLY_DATABASES: &str = "select datname::text from pg_database d, pg_db_role_setting, \
+            unnest(setconfig) c where (setdatabase, setrole) = (d.oid, 0) \
+            and c ~* '^default_transaction_read_only=(on|t|y|1)'";
         let rows =
             session.client.query(PRIVILEGED_ROLES, &[]).await.map_err(EngineError::sql("be examined"))?;
         let powerful = Finding::note(
@@ -270,6 +273,14 @@ impl Postgres {
             "pg_stat_activity and pg_stat_statements show them, with the passwords that they contain.",
             &format!("revoke {} from app; {GRANT_MONITORING}", grants.join(", ")),
         );
-        Ok(powerful.into_iter().chain(revealing).chain(refused).collect())
+        let rows =
+            session.client.query(READ_ONLY_DATABASES, &[]).await.map_err(EngineError::sql("be examined"))?;
+        let read_only = Finding::warning(
+            "databases are read-only by default",
+            rows.iter().map(|row| row.get(0)).collect(),
+            "The writes of their clients fail, although the cluster is healthy.",
+            "alter database … reset default_transaction_read_only",
+        );
+        Ok(powerful.into_iter().chain(revealing).chain(refused).chain(read_only).collect())
     }
 }

@@ -203,7 +203,7 @@ pub fn must_fence(
     }
     match lease_until {
         Some(until) if now < until => None,
-        Some(until) => Some(format!("this node's lease ran out {} ms ago", now.since(until).as_millis())),
+        Some(_) => Some("this node's lease has run out".to_owned()),
         None => Some("this node has no lease".to_owned()),
     }
 }

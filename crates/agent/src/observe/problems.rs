@@ -162,6 +162,9 @@ pub(crate) fn problem_findings(node: &Node, found: &[Finding]) -> Vec<Finding> {
             problems.push(Problem::new(AlarmKind::of(id), &trouble.text));
         }
     }
+    if node.consensus.leader().borrow().is_none() {
+        problems.push(Problem::new(AlarmKind::NoMajority, "this node reaches no majority of the voters"));
+    }
     let has_bad_links = |end: &NodeName| {
         state.slow_part(end) == Some(SlowPart::Network) || state.trouble_of(Link, end).is_some()
     };

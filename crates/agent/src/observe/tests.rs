@@ -92,6 +92,8 @@ async fn doctor_names_the_problems_that_the_agent_knows() {
     );
     assert_eq!(found[0].remedy, trine_protocol::AlarmKind::GoalFails.remedy(None));
     assert_eq!(super::problem_findings(&t.node, &found), [], "nothing is said twice");
+    t.consensus.set_leader(None);
+    assert!(super::problem_findings(&t.node, &found)[0].what.contains("no-majority"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -78,7 +78,8 @@ table! {
         "Start the machine or the agent of a missing standby. Commits then go on by themselves."
     LastSurvivor "last-survivor" Cluster Critical 0 degrades: "Bring a standby back, or replace its machine."
     WritesAlone "writes-alone" Cluster Critical 0 degrades: "Bring a standby back: new commits have one copy."
-    WriterEndpoint "writer-endpoint" Cluster Critical 60 degrades: "See whether all connections are in use."
+    WriterEndpoint "writer-endpoint" Cluster Critical 60 degrades:
+        "If a primary runs, see whether it has connections left."
     AgentUnreachable "agent-unreachable" Node Warning 60 degrades:
         "See whether the machine of NODE runs and has a network. Then start its agent. If the machine is \
          gone for good, prepare a new one, and run `trine node replace NODE`."
@@ -94,7 +95,7 @@ table! {
     Disk "disk-fails" Node Warning 60 degrades:
         "Check the disk of NODE that the text names. NODE rejoins when it works again, or is replaced."
     GoalFails "goal-fails" Node Warning 60: "Solve what the text names. The agent tries again by itself."
-    CannotLead "cannot-lead" Node Warning 60: "Solve what the text names. Another node leads meanwhile."
+    CannotLead "cannot-lead" Node Warning 60: "Solve what the text names. Only another node can lead now."
     Database "database" Node Warning 0 degrades: "The text says what the database of NODE needs."
     DatabaseFails "database-fails" Cluster Critical 0 degrades:
         "Read the end of log/database.log on the node that the text names."
@@ -109,7 +110,7 @@ table! {
         "Look for a paused replay on NODE, or for a long query there that holds it up."
     Lag "lag" Node Warning 180 degrades: "Look for a slow disk on NODE, or for a bulk write."
     CopiesDiffer "copies-differ" Node Critical 0 degrades:
-        "Run `trine doctor`: it says which tables differ. If the primary is right, rebuild NODE."
+        "Run `trine doctor`: it says which tables differ. Decide which copy is right before a rebuild."
     ExposedAccounts "exposed-accounts" Cluster Warning 0:
         "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count."
     Store "store" Node Warning 60 degrades: "The backups are at risk. Run `trine store check` on NODE."

@@ -40,6 +40,10 @@ fn postgres_keeps_its_passwords() {
         let log = fs::read_to_string(s.cluster.node(&primary).dir.join("log/database.log"))?;
         ensure!(log.contains("alter role trine "), "the repair is not logged");
         check_log(&s.cluster, &log)?;
+        sql.rows("alter database app set default_transaction_read_only = on")?;
+        let doctor = String::from_utf8(s.cluster.trine(&["doctor", "--json"])?.stdout)?;
+        ensure!(doctor.contains("read-only by default"), "{doctor}");
+        sql.rows("alter database app reset default_transaction_read_only")?;
         check_grant(&s.cluster, "grant pg_monitor to app", |grant| sql.rows(grant))
     });
 }
