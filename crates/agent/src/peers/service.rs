@@ -243,7 +243,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "certificates/install" => response_body(&tls_files::install(node, parse(&body)?).await),
         "settings/judge" => response_body(&judge_values(node, parse(&body)?).await),
         "settings/report" => {
-            response_body(&own_settings(&node.config(), &node.engine, &node.operations.rollout).await)
+            let (config, blocking) = (node.config(), node.host.blocking());
+            response_body(&own_settings(&config, blocking, &node.engine, &node.operations.rollout).await)
         }
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
         "store/checkpoint" => {

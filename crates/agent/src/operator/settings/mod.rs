@@ -23,7 +23,7 @@ use crate::node::Node;
 /// Also answers without a majority, with what this node knows.
 pub(super) async fn show(node: &Node) -> Result<SpecificationView, ApiError> {
     let (state, config) = (read_state(node).await.or_else(|_| joined_state(node))?, node.config());
-    let own = own_settings(&config, &node.engine, &node.operations.rollout);
+    let own = own_settings(&config, node.host.blocking(), &node.engine, &node.operations.rollout);
     let reports =
         nodes::ask_all(&node.peers, node.me(), &others(node, &state), nodes::REPORT, &(), own).await;
     let wanted = Wanted::of(&config, &state, wanted_members(node, &state));

@@ -117,11 +117,12 @@ fn check_dns_port(old: &Config, new: &Config) -> Result<(), String> {
 
 pub(crate) async fn own_settings(
     config: &Config,
+    blocking: Blocking,
     engine: &Observation,
     rollout: &watch::Sender<RolloutReport>,
 ) -> NodeSettings {
     let (path, then) = (config.file.clone(), config.file_values());
-    let now = Blocking::Threads.run(move || Config::load(&path).ok()).await;
+    let now = blocking.run(move || Config::load(&path).ok()).await;
     let now = now.as_ref().unwrap_or(config).file_values();
     let altered = timeout(REPORT.1 / 2, engine.altered_settings()).await.ok().and_then(Result::ok);
     let edited = now.keys().chain(then.keys()).filter(|key| now.get(*key) != then.get(*key));
