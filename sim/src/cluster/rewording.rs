@@ -17,7 +17,7 @@ pub(super) fn scrambled(state: &ClusterState, mut sent: Value) -> Value {
     unless_only_text(state, sent)
 }
 
-/// Whatever has a space is a sentence. It keeps its length, so that the network has the same work.
+/// Whatever has a space and a letter is a sentence. It keeps its length, so the network has the same work.
 fn scramble(value: &mut Value) {
     match value {
         Value::Array(all) => all.iter_mut().for_each(scramble),
@@ -25,13 +25,15 @@ fn scramble(value: &mut Value) {
         Value::Object(all) => {
             all.iter_mut().filter(|(key, _)| *key != "installed").for_each(|(_, v)| scramble(v))
         }
-        Value::String(text) if text.contains(' ') => match serde_json::from_str(text) {
-            Ok(mut record) => {
-                scramble(&mut record);
-                *text = record.to_string();
+        Value::String(text) if text.contains(' ') && text.contains(char::is_alphabetic) => {
+            match serde_json::from_str(text) {
+                Ok(mut record) => {
+                    scramble(&mut record);
+                    *text = record.to_string();
+                }
+                Err(_) => *text = text.replace(|c: char| c.is_ascii_alphanumeric() || c == ':', "~"),
             }
-            Err(_) => *text = text.replace(|c: char| c.is_ascii_alphanumeric() || c == ':', "~"),
-        },
+        }
         _ => {}
     }
 }
