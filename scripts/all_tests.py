@@ -6,6 +6,7 @@ The record has the result of each test and command, and the sources that it ran 
 import argparse
 import fcntl
 import hashlib
+import math
 import os
 import random
 import subprocess
@@ -19,6 +20,8 @@ TIER = ["bash", "scripts/test-tier.sh"]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
 # A slice ends between two batches. At the end of each, processors wait for its last test.
 BATCH = 4 * len(os.sched_getaffinity(0))
+# Without a time limit, only the length of a command's argument limits a batch.
+LONG_BATCH = 100
 
 
 @dataclass
@@ -131,11 +134,12 @@ def run_part(part: Part, record: Record, deadline: float) -> bool:
     for gone in [key for key in record.results if key[0] == part.name and key[1] not in tests]:
         del record.results[gone]
     due = [test for test in tests if record.is_due(part, test)]
-    for first in range(0, len(due), BATCH):
+    size = BATCH if math.isfinite(deadline) else max(BATCH, LONG_BATCH)
+    for first in range(0, len(due), size):
         if record.has_grown and time.monotonic() >= deadline:
             return False
         print(f"\n==> {part.name}: {len(due) - first} of {len(tests)} to go", flush=True)
-        run_batch(part, due[first : first + BATCH], record)
+        run_batch(part, due[first : first + size], record)
     return True
 
 
