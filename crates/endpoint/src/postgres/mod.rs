@@ -46,6 +46,9 @@ pub(crate) struct PostgresTracker {
     unsynced: bool,
     /// The server waits for `CopyData`; it ignores `Sync` until the copy is over.
     copy_in: bool,
+    /// The server has begun a copy, and no `ReadyForQuery` has followed. With the extended protocol, no other
+    /// field shows this request.
+    has_open_copy: bool,
     /// The client has sent `Terminate`.
     terminated: bool,
     /// The ID of the server process for the session. 0: not yet known.
@@ -184,6 +187,7 @@ impl PostgresTracker {
     /// them.
     pub(crate) fn on_server_bytes(&mut self, bytes: &[u8]) -> Option<usize> {
         let Self { server, queries, syncs, copy_in, backend, status, replication, followed, .. } = self;
+        let has_open_copy = &mut self.has_open_copy;
         let seen = |kind, payload: u8| {
             if let Some(filter) = replication {
                 filter.on_server_message(kind, payload);
@@ -191,7 +195,7 @@ impl PostgresTracker {
             match kind {
                 b'Z' => {
                     *status = payload;
-                    *copy_in = false;
+                    (*copy_in, *has_open_copy) = (false, false);
                     // The order of the requests does not matter. It only matters whether any is unanswered.
                     if *queries > 0 {
                         *queries -= 1;
@@ -200,7 +204,7 @@ impl PostgresTracker {
                     }
                 }
                 b'G' => {
-                    *copy_in = true;
+                    (*copy_in, *has_open_copy) = (true, true);
                     if *queries == 0 {
                         // This is a COPY of the extended protocol. The server does not answer the `Sync` that
                         // came right after the `Execute`.
@@ -250,7 +254,7 @@ impl PostgresTracker {
     /// Returns whether a request is unanswered. The client then can't know whether its last transaction was
     /// committed.
     pub(crate) fn in_request(&self) -> bool {
-        self.queries > 0 || self.syncs > 0 || self.unsynced
+        self.queries > 0 || self.syncs > 0 || self.unsynced || self.has_open_copy
     }
 
     /// Returns whether the client has been authenticated.
@@ -452,6 +456,32 @@ mod tests {
         assert!(!t.is_idle());
         t.on_server_bytes(&[msg(b'C', b"COPY 1\0"), msg(b'Z', b"I")].concat());
         assert!(t.is_idle());
+    }
+
+    #[test]
+    fn an_extended_copy_is_busy_at_each_step() {
+        let request = [msg(b'P', b"x"), msg(b'B', b"x"), msg(b'E', b"x"), msg(b'S', b"")].concat();
+        let (row, done, sync) = (msg(b'd', b"1"), msg(b'c', b""), msg(b'S', b""));
+        let (begun, failed) = (msg(b'G', b"xxx"), msg(b'E', b"x\0"));
+        for steps in [
+            [&begun, &row, &done, &sync].as_slice(),
+            &[&begun, &row, &failed, &done, &sync],
+            // This client does not wait for the server.
+            &[&row, &done, &sync, &begun],
+        ] {
+            let mut t = started();
+            t.on_client_bytes(&request);
+            for (at, step) in steps.iter().enumerate() {
+                if [&begun, &failed].contains(step) {
+                    t.on_server_bytes(step);
+                } else {
+                    t.on_client_bytes(step);
+                }
+                assert!(t.in_request() && !t.is_idle(), "after step {at} of {steps:?}");
+            }
+            t.on_server_bytes(&msg(b'Z', b"I"));
+            assert!(t.is_idle());
+        }
     }
 
     #[test]
