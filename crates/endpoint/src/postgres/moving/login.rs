@@ -11,7 +11,7 @@ use md5::{Digest, Md5};
 use ring::{digest, hmac};
 
 use super::exchange::Exchange;
-use super::wire::{error_field, length, put_message, refusal, split_string};
+use super::wire::{columns, error_field, length, put_message, refusal, split_string};
 use crate::session_state::{MoveError, Unmovable};
 
 const OK: u32 = 0;
@@ -84,6 +84,15 @@ impl HeardLogin {
             Self::Trust | Self::Unrepeatable => None,
         }
     }
+}
+
+/// The session's user, if it may still log in to this database.
+pub(super) async fn read_admission(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
+    let sql = "SELECT rolname FROM pg_roles r, pg_database d \
+        WHERE rolname = session_user AND datname = current_database() \
+        AND rolcanlogin AND datallowconn AND has_database_privilege(r.oid, d.oid, 'CONNECT')";
+    let (answer, step) = server.ask_catalog(sql).await?;
+    Ok(answer.rows(step)?.iter().map(columns).map(|[user]| user.escape_ascii().to_string()).collect())
 }
 
 /// Logs in. Returns the body of the server's `BackendKeyData`.

@@ -18,7 +18,7 @@ mod stored_code;
 mod wire;
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::{fmt, io};
 
 use self::exchange::{Exchange, Inbox};
 use self::login::{Credential, HeardLogin};
@@ -172,6 +172,13 @@ impl FollowedSession {
                 server.inbox.parameters = early.parameters;
                 // The answer shows that the session is still there, and says that the recovery is over.
                 server.ask_once(&Request::default()).await?;
+                // The account may have been locked since the login, and no one can end a parked session.
+                let (identity, ask) = (self.recorder.identity(), login::read_admission(&mut server));
+                let account = format!("{}\0{}", identity.database, identity.user);
+                if context.shared("admission", &account, ask).await.ok().is_none_or(|found| found.is_empty())
+                {
+                    return Err(io::Error::other("the account may have to log in again").into());
+                }
                 (early.cancel_key, (early.names == names).then_some(early.settings))
             }
             None => (login::log_in(&mut server, &self.recorder.startup, credential).await?, None),

@@ -53,6 +53,32 @@ fn sessions_keep_the_backends_of_their_early_logins() {
     });
 }
 
+#[test]
+fn an_early_login_does_not_outlast_the_right_to_log_in() {
+    scenario("early-locked", &Options::network(), |s| {
+        let (cluster, [first, next, _]) = (&s.cluster, in_turn(&s.cluster)?);
+        let (primary, successor) = (cluster.sql(first, "app")?, cluster.sql(next, "app")?);
+        let open = |_| Session::open(cluster, first, WRITER);
+        let mut pool = (0..=PER_ENDPOINT).map(open).collect::<Result<Vec<_>>>()?;
+        pool.iter_mut().try_for_each(|session| session.run("select 1").map(drop))?;
+        // The switchover waits for this transaction.
+        pool[0].run("begin")?;
+        thread::scope(|scope| {
+            let switchover = scope.spawn(|| switch_over(cluster));
+            wait_until("an early login", LONG, || {
+                Ok(!successor.rows(&format!("select 1 {BACKENDS} and state = 'idle'"))?.is_empty())
+            })?;
+            primary.rows("alter role app nologin")?;
+            pool[0].run("commit")?;
+            switchover.join().unwrap()
+        })?;
+        let left = pool.iter_mut().filter_map(|session| session.run("select 1").ok()).count();
+        cluster.sql(next, "app")?.rows("alter role app login")?;
+        ensure!(left == 0, "{left} sessions of a locked account have reached the new primary");
+        Ok(())
+    });
+}
+
 /// Checks that each session has its state and can write, and that there are no other backends.
 fn all_go_on(cluster: &Cluster, pool: &mut [Marked]) -> Result<()> {
     pool.iter_mut().try_for_each(|one| one.check().and_then(|()| one.session.run(COUNT).map(drop)))?;
