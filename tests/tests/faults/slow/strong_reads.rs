@@ -39,6 +39,26 @@ fn mariadb() {
     scenario("m-strong", &Options::network().with(TestDatabase::Mariadb), on_each_engine);
 }
 
+/// Positions count one domain, so neither readers nor elections would know of a commit in another.
+#[test]
+fn a_superuser_of_mariadb_stays_in_the_gtid_domain() {
+    let options = Options::network().with(TestDatabase::Mariadb).set("endpoint.reader_consistency=strong");
+    scenario("m-domain", &options, |s| {
+        let (cluster, [primary, late, _]) = (&s.cluster, in_turn(&s.cluster)?);
+        create_tables(cluster)?.run("create table brake (n int primary key)")?;
+        let mut reader = Session::open_reader(cluster, late, late)?;
+        reader.run(READ)?;
+        let (superuser, standby) = (NodeSession::of(cluster, primary)?, NodeSession::of(cluster, late)?);
+        standby.rows("lock tables app.brake read")?;
+        for sql in ["set gtid_domain_id = 7", "insert app.brake values (1)", "update app.counter set n = 77"]
+        {
+            superuser.rows(sql)?;
+        }
+        expect(reader.run(READ), "77")?;
+        standby.rows("unlock tables").map(drop)
+    });
+}
+
 #[test]
 fn mysql() {
     scenario("y-strong", &Options::network().with(TestDatabase::Mysql), on_each_engine);

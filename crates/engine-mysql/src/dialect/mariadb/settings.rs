@@ -73,6 +73,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("log_warnings", "1"),
     ],
     extra: &[
+        // Positions count this domain alone, so elections and strong readers would miss a commit in another.
+        ("maximum_gtid_domain_id", "0"),
         // From 11.4 on, a database without a connected replica would never remove a binary log.
         ("loose_slave_connections_needed_for_purge", "0"),
         // The agent tells a client's address: see `client_login.rs`.
