@@ -9,7 +9,7 @@ use trine_config::Setting;
 use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, WireProtocol};
 use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName, SiteStage};
 
-use crate::node::Node;
+use crate::node::{Node, is_strong};
 
 /// How long the controller's last reports are used when it no longer answers.
 const MAX_VIEW_AGE: Duration = Duration::from_secs(30);
@@ -71,7 +71,9 @@ pub(crate) async fn run_router(node: Arc<Node>) {
 /// Gives the endpoints their limits, unless these are still `last`.
 fn update_limits(node: &Node, last: &mut Option<EndpointLimits>) {
     let config = node.config();
-    let wait_ms = if config.reads_strongly() { config.get(WAIT_MS) } else { 0 };
+    // The node loads a specification only later, and by then a promoted site may have acknowledged commits.
+    let is_wanted = config.reads_strongly() || is_strong(&node.state().specification.values);
+    let wait_ms = if is_wanted { config.get(WAIT_MS) } else { 0 };
     node.routes.strong.wait_ms.store(wait_ms, Ordering::SeqCst);
     let mut limits = config.endpoint.limits();
     let stays_closed =

@@ -83,7 +83,7 @@ pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use rotation_state::{RotationState, SecretHistory, SecretSet, SecretSetId, SecretsRecord};
-pub(crate) use route_table::{HandOverNotice, RouteTable, Waiter};
+pub(crate) use route_table::{HandOverNotice, RouteTable, Waiter, is_strong};
 pub(crate) use serving::Serving;
 pub(crate) use site_state::SiteState;
 pub use store_claim::StoreClaim;

@@ -5,8 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use trine_config::READER_CONSISTENCY;
 use trine_endpoint::{BusySessions, MoveCounts, Route};
-use trine_protocol::{Epoch, Moment, NodeName, Position};
+use trine_protocol::{Epoch, Moment, NodeName, Position, Values};
 
 /// The end of an epoch that its primary has announced.
 #[derive(Clone, Debug)]
@@ -88,4 +89,9 @@ impl Default for RouteTable {
             moves_before: watch::Sender::default(),
         }
     }
+}
+
+/// Whether these values ask for strong reads.
+pub(crate) fn is_strong(values: &Values) -> bool {
+    values.get(READER_CONSISTENCY).is_some_and(|mode| mode.contains("strong"))
 }

@@ -17,7 +17,7 @@ use super::survivors::{RESPONSE_TIMEOUT, Survivors, reachable_positions, read_po
 use crate::node::Node;
 use crate::node::PositionHistory;
 use crate::restart::RestartReason;
-use crate::site::Chain;
+use crate::site::{Chain, reformed};
 
 /// What the person has agreed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,8 +182,7 @@ pub(super) async fn accept_for(
             )));
         }
         tracing::warn!("an operator accepted data loss without a majority: this node continues alone");
-        let checked = node.site.report.borrow().checked.unwrap_or(0);
-        let state = site.map_or(state.clone(), |site| Arc::new(site.reform(&state, checked, position.epoch)));
+        let state = site.map_or(state.clone(), |s| Arc::new(reformed(node, &s, &state, position.epoch)));
         node.restart.send_replace(Some(RestartReason::Reform { state, actor }));
         let message = format!(
             "{winner} continues without the other nodes, in a new consensus group. They join this group when \

@@ -20,7 +20,7 @@ use trine_protocol::{
 use trine_store::{SiteAccess, StoredClaim};
 
 pub(crate) use chain::Chain;
-pub(crate) use settings::differing_settings;
+pub(crate) use settings::{differing_settings, reformed};
 pub(crate) use visits::visit;
 pub use worker::SOURCE_FILE;
 
@@ -167,14 +167,13 @@ async fn take_step(
     // This node's claim may be older than the term that this cluster has had.
     if let Some(newest) =
         newest.filter(|newest| site.is_overtaken_by(&newest.claim) || site.stage == SiteStage::Promoting)
-        && matches!(site.stage, SiteStage::Following | SiteStage::Promoting)
-        && !site.ignores_store
+        && (site.stage == SiteStage::Promoting || (site.stage == SiteStage::Following && !site.ignores_store))
     {
         if let Some(change) = settings::adopt_retention(node, state, &newest.access.settings) {
             node.propose(change).await;
             return Ok(());
         }
-        if !effects.adopt_passwords(state, &newest.access).await? {
+        if !site.ignores_store && !effects.adopt_passwords(state, &newest.access).await? {
             return Ok(());
         }
     }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use trine_config::{PARAMETERS, READER_CONSISTENCY, is_settable};
 use trine_engine_core::Finding;
-use trine_protocol::{Change, ClusterState, SiteStage, SpecificationEdit, Values};
+use trine_protocol::{Change, ClusterState, Epoch, Site, SiteStage, SpecificationEdit, Values};
 use trine_store::SiteAccess;
 
 use super::chain::Chain;
-use crate::node::Core;
+use crate::node::{Core, is_strong};
 
 pub(super) fn own_settings(node: &Core) -> Values {
     let mut values = node.config().every_value();
@@ -29,7 +29,6 @@ pub(super) fn own_settings(node: &Core) -> Values {
 pub(super) fn adopt_retention(node: &Core, state: &ClusterState, leader: &Values) -> Option<Change> {
     let (own, number) = (own_settings(node), |of: &Values, key: &str| of.get(key)?.parse::<u64>().ok());
     let longer = SiteAccess::RETENTION.into_iter().filter(|key| number(leader, key) > number(&own, key));
-    let is_strong = |of: &Values| of.get(READER_CONSISTENCY).is_some_and(|mode| mode.contains("strong"));
     let is_promoted = state.site().is_some_and(|site| site.stage == SiteStage::Promoting);
     let longer =
         longer.chain((is_promoted && is_strong(leader) && !is_strong(&own)).then_some(READER_CONSISTENCY));
@@ -40,6 +39,19 @@ pub(super) fn adopt_retention(node: &Core, state: &ClusterState, leader: &Values
         ..SpecificationEdit::default()
     };
     (!edit.values.is_empty()).then_some(Change::Revise(edit))
+}
+
+/// The state with which the survivor of a site begins a new consensus group. If this is a promotion, it skips
+/// the steps of one, so the consistency is taken over here.
+pub(crate) fn reformed(node: &Core, site: &Site, state: &ClusterState, newest: Epoch) -> ClusterState {
+    let mut new = site.reform(state, node.site.report.borrow().checked.unwrap_or(0), newest);
+    if let Some(leader) = node.site.claim.borrow().as_ref().map(|claim| &claim.access.settings)
+        && site.stage != SiteStage::Leading
+        && is_strong(leader)
+    {
+        new.specification.values.extend(leader.clone().remove_entry(READER_CONSISTENCY));
+    }
+    new
 }
 
 /// For `trine doctor`. It names no values, because a parameter may be a secret.

@@ -34,13 +34,20 @@ pub(super) fn with_two_sites(
     database: TestDatabase,
     body: impl FnOnce(&Cluster, &Cluster, Writer, &TestStore) -> Result<()>,
 ) {
-    let (store, plain) = (TestStore::create("sites").unwrap(), Options::network().with(database));
+    with_two_sites_of(&Options::network().with(database), body);
+}
+
+pub(super) fn with_two_sites_of(
+    plain: &Options,
+    body: impl FnOnce(&Cluster, &Cluster, Writer, &TestStore) -> Result<()>,
+) {
+    let store = TestStore::create("sites").unwrap();
     first_site("site-a", &store.options(plain.clone().set("store.interval_ms=200")), |first| {
         let writer = writer(first, 0)?;
         wait_restorable(first)?;
         first.trine_ok(&["follow", "--allow"])?;
-        Cluster::create("site-b", &plain)?.watched(|second| {
-            second.follow(&plain, &[&store.url, "--key-file", &store.key_file().to_string_lossy()])?;
+        Cluster::create("site-b", plain)?.watched(|second| {
+            second.follow(plain, &[&store.url, "--key-file", &store.key_file().to_string_lossy()])?;
             second.wait_site("is_well", true)?;
             ensure!(first.writers()? == second.writers()?, "the passwords differ");
             let refusal = second.trine(&["promote", "--wait", "0s"])?;
