@@ -223,7 +223,7 @@ impl MoveContext<'_> {
                 Unmovable::Login.into()
             })
         };
-        self.shared("password", user, ask).await
+        self.shared("password", &format!("{:?} {user}", self.target), ask).await
     }
 }
 

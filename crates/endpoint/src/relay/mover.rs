@@ -335,13 +335,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         self.plan.record(captured, relay.up.sent, orders);
         let is_released = turn.is_some() && orders.release == Some(self.monitor.began.epoch);
         let is_idle = relay.last_request.is_none_or(|at| at.elapsed() >= orders.idle_time);
-        // A session with a login at the successor stays where an administrator can find and end it.
-        if is_released
-            && is_idle
-            && self.ahead.is_none()
-            && captured == Captured::Movable
-            && relay.is_resting()
-        {
+        if is_released && is_idle && captured == Captured::Movable && relay.is_resting() {
             return self.leave(turn).await;
         }
         Ok(())

@@ -158,6 +158,15 @@ impl FollowedSession {
         Some(LoginPlan { startup, credential: credential.clone(), names })
     }
 
+    /// No one can end a session that has left its primary, or waits in the pause. So an early login counts
+    /// only if the account has not been locked since, and has the same password.
+    async fn may_still_log_in(&self, server: &mut Exchange<'_>, context: &MoveContext<'_>) -> bool {
+        let identity = self.recorder.identity();
+        let account = format!("{}\0{}", identity.database, identity.user);
+        let admitted = context.shared("admission", &account, login::read_admission(server)).await;
+        admitted.is_ok_and(|users| !users.is_empty()) && self.credential(context).await.is_ok()
+    }
+
     pub(super) async fn restore(
         &mut self,
         backend: &mut Conn,
@@ -172,12 +181,8 @@ impl FollowedSession {
                 server.inbox.parameters = early.parameters;
                 // The answer shows that the session is still there, and says that the recovery is over.
                 server.ask_once(&Request::default()).await?;
-                // The account may have been locked since the login, and no one can end a parked session.
-                let (identity, ask) = (self.recorder.identity(), login::read_admission(&mut server));
-                let account = format!("{}\0{}", identity.database, identity.user);
-                if context.shared("admission", &account, ask).await.ok().is_none_or(|found| found.is_empty())
-                {
-                    return Err(io::Error::other("the account may have to log in again").into());
+                if !self.may_still_log_in(&mut server, context).await {
+                    return Err(io::Error::other("the session must log in again").into());
                 }
                 (early.cancel_key, (early.names == names).then_some(early.settings))
             }

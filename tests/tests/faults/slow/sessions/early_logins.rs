@@ -54,29 +54,40 @@ fn sessions_keep_the_backends_of_their_early_logins() {
 }
 
 #[test]
-fn an_early_login_does_not_outlast_the_right_to_log_in() {
+fn idle_sessions_leave_early_and_do_not_outlast_the_right_to_log_in() {
     scenario("early-locked", &Options::network(), |s| {
-        let (cluster, [first, next, _]) = (&s.cluster, in_turn(&s.cluster)?);
-        let (primary, successor) = (cluster.sql(first, "app")?, cluster.sql(next, "app")?);
-        let open = |_| Session::open(cluster, first, WRITER);
-        let mut pool = (0..=PER_ENDPOINT).map(open).collect::<Result<Vec<_>>>()?;
-        pool.iter_mut().try_for_each(|session| session.run("select 1").map(drop))?;
-        // The switchover waits for this transaction.
-        pool[0].run("begin")?;
-        thread::scope(|scope| {
-            let switchover = scope.spawn(|| switch_over(cluster));
-            wait_until("an early login", LONG, || {
-                Ok(!successor.rows(&format!("select 1 {BACKENDS} and state = 'idle'"))?.is_empty())
-            })?;
-            primary.rows("alter role app nologin")?;
-            pool[0].run("commit")?;
-            switchover.join().unwrap()
-        })?;
-        let left = pool.iter_mut().filter_map(|session| session.run("select 1").ok()).count();
-        cluster.sql(next, "app")?.rows("alter role app login")?;
-        ensure!(left == 0, "{left} sessions of a locked account have reached the new primary");
+        let stored = "select rolpassword from pg_authid where rolname = 'app'";
+        let hash = s.cluster.sql(&s.cluster.primary()?, "app")?.value(stored)?;
+        for lock in ["nologin", "password 'another'"] {
+            let left = sessions_left_after(&s.cluster, &format!("alter role app {lock}"))?;
+            let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
+            superuser.rows(&format!("alter role app login password '{hash}'"))?;
+            ensure!(left == 0, "{left} sessions have reached the new primary despite {lock}");
+            s.cluster.wait_healthy()?;
+        }
         Ok(())
     });
+}
+
+/// Runs `lock` in a switchover, when the idle sessions have logged in at the successor and left the primary.
+fn sessions_left_after(cluster: &Cluster, lock: &str) -> Result<usize> {
+    let [first, next, _] = in_turn(cluster)?;
+    let (primary, successor) = (cluster.sql(first, "app")?, cluster.sql(next, "app")?);
+    let open = |_| Session::open(cluster, first, WRITER);
+    let mut pool = (0..PER_ENDPOINT).map(open).collect::<Result<Vec<_>>>()?;
+    pool.iter_mut().try_for_each(|session| session.run("select 1").map(drop))?;
+    // The switchover waits for this transaction.
+    pool[0].run("begin")?;
+    thread::scope(|scope| {
+        let (switchover, all) = (scope.spawn(|| switch_over(cluster)), format!("select 1 {BACKENDS}"));
+        wait_until("sessions that are only at the successor", LONG, || {
+            Ok(primary.rows(&all)?.len() < successor.rows(&all)?.len())
+        })?;
+        primary.rows(lock)?;
+        pool[0].run("commit")?;
+        switchover.join().unwrap()
+    })?;
+    Ok(pool.iter_mut().filter_map(|session| session.run("select 1").ok()).count())
 }
 
 /// Checks that each session has its state and can write, and that there are no other backends.
