@@ -67,10 +67,11 @@ async fn drain(node: &Node, epoch: Epoch, is_switchover: bool, limit: Duration) 
     let asked = if coordinates_moves(node) { all.as_slice() } else { &[] };
     let (told, _) = ask_all::<()>(node, asked, &announce, ANSWER_TIMEOUT).await;
     let is_urgent = !is_switchover || node.state().is_slow(node.me());
+    let is_current = |of: &FullReport| of.status.agent_version.as_deref() == Some(env!("CARGO_PKG_VERSION"));
     if !is_urgent
         && wire(node) == WireProtocol::Postgres
         && node.state().request.is_some()
-        && node.cluster_view.borrow().reports.values().all(FullReport::is_of_this_version)
+        && node.cluster_view.borrow().reports.values().all(is_current)
     {
         ask_all::<()>(node, &told, &SessionCall::LogInAhead(epoch), LOGIN_TIMEOUT).await;
     }

@@ -51,13 +51,6 @@ pub(crate) struct FullReport {
     pub(crate) site: Option<trine_protocol::SiteReport>,
 }
 
-impl FullReport {
-    /// Whether the node runs the same version of trine as this one.
-    pub(crate) fn is_of_this_version(&self) -> bool {
-        self.status.agent_version.as_deref() == Some(env!("CARGO_PKG_VERSION"))
-    }
-}
-
 /// The reports that the controller has. Each node gets them as the answer to its own report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterView {

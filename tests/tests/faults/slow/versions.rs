@@ -259,20 +259,21 @@ fn postgres_and_its_store_are_upgraded_node_by_node() -> Result<()> {
 }
 
 #[test]
-fn strong_reads_are_refused_while_a_node_would_ignore_them() -> Result<()> {
+fn strong_reads_are_refused_while_a_node_does_not_know_them() -> Result<()> {
     scenario("upgrade-strong", &created_by(LATEST)?, |s| {
         let (cluster, new) = (&s.cluster, trine_binary()?);
-        let set = || local(cluster, &new, &["set", "endpoint.reader_consistency=strong", "--yes"]);
+        let set = |how| local(cluster, &new, &["set", "endpoint.reader_consistency=strong", how]);
         let upgrade = |node: &str| {
             cluster.kill_nodes(&[node])?;
             start(cluster, node, &new)?;
             cluster.wait_healthy().map(drop)
         };
         upgrade("n1").and_then(|()| upgrade("n2"))?;
-        let refusal = set().err().context("strong reads beside an older node")?;
-        ensure!(format!("{refusal:#}").contains("n3 runs another version"), "{refusal:#}");
+        let refusal = set("--yes").err().context("strong reads beside an older node")?;
+        ensure!(format!("{refusal:#}").contains("n3 rejects this"), "{refusal:#}");
         upgrade("n3")?;
-        set().map(drop)
+        // The scenario's last checks run the release's program, which can't read this key.
+        set("--dry-run").map(drop)
     });
     Ok(())
 }

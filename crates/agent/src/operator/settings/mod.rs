@@ -9,7 +9,6 @@ mod view;
 mod wanted;
 
 use trine_api::{ApiError, SettingsPlan, SettingsRequest, SpecificationView};
-use trine_config::READER_CONSISTENCY;
 use trine_protocol::{Actor, Change, ClusterState, DatabaseState, NodeName, Values};
 
 use self::draft::Draft;
@@ -42,15 +41,6 @@ pub(super) async fn change(
     let draft = Draft::new(before, &state, &request).map_err(ApiError::wrong_use)?;
     if node.claim.is_some() && draft.after.config.store.as_ref().is_some_and(|s| s.allow_unconditional) {
         let why = "store.allow_unconditional can't be set: two instances could both get the claim";
-        return Err(ApiError::not_safe(why));
-    }
-    // An older version ignores the key, so its readers would go on getting old answers.
-    if draft.after.config.reads_strongly()
-        && !draft.before.config.reads_strongly()
-        && let Some((name, _)) = node.cluster_view.borrow().reports.iter().find(|r| !r.1.is_of_this_version())
-    {
-        let why =
-            format!("{READER_CONSISTENCY}: {name} runs another version of trine: finish the upgrade first");
         return Err(ApiError::not_safe(why));
     }
     let mut edit = draft.edit();
