@@ -57,12 +57,15 @@ fn an_outage_is_counted_and_a_switchover_is_planned() {
         // The first probe in the outage begins up to 1 s after the loss. After the outage, the first writes
         // may take longer than half a second.
         let is_right = |lost: u64| (outage.saturating_sub(5)..=outage + 5).contains(&lost);
-        // A report from the last seconds of the outage has the right length, but no events yet.
+        // A report from the last seconds of the outage has the right length, and the events from before it.
+        let opening = cluster.events()?.into_iter().rfind(|event| event["kind"] == "availability");
+        let opening = opening.context("no event says that the primary is open")?["number"].clone();
         let report = wait_report(cluster, &format!("an outage of {outage} s with its events"), |report| {
             let outages = report["outages"].as_array().context("no outages")?;
             let events =
                 outages.iter().filter(|o| o["planned"] == false).flat_map(|o| o["events"].as_array());
-            Ok(is_right(lost_seconds(report)?.0.saturating_sub(before)) && events.flatten().count() > 0)
+            let has_ended = events.flatten().any(|number| *number == opening);
+            Ok(is_right(lost_seconds(report)?.0.saturating_sub(before)) && has_ended)
         })?;
         println!("availability: {outage} s, {report}");
 
