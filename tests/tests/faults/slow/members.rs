@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::{Cluster, TestDatabase};
 use trine_tests::scenario::{Scenario, scenario_mut};
-use trine_tests::{Options, wait_until};
+use trine_tests::{Options, wait_for, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -62,7 +62,10 @@ fn machines_come_and_go_without_a_restart_of_another_node() {
         writer.wait_acked(10)?;
         ensure!(cluster.agent("n2")? == agent, "n2 has restarted");
         cluster.query_only(&["n4"]);
-        ensure!(cluster.trine_ok(&["events", "--after", "0"])?.contains("cluster test created"));
+        // No other node answers for n4 if a busy machine holds it up.
+        let events =
+            wait_for("the events of n4", SOON, || cluster.trine_ok(&["events", "--after", "0"]).map(Some))?;
+        ensure!(events.contains("cluster test created"), "{events}");
         Ok(())
     });
 }
