@@ -52,6 +52,12 @@ thread_local! {
     static READ_BUFFER: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
 }
 
+/// Continues the session after the runtime has looked at its sockets and timers. A task that wakes itself
+/// gets dozens of turns before that, and the thread's other sessions would wait for all of them.
+fn wake_after_others(cx: &mut Context<'_>) {
+    let _ = pin!(tokio::task::yield_now()).poll(cx);
+}
+
 enum Event {
     Check,
     /// The tracker replaces the first of the held packets.
@@ -406,7 +412,7 @@ impl<'a> Relay<'a> {
             };
             self.idle_detector.server_sent();
             if !self.held.is_empty() {
-                cx.waker().wake_by_ref();
+                wake_after_others(cx);
             }
             if let (Some(t), Some(bytes)) = (&mut self.tracker, buf.get_mut(..len)) {
                 if self.down.sent == 0 && t.is_not_ready(bytes) {
@@ -431,7 +437,7 @@ impl<'a> Relay<'a> {
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
             self.down.withhold(bytes);
         }
-        cx.waker().wake_by_ref();
+        wake_after_others(cx);
         Ok(())
     }
 

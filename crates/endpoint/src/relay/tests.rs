@@ -69,10 +69,13 @@ impl SessionMonitor for TestMonitor {
     }
 }
 
+/// Bytes for many turns of a session.
+const BULK: usize = 16 * MAX_READS * BUFFER_SIZE;
+
 /// Starts a session. Returns the client's end, the database's end, and the session's task.
 fn start(monitor: &TestMonitor) -> (DuplexStream, DuplexStream, JoinHandle<SessionEnd>) {
-    let (client, clients_end) = tokio::io::duplex(64);
-    let (backend, databases_end) = tokio::io::duplex(64);
+    let (client, clients_end) = tokio::io::duplex(BULK);
+    let (backend, databases_end) = tokio::io::duplex(BULK);
     let mut watching = monitor.clone();
     let session = tokio::spawn(async move {
         let mut client = Conn::Boxed(Box::new(client));
@@ -120,4 +123,19 @@ async fn a_late_notification_does_not_hide_the_next_one() {
     monitor.0.notify.notify_waiters();
     let ended = timeout(Duration::from_secs(20), session).await;
     assert_eq!(ended.expect("in time").unwrap(), SessionEnd::RouteChanged);
+}
+
+#[tokio::test]
+async fn other_tasks_run_between_the_turns_of_a_large_transfer() {
+    for is_upload in [true, false] {
+        let (client, database, _session) = start(&TestMonitor::default());
+        let (mut from, mut to) = if is_upload { (client, database) } else { (database, client) };
+        let mut bytes = vec![1; BULK];
+        from.write_all(&bytes).await.unwrap();
+        // This task goes on when the runtime has looked at its sockets.
+        yield_now().await;
+        let arrived = to.read(&mut bytes).await.unwrap();
+        assert!(arrived <= 2 * MAX_READS * BUFFER_SIZE, "{arrived} bytes at once, upload: {is_upload}");
+        to.read_exact(&mut bytes[arrived..]).await.unwrap();
+    }
 }

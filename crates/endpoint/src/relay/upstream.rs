@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use tokio::time::Instant;
 
-use super::{Event, MAX_READS, Relay};
+use super::{Event, MAX_READS, Relay, wake_after_others};
 use crate::conn::begins_tls;
 use crate::flow::{Flow, SendError};
 use crate::session_end::SessionEnd;
@@ -107,7 +107,7 @@ impl Relay<'_> {
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
             self.up.withhold(bytes);
         }
-        cx.waker().wake_by_ref();
+        wake_after_others(cx);
         Ok(())
     }
 
