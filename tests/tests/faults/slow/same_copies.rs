@@ -224,7 +224,8 @@ fn standbys_that_are_stuck_give_up_their_log(database: TestDatabase) {
 
 #[test]
 fn postgres_does_without_the_database_of_the_agent() {
-    scenario("no-postgres", &Options::local(), |s| {
+    // A repair needs three logins and a new database within the time that the primary has for an answer.
+    scenario("no-postgres", &Options::local().with_measured_strain(), |s| {
         let (cluster, writer) = (&s.cluster, s.writer()?);
         for damage in [
             "drop database postgres with (force)",
