@@ -324,10 +324,7 @@ fn may_serve_reads(
         ProcessState::Running => seen.role == Some(Role::Standby),
         // A busy database may answer the agent late, or have no connection left for it. If its readers were
         // sent away each time, all of their sessions would end.
-        ProcessState::Hung => {
-            matches!(database, DatabaseState::Following { .. })
-                && seen.silent < clock.patient(READABLE_WITHOUT_STREAM)
-        }
+        ProcessState::Hung => seen.silent < clock.patient(READABLE_WITHOUT_STREAM),
         ProcessState::Starting | ProcessState::Stopped => false,
     };
     let fit = match (database, streamed) {
@@ -484,12 +481,15 @@ mod tests {
     fn one_late_answer_ends_no_session_of_a_reader() {
         let late = |silent| Inspection { silent, ..Inspection::of(CopyState::Complete, ProcessState::Hung) };
         let second = Duration::from_secs(1);
-        let readable = |silent, database: &DatabaseState| {
-            may_serve_reads(&BootClock, &late(silent), &ReconcilerState::default(), database, Some(second))
+        let readable = |silent, database: &DatabaseState, streamed| {
+            may_serve_reads(&BootClock, &late(silent), &ReconcilerState::default(), database, streamed)
         };
         let follows = DatabaseState::Following { epoch: Epoch(3), streaming: false };
-        assert!(readable(second, &follows));
-        assert!(!readable(READABLE_WITHOUT_STREAM, &follows));
-        assert!(!readable(second, &DatabaseState::Sealed), "it may have been a primary");
+        for standby in [follows, DatabaseState::Sealed] {
+            assert!(readable(second, &standby, Some(second)), "{standby}");
+            assert!(!readable(READABLE_WITHOUT_STREAM, &standby, Some(second)), "{standby}");
+            assert!(!readable(second, &standby, None), "{standby}: it may have been a primary");
+        }
+        assert!(!readable(second, &DatabaseState::Primary { epoch: Epoch(3) }, Some(second)));
     }
 }
