@@ -354,7 +354,10 @@ impl Node {
         let following = self.reconciler.borrow().following;
         self.store.witness.record_inspection(&seen, following, began, &*self.clock);
         if seen.streaming {
-            self.last_streaming.send_replace(Some(self.clock.now()));
+            // An inspection may end after a promotion. The check is under the lock that its reset takes.
+            self.last_streaming.send_modify(|at| {
+                *at = self.serving.epoch().is_none().then(|| self.clock.now());
+            });
         }
         self.inspection.send_if_modified(|old| {
             let news = old.copy != seen.copy

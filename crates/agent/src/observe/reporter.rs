@@ -468,6 +468,18 @@ mod tests {
         assert!(!readable(follows(false), ago));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_inspection_from_before_a_promotion_is_no_proof_of_streaming() {
+        let t = TestNode::new("n1").await;
+        t.engine.change(|seen| seen.streaming = true);
+        t.node.inspect().await;
+        assert!(time_since_streaming(&t.node).is_some());
+        t.node.serving.begin(Epoch(3), t.node.clock.now());
+        t.node.last_streaming.send_replace(None);
+        t.node.inspect().await;
+        assert_eq!(time_since_streaming(&t.node), None);
+    }
+
     /// A database that does not start may write several pages, and every node stores what is reported.
     #[tokio::test(start_paused = true)]
     async fn a_long_reason_is_shortened_before_it_is_reported() {
