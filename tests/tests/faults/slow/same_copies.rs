@@ -224,8 +224,9 @@ fn standbys_that_are_stuck_give_up_their_log(database: TestDatabase) {
 
 #[test]
 fn postgres_does_without_the_database_of_the_agent() {
-    // A repair needs three logins and a new database within the time that the primary has for an answer.
-    scenario("no-postgres", &Options::local().with_measured_strain(), |s| {
+    // A repair takes several logins and a new database. The primary counts as silent meanwhile, and a starved
+    // machine needs more time for this than the usual limit.
+    scenario("no-postgres", &Options { strain: Some("4"), ..Options::local() }, |s| {
         let (cluster, writer) = (&s.cluster, s.writer()?);
         for damage in [
             "drop database postgres with (force)",
