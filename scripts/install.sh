@@ -163,6 +163,7 @@ for what in "$@"; do
                 have keytool || need java
                 have pgbouncer || need pgbouncer
                 have openssl || need openssl
+                have etcd || need etcd
                 if [ "$manager" = apt ]; then
                     if ! have firebird || ! have isql-fb || ! have gfix; then need firebird; fi
                     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need faketime
