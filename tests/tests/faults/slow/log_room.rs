@@ -128,11 +128,10 @@ mod soak {
             leave_free(cluster, DISK_MIB)?;
             cluster.start_node("n3")?;
             cluster.wait_healthy()?;
+            wait_event(cluster, &["n3 has got the log that the primary no longer has from the store"], SOON)?;
+            checks::not_rebuilt(cluster)?;
             let events = format!("{:?}", cluster.events()?);
-            ensure!(
-                events.contains("n3 needs a whole new copy") && !events.contains("has a gap"),
-                "{events}"
-            );
+            ensure!(!events.contains("has a gap"), "{events}");
             verify_deep(cluster).map(drop)
         });
     }

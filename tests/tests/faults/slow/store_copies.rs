@@ -225,8 +225,9 @@ mod soak {
                 wait_restorable(cluster)?;
                 Ok(sql.value(&format!("checkpoint; {is_lost}"))? != "f")
             })?;
-            let events = events_of_copy(cluster, &node, || cluster.start_node(&node))?;
-            ensure!(events.contains("has a fresh copy from the store"), "{events}");
+            cluster.start_node(&node)?;
+            wait_event(cluster, &[&format!("{node} has got the log"), "from the store"], SOON)?;
+            checks::not_rebuilt(cluster)?;
 
             let clones = |events: String| {
                 ensure!(events.contains("has a fresh copy of the data of"), "{events}");
@@ -235,10 +236,6 @@ mod soak {
             if backup_node != cluster.primary()? {
                 clones(lose_copy(cluster, &backup_node)?).context("the backup is of the node's own files")?;
             }
-            // The restart lets the node forget its last copy from the store.
-            cluster.kill_node(&node)?;
-            cluster.start_node(&node)?;
-            cluster.wait_healthy()?;
             clones(events_of_copy(cluster, &node, || {
                 cluster.trine_ok(&["node", "rebuild", &node]).map(drop)
             })?)?;
