@@ -86,9 +86,11 @@ fn an_existing_mariadb_opts_in() {
 
 mod soak {
     use std::fs;
+    use std::process::Command;
 
     use rustix::process::Signal;
     use trine_tests::disks::DiskKind;
+    use trine_tests::namespace::run;
 
     use super::*;
 
@@ -106,14 +108,18 @@ mod soak {
     #[test]
     fn a_standby_that_writes_for_more_than_a_minute_stops_cleanly() {
         let options = Options { disks: vec![("n3/data", DiskKind::Ext4)], ..Options::network() };
-        let options = options.with_unequal_disks().set("engine.parameters.checkpoint_flush_after=8kB");
-        scenario("long-stop", &options.set("engine.parameters.checkpoint_timeout=1h"), |s| {
+        let options = options.with_unequal_disks().set("engine.parameters.checkpoint_timeout=1h");
+        scenario("long-stop", &options, |s| {
             let cluster = &s.cluster;
             let session = cluster.sql(&cluster.primary()?, "app")?;
             session.rows("create table t as select generate_series(1, 500000); checkpoint")?;
             let end = session.value("select pg_current_wal_lsn()")?;
             let has_all = format!("select (pg_last_wal_replay_lsn() >= '{end}')::text");
             wait_until("the replay", SOON, || Ok(cluster.sql("n3", "app")?.value(&has_all)? == "true"))?;
+            // A throttle's queue has no limit. With the whole table in it, a single write would take a minute,
+            // as on a disk that hangs.
+            let table = cluster.node("n3").data().join(session.value("select pg_relation_filepath('t')")?);
+            run(Command::new("chattr").arg("+S").arg(table))?;
             let (slow, began) = (cluster.slow_database_disk("n3", 25)?, BootClock.now());
             cluster.signal(cluster.agent("n3")?, Signal::TERM)?;
             wait_until("the stop", 10 * SOON, || Ok(cluster.node("n3").processes().is_empty()))?;
