@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 use trine_platform::{BootClock, Clock as _};
 
-use super::work_watch::Work;
+use super::work_watch::{Work, is_frozen};
 use crate::guard::{GuardClient, blocking};
 use crate::{EngineError, Inspection, ProcessState, Role};
 
@@ -46,6 +46,8 @@ struct Logins {
     inspected: Option<Instant>,
     /// Whether load was seen since `began`.
     is_loaded: bool,
+    /// Whether the last login has met a frozen database.
+    was_frozen: bool,
     /// The failures in a row: their number, the beginning of the first, and the last reason.
     failures: Option<(u32, Instant, String)>,
     /// When which process was ended, and the alarm about it. It outlasts the process, because the result of
@@ -204,23 +206,29 @@ impl LoginCheck {
         } else if logins.failures.is_some() || logins.began.is_none_or(|at| now - at >= INTERVAL) {
             (logins.is_running, logins.began, logins.is_loaded) = (true, Some(now), false);
             let this = self.clone();
-            tokio::spawn(async move { this.record(database, now, failure_of(login).await) });
+            tokio::spawn(async move {
+                let error = failure_of(login).await;
+                let is_frozen = error.is_some() && is_frozen(database).await;
+                this.record(database, now, error, is_frozen);
+            });
         }
         let (count, since, why) = logins.failures.clone()?;
         (count >= MAX_FAILURES).then(|| (now - since, why))
     }
 
-    fn record(&self, database: u32, began: Instant, error: Option<EngineError>) {
+    fn record(&self, database: u32, began: Instant, error: Option<EngineError>, is_frozen: bool) {
         let mut logins = self.logins();
         if logins.database != database {
             return;
         }
         logins.restart.take_if(|(_, ended, _)| *ended != database);
-        let before = logins.failures.take();
+        let has_thawed = std::mem::replace(&mut logins.was_frozen, is_frozen) && !is_frozen;
+        let before = logins.failures.take().filter(|_| !has_thawed);
         let counts = |error: &EngineError| match (error, io_kind(error)) {
-            (EngineError::Timeout(_), _) => !logins.is_loaded,
+            // A machine may be busy for good, and no load stops a process.
+            (EngineError::Timeout(_), _) => is_frozen || !logins.is_loaded,
             // A flood fills the socket's queue. So do the clients of a database that has stopped accepting.
-            (_, Some(ErrorKind::WouldBlock)) => before.is_some(),
+            (_, Some(ErrorKind::WouldBlock)) => is_frozen || before.is_some(),
             (_, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)) => true,
             _ => is_server_fault(error),
         };
@@ -272,17 +280,25 @@ fn is_machine_loaded() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::{WaitOptions, waitpid};
+
     use super::*;
+    use crate::guard::process_tree;
 
     /// After how many seconds the database counts as hung. Logins fail with `error`, or get no answer.
-    async fn hung_after(error: Option<ErrorKind>, is_loaded: fn() -> bool, gap_ms: u64) -> Option<u64> {
+    async fn hung_after(
+        database: u32,
+        error: Option<ErrorKind>,
+        is_loaded: fn() -> bool,
+        gap_ms: u64,
+    ) -> Option<u64> {
         let (check, began) = (LoginCheck::default(), Instant::now());
         while began.elapsed().as_secs() < 60 {
             let login = async move {
                 let Some(kind) = error else { return std::future::pending().await };
                 Err(EngineError::io("connect to", "socket")(kind.into()))
             };
-            if check.poll(7, is_loaded, login).is_some() {
+            if check.poll(database, is_loaded, login).is_some() {
                 return Some(began.elapsed().as_secs());
             }
             tokio::time::sleep(Duration::from_millis(gap_ms)).await;
@@ -292,11 +308,35 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_failures_that_load_does_not_explain_count() {
-        assert_eq!(hung_after(Some(ErrorKind::NotFound), || true, 501).await, Some(3));
-        assert_eq!(hung_after(None, || false, 501).await, Some(10));
-        assert_eq!(hung_after(None, || true, 501).await, None);
-        assert_eq!(hung_after(None, || false, 1900).await, None);
-        assert_eq!(hung_after(Some(ErrorKind::WouldBlock), || false, 501).await, None);
+        assert_eq!(hung_after(std::process::id(), Some(ErrorKind::NotFound), || true, 501).await, Some(3));
+        assert_eq!(hung_after(std::process::id(), None, || false, 501).await, Some(10));
+        assert_eq!(hung_after(std::process::id(), None, || true, 501).await, None);
+        assert_eq!(hung_after(std::process::id(), None, || false, 1900).await, None);
+        assert_eq!(hung_after(std::process::id(), Some(ErrorKind::WouldBlock), || false, 501).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_load_excuses_a_frozen_database() {
+        let child = tokio::process::Command::new("sh")
+            .args(["-c", "kill -STOP $$"])
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let database = child.id().unwrap();
+        waitpid(process_tree::pid(database), WaitOptions::UNTRACED).unwrap();
+        assert_eq!(hung_after(database, None, || true, 501).await, Some(10));
+        assert_eq!(hung_after(database, Some(ErrorKind::WouldBlock), || true, 501).await, Some(3));
+    }
+
+    #[test]
+    fn a_flood_does_not_continue_the_failures_of_a_short_freeze() {
+        let check = LoginCheck::default();
+        let fails = |is_frozen| {
+            let full = EngineError::io("connect to", "socket")(ErrorKind::WouldBlock.into());
+            check.record(0, Instant::now(), Some(full), is_frozen);
+            check.logins().failures.is_some()
+        };
+        assert_eq!([true, false].map(fails), [true, false]);
     }
 
     #[test]

@@ -47,8 +47,7 @@ impl Work {
         self.bytes += moved.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum::<u64>();
         let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
         for thread in threads.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
-            let stat = fs::read_to_string(format!("/proc/{process}/task/{thread}/stat")).unwrap_or_default();
-            let state = stat.rsplit_once(") ").and_then(|(_, state)| state.chars().next());
+            let state = state(process, thread);
             self.running.extend((state == Some('R')).then_some(thread));
             self.is_frozen |= state == Some('T');
             if state == Some('D') {
@@ -65,6 +64,16 @@ impl Work {
                 .iter()
                 .any(|(thread, woken)| before.waiting.get(thread).is_some_and(|n| n != woken))
     }
+}
+
+fn state(process: u32, thread: u32) -> Option<char> {
+    let stat = fs::read_to_string(format!("/proc/{process}/task/{thread}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
+}
+
+/// Whether a signal has stopped the `process` itself.
+pub(super) async fn is_frozen(process: u32) -> bool {
+    blocking(move || state(process, process) == Some('T')).await
 }
 
 /// Returns when the `process` and its descendants have not worked on files for `limit`, or there is none.
