@@ -116,8 +116,8 @@ mod soak {
             let end = session.value("select pg_current_wal_lsn()")?;
             let has_all = format!("select (pg_last_wal_replay_lsn() >= '{end}')::text");
             wait_until("the replay", SOON, || Ok(cluster.sql("n3", "app")?.value(&has_all)? == "true"))?;
-            // A throttle's queue has no limit. With the whole table in it, a single write would take a minute,
-            // as on a disk that hangs.
+            // A throttle's queue has no limit. With the whole table in it, a single write would take a
+            // minute, as on a disk that hangs.
             let table = cluster.node("n3").data().join(session.value("select pg_relation_filepath('t')")?);
             run(Command::new("chattr").arg("+S").arg(table))?;
             let (slow, began) = (cluster.slow_database_disk("n3", 25)?, BootClock.now());
