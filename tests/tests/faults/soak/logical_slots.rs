@@ -98,8 +98,12 @@ fn a_copy_from_before_a_loss_ends_with_a_later_promotion() -> Result<()> {
     })?;
     [late, &primary].into_iter().try_for_each(|node| cluster.start_node(node))?;
     cluster.wait_healthy()?;
-    ensure!(slots(late)? == "1" && slots(survivor)? == "0");
-    cluster.trine_ok(&["switchover", "--to", late])?;
+    ensure!(slots(survivor)? == "0");
+    // The return of the voters begins an election, which this node may have won.
+    if cluster.primary()? != *late {
+        cluster.trine_ok(&["switchover", "--to", late])?;
+    }
+    wait_event(cluster, &[&format!(r#""proposer":"{late}""#), "changes that the cluster has lost"], SOON)?;
     ensure!(slots(late)? == "0", "a slot has outlived a loss of data");
 
     on_primary(cluster, "drop database closed")?;
