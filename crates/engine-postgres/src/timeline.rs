@@ -61,10 +61,26 @@ pub(super) fn parse(text: &str) -> Option<Vec<Fork>> {
         .collect()
 }
 
-/// The text of the history file of a log's newest timeline.
-pub(super) fn render(history: &LogHistory) -> String {
-    let lines = history.earlier.iter().map(|end| format!("{}\t{}\ttrine\n", end.epoch.0, lsn(end.offset)));
-    lines.collect::<Vec<_>>().concat()
+/// Writes a history file for each number from `from` up to the log's last timeline. PostgreSQL finds this
+/// timeline by counting up. On its way, it looks for a prepared transaction by the history of the timeline
+/// that it has reached.
+pub(super) fn write_histories(
+    wal: &Path,
+    account: &Account,
+    history: &LogHistory,
+    from: u64,
+) -> Result<(), EngineError> {
+    let later = history.earlier.iter().skip(1).map(|end| end.epoch).chain([history.epoch]);
+    let mut lines = Vec::new();
+    for (end, next) in history.earlier.iter().zip(later) {
+        lines.push(format!("{}\t{}\tno recovery target specified\n", end.epoch.0, lsn(end.offset)));
+        if next.0 >= from {
+            account.write(&wal.join(file_name(next.0)), lines.join("\n").as_bytes())?;
+        }
+    }
+    // From the top down, so that a running standby never takes an empty file for the newest one.
+    let mut skipped = (from.max(2)..=history.epoch.0).rev();
+    skipped.try_for_each(|timeline| create_history_files(wal, account, timeline, timeline))
 }
 
 /// Reads a timeline and its ancestors. `None`: there is no history file, or it is empty and has no meaning.

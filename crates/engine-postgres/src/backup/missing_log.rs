@@ -20,10 +20,10 @@ use trine_engine_core::{CopyState, EngineError, EpochHistory, Progress};
 use trine_store::{LogHistory, Store, check_space};
 
 use super::wal::{WalLayout, to_index};
-use crate::Postgres;
 use crate::control_data::{ControlData, parse_lsn};
 use crate::paths::sync_dir;
 use crate::session::PgSession;
+use crate::{Postgres, timeline};
 
 /// How far the files may be ahead of the replay, in bytes.
 pub(super) const MAX_AHEAD: u64 = 256 << 20;
@@ -69,7 +69,7 @@ impl Postgres {
             check_space(&wal, 2 * log.length()).map_err(trine_store::StoreError::from)?;
         }
         self.lock_tablespaces_for(history)?;
-        self.write_histories(&wal, &log.history)?;
+        timeline::write_histories(&wal, &self.account, &log.history, 1)?;
         self.mark_archived(&wal, layout, &log)?;
         let (fetched, size) = (report_replay(&log, progress), to_index(layout.segment).unwrap_or(usize::MAX));
         let (mut start, mut bytes) = (log.from, Vec::new());
@@ -81,7 +81,10 @@ impl Postgres {
             }
             let rest = bytes.split_off(size.min(bytes.len()));
             fetched(bytes.len() as u64);
-            self.add_wal_file(&layout.file_name(&log.history, start), bytes, layout).await?;
+            for (name, length) in layout.files(&log.history, start) {
+                let part = bytes.get(..to_index(length).unwrap_or(usize::MAX)).unwrap_or(&bytes);
+                self.add_wal_file(&name, part.to_vec(), layout).await?;
+            }
             (start, bytes) = (start + layout.segment, rest);
             if let Some(session) = &session {
                 self.await_replay(session, start.saturating_sub(MAX_AHEAD)).await?;

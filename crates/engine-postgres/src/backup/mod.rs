@@ -18,6 +18,7 @@ mod tablespace_filter;
 mod wal;
 mod wal_end;
 mod wal_feed;
+mod wal_writer;
 
 pub(crate) use wal::WalLayout;
 pub(crate) use wal_end::find_end;

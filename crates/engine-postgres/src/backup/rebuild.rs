@@ -12,14 +12,13 @@ use trine_engine_core::common::files::give_tree;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::fetched_backup::{check_identity, report_replay};
 use trine_engine_core::{CopyId, EngineError, FetchedBackup, Progress};
-use trine_protocol::Position;
-use trine_store::{LogHistory, LogReader};
+use trine_store::LogReader;
 
 use super::recover::check_reached;
 use super::wal::{WalLayout, to_index};
 use crate::binaries::{PgBinaries, data_major};
 use crate::config::limits::{self, Limits};
-use crate::control_data::{ControlData, lsn};
+use crate::control_data::ControlData;
 use crate::paths::{remove_tree, sync_all};
 use crate::private_run::PrivateRun;
 use crate::{Postgres, timeline};
@@ -65,7 +64,7 @@ impl Postgres {
             (data.join("pg_wal"), WalLayout { segment: control.segment, page: control.wal_page });
         let fetched = report_replay(&log, progress);
         self.write_wal(&wal, layout, &mut log, &fetched).await?;
-        self.write_histories(&wal, &log.history)?;
+        timeline::write_histories(&wal, &self.account, &log.history, 1)?;
         self.mark_archived(&wal, layout, &log)?;
         self.account.write(&data.join("standby.signal"), b"")?;
         let (account, settings) = (&self.account, self.recovery_settings(control));
@@ -105,21 +104,7 @@ impl Postgres {
         Ok(identity)
     }
 
-    /// Writes a history file for each number up to the last timeline. A start finds this timeline by counting
-    /// up, and would otherwise ignore the end of the log.
-    pub(super) fn write_histories(&self, wal: &Path, history: &LogHistory) -> Result<(), EngineError> {
-        let line =
-            |end: &Position| format!("{}\t{}\tno recovery target specified\n", end.epoch.0, lsn(end.offset));
-        let later = history.earlier.iter().skip(1).map(|end| end.epoch).chain([history.epoch]);
-        let mut lines = Vec::new();
-        for (end, next) in history.earlier.iter().zip(later) {
-            lines.push(line(end));
-            self.account.write(&wal.join(timeline::file_name(next.0)), lines.join("\n").as_bytes())?;
-        }
-        timeline::create_history_files(wal, &self.account, 2, history.epoch.0)
-    }
-
-    /// Marks the whole files as archived, as a WAL receiver does. After a promotion, PostgreSQL would
+    /// Marks the finished files as archived, as a WAL receiver does. After a promotion, PostgreSQL would
     /// otherwise offer them to the user's `archive_command`, and stop at the first that the archive has.
     pub(super) fn mark_archived(
         &self,
@@ -129,9 +114,12 @@ impl Postgres {
     ) -> Result<(), EngineError> {
         let status = wal.join("archive_status");
         self.account.make_dir(&status)?;
-        let starts = (layout.segment_start(log.from)..layout.segment_start(log.to))
-            .step_by(to_index(layout.segment).unwrap_or(usize::MAX));
-        let segments = starts.map(|start| layout.file_name(&log.history, start));
+        let starts =
+            (layout.segment_start(log.from)..log.to).step_by(to_index(layout.segment).unwrap_or(usize::MAX));
+        let segments = starts.flat_map(|start| {
+            let files = layout.files(&log.history, start).into_iter();
+            files.filter_map(move |(name, length)| (start + length <= log.to).then_some(name))
+        });
         for name in segments.chain((2..=log.history.epoch.0).map(timeline::file_name)) {
             let path = status.join(name + ".done");
             safe_fs::create_missing(&path, 0o600, self.account.owner())

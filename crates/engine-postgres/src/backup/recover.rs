@@ -4,8 +4,6 @@
 //! each record that is whole. So a restore does not depend on the times in commit records.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -18,6 +16,7 @@ use trine_store::LogReader;
 
 use super::tablespace_filter::TablespaceFilter;
 use super::wal::{WalLayout, to_index};
+use super::wal_writer::WalWriter;
 use crate::binaries::{PgBinaries, data_major};
 use crate::control_data::{ControlData, lsn};
 use crate::paths::{remove_tree, sync_all};
@@ -41,10 +40,8 @@ impl Postgres {
         let layout = WalLayout { segment: control.segment, page: control.wal_page };
         let wal = data.join("pg_wal");
         self.write_wal(&wal, layout, &mut log, progress).await?;
-        if !log.history.earlier.is_empty() {
-            let text = timeline::render(&log.history);
-            self.account.write(&wal.join(timeline::file_name(log.history.epoch.0)), text.as_bytes())?;
-        }
+        timeline::write_histories(&wal, &self.account, &log.history, log.history.epoch_before(log.from).0)?;
+        self.mark_archived(&wal, layout, &log)?;
         timeline::create_history_files(
             &wal,
             &self.account,
@@ -93,7 +90,8 @@ impl Postgres {
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
         let mut offset = log.from;
-        let mut open: Option<File> = None;
+        let writer =
+            WalWriter { wal: wal.to_owned(), layout, owner: self.account.owner(), is_durable: false };
         let mut filter = TablespaceFilter::new(layout, log.from);
         while offset < log.to {
             let bytes = match log.next_bytes().await? {
@@ -102,26 +100,7 @@ impl Postgres {
                 // The log ends within a record.
                 None => std::mem::take(&mut filter.held),
             };
-            let mut rest = &*bytes;
-            while !rest.is_empty() {
-                let path = wal.join(layout.file_name(&log.history, offset));
-                let within = offset % layout.segment;
-                let mut write = || -> io::Result<usize> {
-                    let file = match open.take().filter(|_| within != 0) {
-                        Some(file) => file,
-                        None => {
-                            let file = safe_fs::create(&path, 0o600, self.account.owner())?;
-                            file.set_len(layout.segment)?;
-                            file
-                        }
-                    };
-                    let (part, after) = rest.split_at(rest.len().min(to_index(layout.segment - within)?));
-                    open.insert(file).write_all_at(part, within)?;
-                    rest = after;
-                    Ok(part.len())
-                };
-                offset += write().map_err(EngineError::io("write", &path))? as u64;
-            }
+            offset = writer.write(&log.history, offset, &bytes)?;
             progress(bytes.len() as u64);
         }
         Ok(())

@@ -167,13 +167,13 @@ impl ReplicaDatabase for PostgresReplica {
         if pg.copy_state() != CopyState::Complete {
             return Err(EngineError::NoCopy(pg.paths.data.clone()));
         }
-        // The feed keeps files open, so they must not move later.
+        // The files must not move while the feed writes them.
         pg.settle_log()?;
         let control = pg.control().await?;
         // PostgreSQL begins at the checkpoint in this file, and removes the file at its first start.
         let from = if pg.paths.data.join("backup_label").exists() { backup.start } else { control.redo };
         let layout = WalLayout { segment: control.segment, page: control.wal_page };
-        let feed = WalFeed::begin(pg.paths.wal(), pg.account.clone(), layout, (from, control.timeline))?;
+        let feed = WalFeed::begin(pg.paths.wal(), pg.account.clone(), layout, from)?;
         let start_at = Some(backup.end.max(control.consistent_at).max(control.checkpoint + 1));
         let replayed = (0, pg.clock.now());
         let filter = TablespaceFilter::new(layout, feed.end);

@@ -36,6 +36,16 @@ impl WalLayout {
         self.file_of_timeline(history.epoch_before(self.segment_start(offset) + self.segment).0, offset)
     }
 
+    /// The files that begin at `start`, oldest first: one for each timeline that has log there. Each comes
+    /// with the number of bytes before the end of its timeline.
+    pub(super) fn files(self, history: &LogHistory, start: u64) -> Vec<(String, u64)> {
+        let forks = history.earlier.iter().map(|end| end.offset.saturating_sub(start));
+        let mut lengths: Vec<u64> = forks.filter(|length| (1..self.segment).contains(length)).collect();
+        lengths.dedup();
+        let file = |length| (self.file_of_timeline(history.epoch_before(start + length).0, start), length);
+        lengths.into_iter().chain([self.segment]).map(file).collect()
+    }
+
     /// The offset of the first byte of the file with this name.
     pub(crate) fn file_start(self, name: &str) -> Option<u64> {
         let number = |place| u64::from_str_radix(name.get(place)?, 16).ok();

@@ -10,7 +10,7 @@
 //! - While the folder exists, the database does not know how much it has received.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -23,12 +23,12 @@ use trine_engine_core::{EngineError, EpochHistory, ProcessState, Upstream};
 use trine_platform::if_found;
 use trine_protocol::{Epoch, Position};
 
-use crate::Postgres;
 use crate::backup::WalLayout;
 use crate::binaries::{PgBinaries, data_major};
 use crate::config::{conninfo, slot_name};
 use crate::paths::remove_tree;
 use crate::session::PgSession;
+use crate::{Postgres, timeline};
 
 /// With less log to replay than this, in bytes, the standby's own receiver starts about as soon.
 pub(super) const MIN_BACKLOG: u64 = 32 << 20;
@@ -188,8 +188,12 @@ impl Postgres {
 fn move_up(wal: &Path, layout: WalLayout) -> Result<Option<u64>, EngineError> {
     let (folder, mut last) = (wal.join(FOLDER), None);
     let failed = || EngineError::io("move the log from", &folder);
-    let entries = fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failed())?;
-    for entry in entries {
+    complete_old_timeline(wal, &folder, layout).map_err(failed())?;
+    let mut entries =
+        fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failed())?;
+    // The first history file moves last, so that a repetition takes no later timeline for the first.
+    entries.sort_by_key(fs::DirEntry::file_name);
+    for entry in entries.into_iter().rev() {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
         let name = name.trim_end_matches(PARTIAL);
         let start = layout.file_start(name).filter(|_| name.len() == 24);
@@ -206,6 +210,51 @@ fn move_up(wal: &Path, layout: WalLayout) -> Result<Option<u64>, EngineError> {
     [wal, &folder].into_iter().try_for_each(sync_folder).map(|()| last)
 }
 
+/// The receiver gets the rest of the old timeline only as the beginning of its first file. But the replay
+/// looks for a prepared transaction in the old timeline's own file.
+fn complete_old_timeline(wal: &Path, folder: &Path, layout: WalLayout) -> io::Result<()> {
+    // Only the file of this timeline began as a copy of the old one, and so has at least as much.
+    let Some(first) = timeline::list(folder)?.pop() else { return Ok(()) };
+    let Some(fork) = timeline::read(folder, first)?.and_then(|mut line| line.forks.pop()) else {
+        return Ok(());
+    };
+    let [old, new] = [fork.epoch.0, first].map(|timeline| layout.file_of_timeline(timeline, fork.end));
+    for name in [new.clone() + PARTIAL, new] {
+        if let Some(received) = if_found(safe_fs::open(&folder.join(name)))?
+            && let Some(mut own) = if_found(safe_fs::open_for_update(&wal.join(&old)))?
+        {
+            io::copy(&mut received.take(fork.end % layout.segment), &mut own)?;
+            own.sync_data()?;
+        }
+    }
+    Ok(())
+}
+
 fn sync_folder(folder: &Path) -> Result<(), EngineError> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(EngineError::io("flush", folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_timeline_gets_its_end_from_the_first_file_and_from_no_other() {
+        let layout = WalLayout { segment: 8, page: 4 };
+        for ending in [PARTIAL, ""] {
+            let wal = tempfile::tempdir().unwrap();
+            let (wal, folder) = (wal.path(), wal.path().join(FOLDER));
+            let name = |timeline| layout.file_of_timeline(timeline, 8);
+            fs::create_dir(&folder).unwrap();
+            fs::write(wal.join(name(4)), "ab......").unwrap();
+            fs::write(folder.join(name(5) + ending), "abcdEF..").unwrap();
+            fs::write(folder.join(timeline::file_name(5)), "4\t0/C\tx\n").unwrap();
+            // The upstream has changed its timeline, and the receiver has only begun the next file.
+            fs::write(folder.join(name(6) + PARTIAL), "a.......").unwrap();
+            fs::write(folder.join(timeline::file_name(6)), "4\t0/C\tx\n5\t0/E\tx\n").unwrap();
+            assert_eq!(move_up(wal, layout).unwrap(), Some(8));
+            let read = |timeline| fs::read_to_string(wal.join(name(timeline))).unwrap();
+            assert_eq!([4, 5, 6].map(read), ["abcd....", "abcdEF..", "a......."]);
+        }
+    }
 }

@@ -125,7 +125,8 @@ fn an_absent_standby_and_a_former_primary_take_their_log_from_the_store() -> Res
     let short = ["wal_keep_size=0", "max_slot_wal_keep_size=48MB", "max_wal_size=32MB", "min_wal_size=32MB"];
     let options =
         short.iter().fold(Options::network(), |all, one| all.set(&format!("engine.parameters.{one}")));
-    scenario("missing-log", &store.options(options.set("store.interval_ms=200")), |s| {
+    let options = options.set("store.interval_ms=200").set("engine.parameters.max_prepared_transactions=10");
+    scenario("missing-log", &store.options(options), |s| {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         cluster.sql(&cluster.primary()?, "app")?.rows("create table t (a int)")?;
         wait_restorable(cluster)?;
@@ -136,8 +137,15 @@ fn an_absent_standby_and_a_former_primary_take_their_log_from_the_store() -> Res
         };
         let [away, other] = standbys(cluster)?;
         cluster.kill_node(&away)?;
+        // The replay reads this record again at the end of the epoch, in a file that the node never had.
+        let prepare = "begin; insert into t values (0); prepare transaction 'open'";
+        let first = cluster.sql(&cluster.primary()?, "app")?;
+        ["select pg_switch_wal()", prepare]
+            .iter()
+            .try_for_each(|statement| first.rows(statement).map(drop))?;
         switch_to(cluster, &other)?;
         returns(&away)?;
+        cluster.sql(&other, "app")?.rows("commit prepared 'open'")?;
 
         // The primary writes log that no standby gets, so it needs a rewind, too.
         let status = cluster.wait_healthy()?;

@@ -45,6 +45,7 @@ mod other_engines;
 mod overload;
 mod package;
 mod parameters;
+mod prepared_transactions;
 mod printed_uris;
 mod rebuild_room;
 mod relay_flush;

@@ -23,7 +23,7 @@ fn backup_node_and_other(cluster: &Cluster, store: &TestStore) -> Result<(String
 }
 
 /// Takes a standby's copy away. Returns the texts of the events up to its next copy.
-fn lose_copy(cluster: &Cluster, node: &str) -> Result<String> {
+pub(super) fn lose_copy(cluster: &Cluster, node: &str) -> Result<String> {
     cluster.kill_node(node)?;
     remove_copy(cluster, node)?;
     events_of_copy(cluster, node, || cluster.start_node(node))
