@@ -61,21 +61,18 @@ impl ControlData {
         let output =
             command.output().await.map_err(EngineError::io("run", binaries.program("pg_controldata")))?;
         let text = String::from_utf8_lossy(&output.stdout);
+        // A wrong checksum does not change the exit code. From version 17 on, its warning is on stderr.
+        let said = format!("{}{}", String::from_utf8_lossy(&output.stderr), text.trim());
         let damage = match () {
-            () if text.contains("CRC checksum does not match") => Some("its checksum is wrong"),
-            () if String::from_utf8_lossy(&output.stderr).contains("could not read file") => {
-                Some("it can't be read")
-            }
+            () if said.contains("CRC checksum does not match") => Some("its checksum is wrong"),
+            () if said.contains("could not read file") => Some("it can't be read"),
             () => None,
         };
         if let Some(damage) = damage {
             let why = format!("{} is damaged: {damage}", data.join("global/pg_control").display());
             return Err(EngineError::StartFailed { why, log: String::new() });
         }
-        Self::parse(&text).ok_or_else(|| EngineError::Tool {
-            tool: "pg_controldata",
-            output: format!("{}{}", String::from_utf8_lossy(&output.stderr), text.trim()),
-        })
+        Self::parse(&text).ok_or(EngineError::Tool { tool: "pg_controldata", output: said })
     }
 
     fn parse(text: &str) -> Option<Self> {
