@@ -188,7 +188,10 @@ impl Postgres {
 fn move_up(wal: &Path, layout: WalLayout) -> Result<Option<u64>, EngineError> {
     let (folder, mut last) = (wal.join(FOLDER), None);
     let failed = || EngineError::io("move the log from", &folder);
-    complete_old_timeline(wal, &folder, layout).map_err(failed())?;
+    // Few replays need this, so it must not stop a seal or a start.
+    if let Err(error) = complete_old_timeline(wal, &folder, layout) {
+        tracing::warn!(%error, "can't complete the last file of the old timeline");
+    }
     let mut entries =
         fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failed())?;
     // The first history file moves last, so that a repetition takes no later timeline for the first.
