@@ -46,9 +46,9 @@ def parts(is_long: bool = False) -> Iterator[Part]:
     yield Part("console", "bash scripts/console.sh --test")
     yield Part("soak", soak, "soak", seeds)
     again, path = "binary(faults) and not test(/versions::/) and ", os.environ["PATH"]
-    # trine and the harness take the newest PostgreSQL, and the first MariaDB in PATH.
+    # trine and the harness take the newest PostgreSQL, but the first clients and MariaDB in PATH.
     for version in ["17", "18"]:
-        variables = {"PATH": f"{path}:/var/cache/trine-postgresql-{version}/bin"}
+        variables = {"PATH": f"/var/cache/trine-postgresql-{version}/bin:{path}"}
         yield Part(f"postgres-{version}", again + "not test(/mariadb|mysql|volume|redis/)", "soak", variables)
     variables = {"PATH": f"/var/cache/trine-mariadb-11/bin:{path}"}
     yield Part("mariadb-11", again + "test(/mariadb/)", "soak", variables)

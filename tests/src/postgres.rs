@@ -18,12 +18,22 @@ pub fn bin_dir() -> Result<PathBuf> {
     let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = debian.map(|e| e.path().join("bin")).chain(std::env::split_paths(&path));
-    let major = |dir: &PathBuf| {
-        let said = namespace::run(Command::new(dir.join("postgres")).arg("--version")).ok()?;
-        said.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse::<u32>().ok())
-    };
     let complete = dirs.filter(|dir| dir.join("pg_rewind").is_file());
     complete.min_by_key(|dir| std::cmp::Reverse(major(dir))).context("PostgreSQL is not installed")
+}
+
+fn major(dir: &Path) -> Option<u32> {
+    let said = namespace::run(Command::new(dir.join("postgres")).arg("--version")).ok()?;
+    said.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse().ok())
+}
+
+/// The setting, as `name=value`, that makes room for 16 replication origins.
+///
+/// # Errors
+/// PostgreSQL is not installed.
+pub fn room_for_origins() -> Result<&'static str> {
+    let has_own_setting = major(&bin_dir()?) >= Some(18);
+    Ok(if has_own_setting { "max_active_replication_origins=16" } else { "max_replication_slots=16" })
 }
 
 /// The user and the group that run PostgreSQL, which refuses to run as root.

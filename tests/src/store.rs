@@ -170,7 +170,7 @@ pub(crate) fn single_user_value(data: &Path, query: &str) -> Result<String> {
     let mut command = postgres::program("postgres")?;
     // The agent's settings are not in these files, and a start needs room for all that the copy holds.
     command.args(["--single", "-c", "max_replication_slots=16", "-c", "max_prepared_transactions=100"]);
-    command.arg("-D").arg(data).arg("app");
+    command.args(["-c", postgres::room_for_origins()?, "-D"]).arg(data).arg("app");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     writeln!(child.stdin.take().context("no input")?, "{query}")?;
     let output = child.wait_with_output()?;

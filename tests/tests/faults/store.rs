@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::scenario::wait_event;
 use trine_tests::store::{S3_CREDENTIALS, S3Server, TestStore, store_status, wait_restorable};
-use trine_tests::{Cluster, Options, checks, namespace, process, scenario, wait_until};
+use trine_tests::{Cluster, Options, checks, namespace, postgres, process, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -304,7 +304,8 @@ mod slow {
     #[test]
     fn awkward_logs_and_a_damaged_backup_are_restored() -> Result<()> {
         let store = TestStore::create("awkward")?;
-        scenario("store-awkward", &store.options(Options::local()), |s| {
+        let options = Options::local().set(&format!("engine.parameters.{}", postgres::room_for_origins()?));
+        scenario("store-awkward", &store.options(options), |s| {
             let cluster = &s.cluster;
             wait_restorable(cluster)?;
             on_primary(
