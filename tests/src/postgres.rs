@@ -27,14 +27,18 @@ fn major(dir: &Path) -> Option<u32> {
     said.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse().ok())
 }
 
-/// The setting, as `name=value`, that makes room for 16 replication origins.
+/// The setting, as `name=value`, that makes room for 20 replication origins: more than any default.
 ///
 /// # Errors
 /// PostgreSQL is not installed.
 pub fn room_for_origins() -> Result<&'static str> {
     let has_own_setting = major(&bin_dir()?) >= Some(18);
-    Ok(if has_own_setting { "max_active_replication_origins=16" } else { "max_replication_slots=16" })
+    Ok(if has_own_setting { "max_active_replication_origins=20" } else { "max_replication_slots=20" })
 }
+
+/// Creates replication origins that need [`room_for_origins`].
+pub const MANY_ORIGINS: &str = "select pg_replication_origin_create('o' || g), \
+    pg_replication_origin_advance('o' || g, '0/1') from generate_series(1, 18) g";
 
 /// The user and the group that run PostgreSQL, which refuses to run as root.
 ///

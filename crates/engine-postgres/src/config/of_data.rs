@@ -26,8 +26,11 @@ pub const LOCALE: [&str; 9] = [
     "timezone_abbreviations",
 ];
 
-/// PostgreSQL does not start with replication slots for which these settings are too low.
-const FOR_SLOTS: [&str; 2] = ["max_replication_slots", "wal_level"];
+/// The limit of the replication origins from version 18 on. Before, it is `max_replication_slots`.
+pub(crate) const ORIGINS: &str = "max_active_replication_origins";
+
+/// PostgreSQL does not start with replication slots or origins for which these settings are too low.
+const FOR_REPLICATION: [&str; 3] = [ORIGINS, "max_replication_slots", "wal_level"];
 
 pub(crate) fn defaults(data: &Path) -> Settings {
     settings_in(&safe_fs::read_to_string(&data.join(DEFAULTS_FILE)).unwrap_or_default())
@@ -41,7 +44,7 @@ impl Postgres {
             return Ok(());
         }
         settings.retain(|key, value| {
-            LOCALE.iter().chain(&FOR_SLOTS).any(|kept| kept == key) && check_one(key, value).is_ok()
+            LOCALE.iter().chain(&FOR_REPLICATION).any(|kept| kept == key) && check_one(key, value).is_ok()
         });
         let title = "# Written by trine. To change a value, set it in [engine.parameters] in trine.toml.";
         self.account.write(&path, format!("{title}\n{}", text_of(&settings)).as_bytes())

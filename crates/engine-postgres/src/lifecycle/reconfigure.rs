@@ -14,6 +14,7 @@ use trine_engine_core::{CopyState, DatabaseSettings, EngineError, PendingRestart
 
 use crate::backup::altered;
 use crate::config::file::{Settings, settings_in, text_of};
+use crate::config::of_data::ORIGINS;
 use crate::config::{self, limits, main_file};
 use crate::session::PgSession;
 use crate::{Postgres, hba, missing_libraries};
@@ -37,6 +38,8 @@ const HBA_ERRORS: &str = "select coalesce(error, 'see log/database.log') from pg
 const IN_USE: &str = "select 'wal_level', count(*), 'logical replication slots' from pg_replication_slots \
     where slot_type = 'logical' and not temporary \
     union all select 'max_replication_slots', count(*), 'replication slots' from pg_replication_slots \
+    union all select coalesce((select name from pg_settings where name = 'max_active_replication_origins'), \
+    'max_replication_slots'), count(*), 'replication origins' from pg_replication_origin_status \
     union all select 'max_prepared_transactions', count(*), 'prepared transactions' from pg_prepared_xacts";
 /// See [`Postgres::log_level_argument`].
 const LOG_LEVEL: &str = "log_min_messages";
@@ -53,7 +56,7 @@ async fn texts(session: &PgSession, statement: &str) -> Result<BTreeSet<String>,
 }
 
 impl Postgres {
-    pub(super) fn chosen(&self, parameters: &Settings) -> Result<Settings, EngineError> {
+    pub(crate) fn chosen(&self, parameters: &Settings) -> Result<Settings, EngineError> {
         let fitted = self.tuning().fitted.clone();
         let binaries = self.binaries()?;
         let mut chosen =
@@ -111,7 +114,9 @@ impl Postgres {
         let Ok(session) = self.new_session().await else { return Ok(names) };
         for row in query(&session, IN_USE).await? {
             let (name, count, what): (&str, i64, &str) = (row.get(0), row.get(1), row.get(2));
-            if let Some(value) = chosen.get(name).filter(|_| names.contains(name))
+            // Of these settings, only this one may be left at PostgreSQL's default.
+            let value = chosen.get(name).map(String::as_str).or((name == ORIGINS).then_some("10"));
+            if let Some(value) = value.filter(|_| names.contains(name))
                 && !value.eq_ignore_ascii_case("logical")
                 && value.trim().parse::<i64>().unwrap_or(0) < count
             {

@@ -8,9 +8,10 @@ use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 
 use super::texts;
+use crate::backup::altered;
 use crate::binaries::PgBinaries;
 use crate::config::file::Settings;
-use crate::config::of_data;
+use crate::config::of_data::{self, ORIGINS};
 use crate::control_data::ControlData;
 use crate::paths::{remove_tree, sync_all};
 use crate::private_run::{PrivateRun, SMALL_BUFFERS};
@@ -48,7 +49,14 @@ impl Postgres {
             old.while_running(&QUIET, async |session| texts(&session, INITDB_OPTIONS).await).await?;
         let user = options.first().cloned().unwrap_or_default();
         self.init_like(&new, &control, options).await?;
-        self.keep_defaults(fresh, of_data::defaults(data))?;
+        let mut defaults = of_data::defaults(data);
+        if before.major < 18 && after.major >= 18 {
+            // The subscriptions keep their room, which gets a setting of its own with a lower default.
+            let mut present = self.chosen(&self.parameters())?;
+            present.extend(altered::read(data)?);
+            defaults.extend(present.remove("max_replication_slots").map(|room| (ORIGINS.to_owned(), room)));
+        }
+        self.keep_defaults(fresh, defaults)?;
         self.copy_file(data, "postgresql.auto.conf")?;
         self.run_pg_upgrade(&old, &new, user).await?;
         self.continue_timeline(&old, &new, control.timeline).await?;

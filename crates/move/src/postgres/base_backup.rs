@@ -111,6 +111,10 @@ pub(super) async fn copy(work: &Move, node: &Node, source: &mut Session) -> Move
     let mut settings = requirements::inherited(&work.source).await?;
     settings.retain(|name, _| LOCALE.contains(&&**name));
     settings.insert("wal_level".to_owned(), source.row("show wal_level").await?.text(0));
+    // The copy has the source's replication origins, and does not start without room for them.
+    let limits = "select name, setting from pg_settings where name in ('max_replication_slots', \
+        'max_active_replication_origins') and setting::int > case when name ~ 'slots' then 16 else 10 end";
+    settings.extend(source.rows(limits).await?.iter().map(|row| (row.text(0), row.text(1))));
     let defaults: String =
         settings.iter().map(|(name, value)| format!("{name} = '{}'\n", value.replace('\'', "''"))).collect();
     node.account.write(&fresh.join(DEFAULTS_FILE), defaults.as_bytes())?;

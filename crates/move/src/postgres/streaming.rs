@@ -263,8 +263,10 @@ impl Streaming {
             drop(fs::File::options().write(true).truncate(true).open(&node.log));
         } else if has_diverged(&log) || is_log_missing(&log) {
             return Err(stranded("the source no longer has the log of this copy"));
-        } else if let Some(error) =
-            log.lines().rfind(|line| line.contains("FATAL")).filter(|_| row.bytes(2).is_none())
+        } else if let Some(error) = log
+            .lines()
+            .rfind(|line| line.contains("FATAL") || line.contains("PANIC"))
+            .filter(|_| row.bytes(2).is_none())
         {
             return Err(MoveInError::failed(format!("its standby does not stream: {error}")));
         }
@@ -302,7 +304,12 @@ impl Streaming {
         ] {
             command.arg(format!("--{key}={}", folder.join(name).display()));
         }
+        // The source may get further subscriptions, and the copy must have room for their origins.
+        let major = safe_fs::read_to_string(&node.data.join("PG_VERSION"))?;
+        let has_own_limit = major.trim().parse().is_ok_and(|major: u32| major >= 18);
+        let limit = if has_own_limit { "max_active_replication_origins" } else { "max_replication_slots" };
         command
+            .arg(format!("--{limit}=1000"))
             .arg(format!("--primary_conninfo={}", node.url))
             .arg(format!("--primary_slot_name={}", node.name));
         let log = fs::File::options().create(true).append(true).open(&node.log);

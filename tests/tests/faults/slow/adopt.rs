@@ -59,7 +59,11 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     fs::remove_file(data.join("postgresql.conf"))?;
     fs::write(old.join("main.conf"), "timezone = 'UTC'\nwork_mem = 9MB\ninclude_dir 'conf.d'\n")?;
     fs::create_dir(old.join("conf.d"))?;
-    fs::write(old.join("conf.d/own.conf"), "timezone = 'Asia/Tokyo'\nwal_level = logical\n")?;
+    let room = postgres::room_for_origins()?;
+    fs::write(
+        old.join("conf.d/own.conf"),
+        format!("timezone = 'Asia/Tokyo'\nwal_level = logical\n{room}\n"),
+    )?;
     fs::write(data.join("pg_hba.conf"), "local all all trust\nhost all old 10.0.0.0/8 reject\n")?;
     let start = format!("-c listen_addresses= -k {sockets} -c config_file={sockets}/main.conf");
     let log = old.join("log").to_string_lossy().into_owned();
@@ -67,6 +71,8 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     let sql = "create table before as select g as id, md5(g::text) as t from generate_series(1, 1000) g";
     let slot = "select pg_create_logical_replication_slot('theirs', 'pgoutput')";
     run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", sql, "-c", slot])?;
+    let origins = postgres::MANY_ORIGINS;
+    run("psql", &["-X", "-q", "-h", &sockets, "-U", "postgres", "-d", "postgres", "-c", origins])?;
     let roles = "create role app login superuser password 'well-known'; set password_encryption = md5; \
                  create role old login password 'well-known'; create role local login; create unlogged table \
                  cache ()";

@@ -162,7 +162,12 @@ fn streams(cluster: &Cluster, admin: &str, shut_down: impl FnOnce() -> Result<()
 #[test]
 fn a_postgresql_moves_in_by_streaming() -> Result<()> {
     with_source(&Options::network(), |cluster, folder| {
-        streams(cluster, &plain_postgres(cluster, folder)?, || stop_postgres(folder))
+        let (admin, file) = (plain_postgres(cluster, folder)?, folder.join("data/postgresql.conf"));
+        fs::write(&file, fs::read_to_string(&file)? + postgres::room_for_origins()?)?;
+        stop_postgres(folder)?;
+        start_postgres(cluster, folder)?;
+        wait_until("the source", SOON, || value(cluster, &admin, postgres::MANY_ORIGINS).map(|_| true))?;
+        streams(cluster, &admin, || stop_postgres(folder))
     })
 }
 

@@ -172,6 +172,14 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
         )?;
         sql("create unlogged table u (a int primary key); insert into u values (1); \
              select lo_from_bytea(0, 'large')")?;
+        // Version 18 has room for ten by default.
+        for number in 0..12 {
+            sql(&format!(
+                "create subscription s{number} connection '' publication p \
+                 with (connect = false, synchronous_commit = on)"
+            ))?;
+        }
+        sql("select pg_replication_origin_advance('pg_' || oid, '0/1000') from pg_subscription")?;
         let before = wait_restorable(cluster)?;
         let mut replica = TestReplica::new(cluster, &store, &["--set", &bin_dir])?;
         replica.start()?;
@@ -203,6 +211,12 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
         ensure!(files.iter().all(|(before, node)| *before == inode(node).ok()), "a table was copied");
         let large = "select convert_from(data, 'utf8') from pg_largeobject";
         ensure!(cluster.sql(&stays, "app")?.value(large)? == "large");
+        ensure!(
+            sql("select count(*) from pg_replication_origin_status where remote_lsn = '0/1000'")? == [["12"]]
+        );
+        let ended =
+            cluster.trine(&["set", "--yes", "engine.parameters.max_active_replication_origins=11"])?;
+        ensure!(String::from_utf8_lossy(&ended.stderr).contains("replication origins (12)"), "{ended:?}");
         sql("insert into u values (2); drop table u")?;
         ensure!(sql("select count(*) from pg_stats where tablename = 't'")? == [["1"]]);
         let after = wait_restorable(cluster)?;
