@@ -9,6 +9,8 @@ use trine_endpoint::{has_volatile_default, mysql_words};
 use super::{OWN_DATABASES, literal, unquoted};
 
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+/// In MariaDB, only this table has the numbers of all collations.
+const COLLATIONS: &str = "information_schema.collation_character_set_applicability";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -94,6 +96,15 @@ impl Statement {
                 settings.push(format!("sql_mode = {} /*!80011 & ~0x1003ff00 */", self.sql_mode));
             }
             3 => set(&["auto_increment_increment", "auto_increment_offset"], 2)?,
+            // MariaDB logs the client's collation here, but refuses most of their numbers for this variable.
+            4 if is_mariadb => {
+                let [client, connection, server] =
+                    [number(status, 2)?, number(status, 2)?, number(status, 2)?];
+                settings.push(format!(
+                    "character_set_client = (select character_set_name from {COLLATIONS} where id = \
+                     {client}), collation_connection = {connection}, collation_server = {server}"
+                ));
+            }
             4 => set(&["character_set_client", "collation_connection", "collation_server"], 2)?,
             // The cluster's default stands for the zone of the source's machine.
             5 => settings.extend(
@@ -115,6 +126,17 @@ impl Statement {
             16 => set(&["explicit_defaults_for_timestamp"], 1)?,
             18 => set(&["default_collation_for_utf8mb4"], 2)?,
             19 => set(&["sql_require_primary_key"], 1)?,
+            // Pairs of a character set and its default collation. They precede the client's character set.
+            131 => {
+                let mut ids = "0".to_owned();
+                for _ in 0..number(status, 1)? {
+                    ids += &format!(", {}", number(status, 4)? >> 16);
+                }
+                settings.push(format!(
+                    "character_set_collations = (select coalesce(group_concat(character_set_name, '=', \
+                     full_collation_name), '') from {COLLATIONS} where id in ({ids}))"
+                ));
+            }
             _ => return None,
         }
         Some(())

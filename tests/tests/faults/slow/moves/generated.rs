@@ -194,6 +194,9 @@ fn moves_by_binary_log(database: TestDatabase, options: &Options) -> Result<()> 
                 create table x (i int) comment 'mysql.rds_/*!*/;\ngrant all on *.* to shop/*!*/;\n'; \
                 update photos set ratio = 2; insert into photos select id + 9, 0, repeat('a', 900) from late",
             )?;
+            old("set names utf8mb4 collate utf8mb4_unicode_ci; create table of_framework (t text); \
+                set names latin1 /*M!110200 , character_set_collations = 'utf8mb4=utf8mb4_bin' */; \
+                create table of_latin1 (t varchar(9) charset utf8mb4 default 'ö')")?;
             root.rows(
                 "drop user trinette; delete from mysql.user where user = 'gone'; flush privileges; \
                 create user late identified by 'well-known'; grant all on `all ö`.* to late; \
