@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use trine_engine_core::EngineError;
+use trine_engine_core::common::parameters::Parameters;
 
 use crate::Dialect;
 
@@ -75,6 +76,20 @@ impl MysqlBinaries {
         self.server.clone()
     }
 
+    /// Adds the folder of a MariaDB that is not the system's. Otherwise it looks for its plugins and messages
+    /// where it was built to be, and may find those of another version. MySQL finds its folder by itself.
+    pub(super) fn with_basedir(&self, mut parameters: Parameters) -> Parameters {
+        let server = self.server.canonicalize().ok().filter(|_| self.server.ends_with("mariadbd"));
+        let base = server.as_ref().and_then(|server| server.ancestors().nth(2)).filter(|base| {
+            let shared = ["share", "share/mariadb", "share/mysql"];
+            *base != Path::new("/usr") && shared.iter().any(|name| base.join(name).join("charsets").is_dir())
+        });
+        if let Some(base) = base {
+            parameters.entry("basedir".to_owned()).or_insert_with(|| base.display().to_string());
+        }
+        parameters
+    }
+
     /// Returns the path of a tool. [`find`](Self::find) has checked that the tool exists.
     pub(super) fn tool(&self, name: &str) -> PathBuf {
         self.program(name).unwrap_or_else(|| PathBuf::from(name))
@@ -131,6 +146,22 @@ fn version_in(is_product: fn(&str) -> bool, text: &str) -> Option<(u32, u32, u32
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mariadb_in_another_folder_gets_it_as_its_base() {
+        let folder = tempfile::tempdir().unwrap();
+        let base = folder.path().canonicalize().unwrap().join("mariadb");
+        std::fs::create_dir_all(base.join("bin")).unwrap();
+        std::fs::write(base.join("bin/mariadbd"), "").unwrap();
+        let server = folder.path().join("mariadbd");
+        std::os::unix::fs::symlink(base.join("bin/mariadbd"), &server).unwrap();
+        let binaries = MysqlBinaries { server, others: Vec::new() };
+        let with = |value: &str| Parameters::from([("basedir".to_owned(), value.to_owned())]);
+        assert!(binaries.with_basedir(Parameters::new()).is_empty(), "a wrapper has no installation");
+        std::fs::create_dir_all(base.join("share/mariadb/charsets")).unwrap();
+        assert_eq!(binaries.with_basedir(Parameters::new()), with(base.to_str().unwrap()));
+        assert_eq!(binaries.with_basedir(with("/own")), with("/own"));
+    }
 
     #[test]
     fn versions() {

@@ -72,7 +72,7 @@ impl Mysql {
         if let Some(((pool, _), bytes)) = fitted.get_key_value("innodb_buffer_pool_size").zip(memory) {
             parameters.insert(pool.clone(), bytes.to_string());
         }
-        let text = render_private(&self.config, &parameters, purpose);
+        let text = render_private(&self.config, &self.binaries.with_basedir(parameters), purpose);
         self.account.write_without_sync(&self.paths.tools.join(NAME), text.as_bytes()).map(|()| NAME)
     }
 

@@ -28,7 +28,8 @@ impl Mysql {
         }
         let path = self.paths.conf.join("trial.cnf");
         // In a temporary folder, AppArmor lets the server read only files that it owns.
-        self.account.write_without_sync(&path, render(&self.config, &parameters, &self.paths).as_bytes())?;
+        let text = render(&self.config, &self.binaries.with_basedir(parameters.clone()), &self.paths);
+        self.account.write_without_sync(&path, text.as_bytes())?;
         let tool =
             Tool { program: self.binaries.server(), account: &self.account, workdir: &self.paths.tools };
         let mut args = vec![format!("--defaults-file={}", path.display())];

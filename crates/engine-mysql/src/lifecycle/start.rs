@@ -245,7 +245,7 @@ impl Mysql {
 
     /// Writes the settings and the credentials. Returns how to start the database with `more` arguments.
     pub(crate) fn launch_spec(&self, more: Vec<String>) -> Result<LaunchSpec, EngineError> {
-        let parameters = self.note_start()?;
+        let parameters = self.binaries.with_basedir(self.note_start()?);
         let text = settings::render(&self.config, &parameters, &self.paths);
         trine_engine_core::common::files::write_readable(&self.paths.settings(), &text)?;
         self.write_credentials()?;
