@@ -53,7 +53,9 @@ fn only_the_wanted_request_runs(database: TestDatabase) {
             scope.spawn(|| blocker.run(sleep));
             wait_until("the statement to run", LONG, || has_sleeper(cluster))?;
             let switchover = scope.spawn(|| switch_over(cluster));
-            wait_until("the pause", LONG, || Ok(probe.is_left_waiting("select 1")))?;
+            // On a busy machine, a late answer alone is no sign of the pause.
+            let has_paused = || cluster.node("n1").agent_log().contains("(paused)");
+            wait_until("the pause", LONG, || Ok(has_paused() && probe.is_left_waiting("select 1")))?;
             interrupt(of_idle)?;
             let waiting = [&mut near, &mut far].map(|one| (one.cancel_key(), scope.spawn(|| one.run(COUNT))));
             let others = others.map(|(boss, id, mut guest, spared)| {
