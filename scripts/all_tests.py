@@ -22,6 +22,13 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
 BATCH = 4 * len(os.sched_getaffinity(0))
 # Without a time limit, only the length of a command's argument limits a batch.
 LONG_BATCH = 100
+# The scenarios of MariaDB, of which a few do not have it in their names.
+MARIADB = "mariadb|semisync_repairs::a_|runs_no_events|gtid_domain"
+# These scenarios choose their servers themselves, so another version of a database changes nothing for them.
+OWN_SERVERS = (
+    "versions::|mixed_cluster|package::|presets::|in_containers|^harness::|harness_faults::|logical_slots::"
+    "|postgres_lives|postgres_18|8_0_moves_into|upgrades::soak::|upgrades::postgres_"
+)
 
 
 @dataclass
@@ -45,13 +52,16 @@ def parts(is_long: bool = False) -> Iterator[Part]:
     yield Part("slow", f"not {soak}", "soak", seeds) if is_long else Part("slow", slow, "slow")
     yield Part("console", "bash scripts/console.sh --test")
     yield Part("soak", soak, "soak", seeds)
-    again, path = "binary(faults) and not test(/versions::/) and ", os.environ["PATH"]
+    again, path = f"binary(faults) and not test(/{OWN_SERVERS}/) and ", os.environ["PATH"]
     # trine and the harness take the newest PostgreSQL, but the first clients and MariaDB in PATH.
     for version in ["17", "18"]:
         variables = {"PATH": f"/var/cache/trine-postgresql-{version}/bin:{path}"}
-        yield Part(f"postgres-{version}", again + "not test(/mariadb|mysql|volume|redis/)", "soak", variables)
-    variables = {"PATH": f"/var/cache/trine-mariadb-11/bin:{path}"}
-    yield Part("mariadb-11", again + "test(/mariadb/)", "soak", variables)
+        chosen = f"not test(/{MARIADB}|mysql|volume|redis/)"
+        yield Part(f"postgres-{version}", again + chosen, "soak", variables)
+    # The second variable leads the plain servers to their plugins. trine does not pass it on.
+    folder = "/var/cache/trine-mariadb-11"
+    variables = {"PATH": f"{folder}/bin:{path}", "MY_BASEDIR_VERSION": folder}
+    yield Part("mariadb-11", again + f"test(/{MARIADB}/)", "soak", variables)
     torture = f"make torture SEED={random.randrange(32768)} ENGINE="
     for version in ["8.0", "8.4"]:
         variables = {"TRINE_TEST_MYSQL": f"/var/cache/trine-mysql-{version}"}
