@@ -35,7 +35,8 @@ def mysql(user, level):
     try:
         connection = pymysql.connect(host=HOST, port=int(PORT), user=user, password="pw", **tls)
     except pymysql.OperationalError as error:
-        if error.args[0] not in (1045, 1130, 1698):
+        # MySQL pretends that an unknown user has a plugin. On 8.4, this may be one that is off: 1524.
+        if error.args[0] not in (1045, 1130, 1524, 1698):
             raise
         return "no"
     cursor = connection.cursor()
