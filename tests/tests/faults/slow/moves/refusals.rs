@@ -143,8 +143,9 @@ fn gives_way(database: TestDatabase) -> Result<()> {
         root.rows("analyze table big; set lock_wait_timeout = 8")?;
         cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
         let new = wait_for("the primary", SOON, || NodeSession::of(cluster, &cluster.primary()?).map(Some))?;
-        // This keeps the copy within the large table.
-        wait_until("the table", SOON, || new.rows("lock table app.big write").map(|_| true))?;
+        // The lock keeps the copy within the large table. Taken sooner, it would hold up the schema.
+        wait_until("the first row", SOON, || Ok(!new.rows("select i from app.small")?.is_empty()))?;
+        new.rows("lock table app.big write")?;
         let reader = "select id from information_schema.processlist where command = 'Execute' and time > 1";
         let id = wait_for("the reader", SOON, || Ok(root.rows(reader)?.pop()))?;
         root.rows("alter table small add later int")?;
