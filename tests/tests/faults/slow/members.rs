@@ -74,7 +74,7 @@ mod soak {
     use super::*;
 
     fn grow_and_shrink(s: &mut Scenario) -> Result<()> {
-        let writer = s.writer()?;
+        let writer = s.light_writer()?;
         let cluster = &mut s.cluster;
         cluster.remove_nodes(&["n1", "n3"])?;
         expect_voters(cluster, &["n2"])?;

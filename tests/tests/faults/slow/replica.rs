@@ -46,7 +46,8 @@ fn follow_with_one_copy(s: &Scenario, store: &TestStore, replica: &mut TestRepli
     let cluster = &s.cluster;
     replica.arguments.push("--max-staleness-ms=4000".to_owned());
     replica.start()?;
-    let options = WriterOptions { dsn: cluster.writers()?, ..WriterOptions::default() };
+    // On a small machine, four MySQL servers can't apply more.
+    let options = WriterOptions { dsn: cluster.writers()?, pace_ms: 60, ..WriterOptions::default() };
     let count = format!("select count(*) from {}", options.table);
     let writer = s.writer_with(options.clone())?;
     // An idle MariaDB or MySQL ships nothing, so its replica would get stale.
