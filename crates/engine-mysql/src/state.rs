@@ -147,6 +147,8 @@ pub(super) struct RunningState {
     pub(super) relay_flush: Option<super::relay_flush::RelayFlush>,
     /// Where the received log ended when the receiver changed to its primary ahead of the applier.
     pub(super) early_at: Option<u64>,
+    /// A transaction of this server that the primary of this epoch has sent, and the receiver can't take.
+    pub(super) lacks_own: Option<(trine_protocol::Epoch, u64)>,
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
     pub(super) ddl: super::ddl_state::DdlState,

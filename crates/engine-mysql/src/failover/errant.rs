@@ -7,8 +7,11 @@
 //! The log says which server has written each transaction. The table `trine.epoch` says which server was the
 //! primary of each epoch. Errant transactions are those that do not agree with this table.
 
+use std::collections::BTreeSet;
+
 use trine_engine_core::EngineError;
 
+use crate::dialect::mysql::{EPOCH_UUID, GtidSet};
 use crate::dialect::{Dialect, mariadb, mysql};
 use crate::epoch_table::EpochRecord;
 use crate::log_end::{self, OwnTransactions};
@@ -46,6 +49,16 @@ impl Mysql {
             .map(|what| format!("somebody has written to this standby: {what}")))
     }
 
+    /// On a standby that has applied all that it has received: returns whether it has skipped one of its own
+    /// transactions, as MySQL does without `replicate_same_server_id`. The primary would send it again, and
+    /// it would overwrite later changes.
+    pub(super) async fn has_skipped_own(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
+        let OwnTransactions::Count { server, .. } = self.own_transactions(session).await? else {
+            return Ok(false);
+        };
+        Ok(has_gap(&server, &mysql::executed(session).await?, &self.epochs(session).await?))
+    }
+
     /// Returns the part of the log that this database has written itself.
     pub(crate) async fn own_transactions(
         &self,
@@ -79,17 +92,7 @@ fn errant_transactions(own: &OwnTransactions, epochs: &[EpochRecord]) -> Option<
             (!fine).then(|| format!("transaction {number} of epoch {epoch} is not from a primary"))
         }
         OwnTransactions::Count { server, count } => {
-            let mut written: u64 = 0;
-            for (one, next) in
-                epochs.iter().zip(epochs.iter().skip(1)).filter(|(one, _)| one.server == *server)
-            {
-                let (from, to) = (log_end::count_of(one.previous), log_end::count_of(next.previous));
-                // If the log was reset in this epoch, the count has begun again.
-                let is_reset = log_end::epoch_of(next.previous).0 < one.epoch;
-                // Without the epoch's first transaction, whose GTID names the epoch and not the server.
-                let here = if is_reset { to } else { to.saturating_sub(from).saturating_sub(1) };
-                written = written.saturating_add(here);
-            }
+            let written = written_by(server, epochs);
             // No other epoch has followed the last one yet, so it is unknown how many of its transactions
             // count.
             let open = epochs.last().is_some_and(|l| l.server == *server);
@@ -97,6 +100,28 @@ fn errant_transactions(own: &OwnTransactions, epochs: &[EpochRecord]) -> Option<
                 .then(|| format!("{} of its transactions are not from a primary", count - written))
         }
     }
+}
+
+/// MySQL: returns how many transactions the log got in the ended epochs of `server`.
+fn written_by(server: &str, epochs: &[EpochRecord]) -> u64 {
+    let ended = epochs.iter().zip(epochs.iter().skip(1)).filter(|(one, _)| one.server == server);
+    ended.fold(0, |written, (one, next)| {
+        let (from, to) = (log_end::count_of(one.previous), log_end::count_of(next.previous));
+        // If the log was reset in this epoch, the count has begun again.
+        if log_end::epoch_of(next.previous).0 < one.epoch {
+            return to;
+        }
+        // Without the epoch's first transaction, whose GTID names the epoch and not the server.
+        written.saturating_add(to.saturating_sub(from).saturating_sub(1))
+    })
+}
+
+/// MySQL: returns whether `executed` lacks a transaction from an ended epoch of `server`.
+fn has_gap(server: &str, executed: &GtidSet, epochs: &[EpochRecord]) -> bool {
+    // A primary can also write with a GTID that names no primary, as in the import of a dump.
+    let others: BTreeSet<_> = epochs.iter().map(|e| e.server.as_str()).filter(|s| *s != server).collect();
+    let not_own = others.into_iter().chain([EPOCH_UUID]).map(|name| executed.count_of(name));
+    not_own.fold(executed.count(), u64::saturating_sub) < written_by(server, epochs)
 }
 
 #[cfg(test)]
@@ -156,5 +181,21 @@ mod tests {
         };
         assert!(!of(5));
         assert!(of(6));
+    }
+
+    #[test]
+    fn a_gap_is_a_missing_transaction_of_an_ended_epoch() {
+        let at = |epoch: u64, n: u64| first_of(Epoch(epoch)) + n;
+        let [a, b, dump] = ["a", "b", "d"].map(|x| format!("00000000-0000-0000-0000-00000000000{x}"));
+        let gap = |set: String, all: &[(u64, u64, &str)]| {
+            has_gap(&a, &GtidSet::parse(&format!("{EPOCH_UUID}:2-3,{set}")).unwrap(), &epochs(all))
+        };
+        let ended = [(2, 0, &*a), (3, at(2, 10), &*b)];
+        assert!(!gap(format!("{a}:1-9,{b}:1-50"), &ended));
+        assert!(gap(format!("{a}:1-8,{b}:1-50"), &ended));
+        assert!(!gap(format!("{a}:1-8"), &ended[..1]), "the rest arrives in its order");
+        assert!(!gap(format!("{a}:1-4,{dump}:1-5"), &ended));
+        let reset = [(2, 0, &*a), (3, at(2, 10), &*a), (4, 3, &*b)];
+        assert!(!gap(format!("{a}:1-3"), &reset));
     }
 }

@@ -33,6 +33,14 @@ impl Mysql {
         let _lock = this.operation_lock.lock().await;
         this.must_be_standby("follow")?;
         let mut session = this.session().await?;
+        let lacking = this.running().lacks_own.filter(|(epoch, _)| *epoch == history.epoch);
+        if let Some((_, number)) = lacking
+            && this.log_end(&mut session).await?.number < number
+        {
+            this.cut_replication(&mut session).await?;
+            let why = "MariaDB does not replicate the commits from this server's own time as the primary";
+            return Ok(FollowOutcome::TooFarBehind(why.to_owned()));
+        }
         let wanted = Some((upstream.node.clone(), history.epoch));
         if this.running().following != wanted {
             let (end, early) = match this.end_before_replay(&mut session, history).await? {
@@ -162,6 +170,9 @@ impl Mysql {
         self.set_diverged_log(DivergedLog::find(&own, history));
         let fork = own.common_prefix(history);
         Ok(match fork {
+            _ if self.has_skipped_own(session).await? => {
+                Err("it has skipped a commit from its own time as the primary".into())
+            }
             Some(fork) if own.end <= fork.end => Ok(own.end),
             Some(fork) => Err(format!(
                 "its log ends at {} of epoch {}, but it has diverged from the log of {} at {} of epoch {}",

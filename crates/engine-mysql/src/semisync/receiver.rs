@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::io::{BufReader, copy_buf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -14,7 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use trine_engine_core::{EngineError, PeerConnector, PeerRequest};
 use trine_protocol::{Epoch, NodeName};
 
-use super::stream::READ_SIZE;
+use super::stream::{EventReader, READ_SIZE};
+use crate::dialect::Dialect;
 use crate::receiver_proxy::ReceiverProxy;
 use crate::relay_flush::RelayFlush;
 use crate::session::MysqlSession;
@@ -60,6 +61,7 @@ impl ReceiverProxy {
             upstream: upstream.clone(),
             epoch,
             acknowledges: Arc::clone(&acknowledges),
+            skipped_server: (engine.config.dialect == Dialect::MariaDb).then_some(engine.config.server_id),
         };
         let forwarder = forward_connections(listener, route, cut_after);
         let report = report_progress(peers, upstream, progress.subscribe(), replies);
@@ -106,6 +108,8 @@ struct ReceiverRoute {
     upstream: NodeName,
     epoch: Epoch,
     acknowledges: Arc<AtomicBool>,
+    /// The server whose transactions the receiver would skip.
+    skipped_server: Option<u32>,
 }
 
 /// Forwards the receiver's connections to the primary's database.
@@ -166,10 +170,31 @@ async fn forward_connection(
     let mut stream = route.peers.open(&route.upstream, PeerRequest::Log).await?;
     send_json(&mut stream, &hello).await?;
     let ((log, to_primary), (acks, mut to_receiver)) = (tokio::io::split(stream), receiver.split());
-    let mut log = BufReader::with_capacity(READ_SIZE, log);
     tokio::select! {
-        ended = copy_buf(&mut log, &mut to_receiver) => ended.map(drop),
+        ended = deliver_log(log, &mut to_receiver, route) => ended,
         ended = route.flush.forward_acks(acks, to_primary) => ended,
+    }
+}
+
+/// Passes the log on to the receiver. MariaDB's would silently skip a transaction of its own server, which
+/// this copy lacks if its disk has lost it, or if it is from a backup. So the log ends before such a one.
+async fn deliver_log(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    route: &ReceiverRoute,
+) -> io::Result<()> {
+    let (mut events, mut piece) = (EventReader::default(), vec![0; READ_SIZE]);
+    loop {
+        let length = from.read(&mut piece).await?;
+        let Some(read) = piece.get(..length).filter(|read| !read.is_empty()) else { return Ok(()) };
+        if let Some(number) = route.skipped_server.and_then(|server| events.transaction_of(read, server)) {
+            tracing::warn!(number, "this copy lacks a transaction that its own server has written");
+            if let Some(engine) = route.engine.upgrade() {
+                engine.running().lacks_own = Some((route.epoch, number));
+            }
+            return Err(io::Error::other("the receiver would skip a transaction"));
+        }
+        to.write_all(read).await?;
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::dialect::KnownTransactions;
+use crate::dialect::mariadb::begun_transaction;
 use crate::state::Mysql;
 
 /// The number of bytes before an event in a packet: one zero byte.
@@ -70,9 +71,19 @@ impl EventReader {
     /// Reads the next bytes. Returns whether a transaction begins in them that the standby has already.
     pub(crate) fn has_known_transaction(
         &mut self,
-        mut bytes: &[u8],
+        bytes: &[u8],
         mut names: Option<&mut KnownTransactions>,
     ) -> bool {
+        self.find(bytes, |(kind, _, body)| names.as_mut()?.insert(kind, body).then_some(())).is_some()
+    }
+
+    /// Reads the next bytes of MariaDB's log. Returns their first transaction that `server` has written.
+    pub(super) fn transaction_of(&mut self, bytes: &[u8], server: u32) -> Option<u64> {
+        self.find(bytes, |(kind, writer, body)| begun_transaction(kind, body).filter(|_| writer == server))
+    }
+
+    /// Reads up to the first event for which `judge` has a result.
+    fn find<T>(&mut self, mut bytes: &[u8], mut judge: impl FnMut(Event<'_>) -> Option<T>) -> Option<T> {
         while !bytes.is_empty() {
             if self.rest > 0 {
                 let skipped = self.rest.min(bytes.len());
@@ -93,15 +104,14 @@ impl EventReader {
             }
             self.rest = 4 + length - self.head.len();
             let event = event(self.head.get(4..).unwrap_or_default(), length).filter(|_| !self.is_continued);
-            let known =
-                names.as_mut().zip(event).is_some_and(|(names, (kind, body))| names.insert(kind, body));
+            let found = event.and_then(&mut judge);
             self.is_continued = length == MAX_PACKET;
             self.head.clear();
-            if known {
-                return true;
+            if found.is_some() {
+                return found;
             }
         }
-        false
+        None
     }
 
     /// Returns how many bytes of the packet have to be in `head`.
@@ -116,14 +126,18 @@ impl EventReader {
     }
 }
 
-/// Returns the kind of the event in a packet of this length, and the beginning of the event's body. The
-/// length that the event names shows where in the packet the event begins.
-fn event(packet: &[u8], length: usize) -> Option<(u8, &[u8])> {
+/// The kind of an event, the `server_id` of its writer, and the beginning of its body.
+type Event<'a> = (u8, u32, &'a [u8]);
+
+/// Returns the event in a packet of this length. The length that the event names shows where in the packet
+/// the event begins.
+fn event(packet: &[u8], length: usize) -> Option<Event<'_>> {
     let at = [EVENT_OFFSET, SEMI_SYNC_EVENT_OFFSET].into_iter().find(|at| {
         let said = packet.get(at + 9..at + 13).and_then(|b| b.first_chunk()).map(|b| u32::from_le_bytes(*b));
         packet.first() == Some(&0) && said.is_some_and(|said| at + said as usize == length)
     })?;
-    Some((*packet.get(at + 4)?, packet.get(at + HEADER..)?))
+    let writer = u32::from_le_bytes(*packet.get(at + 5..)?.first_chunk()?);
+    Some((*packet.get(at + 4)?, writer, packet.get(at + HEADER..)?))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! MariaDB and MySQL with their own replication: the repair of a copy that has more than the primary's copy,
 //! or that receives nothing any more.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::sql::SecretsFile;
@@ -13,6 +16,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 on_both!(
     slow:
+        a_former_primary_gets_back_its_own_commits,
         what_readers_run_costs_a_standby_nothing;
     soak:
         commits_that_nobody_acknowledged_are_taken_back,
@@ -89,6 +93,36 @@ fn lost_with(s: &Scenario, statements: &'static [&'static str]) -> Result<(Strin
         })
     })?;
     Ok((primary, had))
+}
+
+/// The primary's disk loses a commit that the standbys have. MySQL takes a flush for done if the file system
+/// has become read-only. A receiver usually skips what its own server has written.
+fn a_former_primary_gets_back_its_own_commits(database: TestDatabase) {
+    scenario_on(database, "own", Options::local(), |s| {
+        let (cluster, before, lost) = (&s.cluster, s.cluster.wait_healthy()?, s.cluster.primary()?);
+        let on = |node: &str, statement: &str| NodeSession::of(cluster, node)?.rows(statement);
+        on(&lost, "create table app.own (i int primary key)")?;
+        let (data, earlier) = (cluster.node(&lost).data(), cluster.dir().join("earlier"));
+        let server = cluster.database(&lost)?;
+        cluster.signal(server, Signal::STOP)?;
+        trine_tests::namespace::run(Command::new("cp").arg("-a").arg(&data).arg(&earlier))?;
+        cluster.signal(server, Signal::CONT)?;
+        on(&lost, "insert into app.own values (1)")?;
+        cluster.kill_node(&lost)?;
+        cluster.wait_new_primary(before.epoch)?;
+        // A standby that is this far behind does not acknowledge at first.
+        let next = NodeSession::of(cluster, &cluster.primary()?)?;
+        (2..=200).try_for_each(|i| next.rows(&format!("insert into app.own values ({i})")).map(drop))?;
+        fs::remove_dir_all(&data)?;
+        fs::rename(&earlier, &data)?;
+        let had = rebuilt(s, &lost)?;
+        cluster.start_node(&lost)?;
+        cluster.wait_healthy()?;
+        wait_until("the last row", SOON, || Ok(on(&lost, "select max(i) from app.own")? == [["200"]]))?;
+        ensure!(on(&lost, "select min(i) from app.own")? == [["1"]], "{lost} lacks its own row");
+        ensure!(rebuilt(s, &lost)? == had + usize::from(database == TestDatabase::Mariadb));
+        Ok(())
+    });
 }
 
 /// The old primary has a row in its log that no other node has. MariaDB cuts the row off its log and goes on.

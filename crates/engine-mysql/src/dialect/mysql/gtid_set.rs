@@ -161,7 +161,7 @@ impl GtidSet {
     }
 
     /// Returns the number of transactions.
-    fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.0.values().flatten().map(|(first, last)| last - first + 1).fold(0, u64::saturating_add)
     }
 

@@ -76,6 +76,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("plugin_load_add", "semisync_replica.so"),
         ("plugin_load_add", "mysql_clone.so"),
         ("loose_replica_parallel_type", "LOGICAL_CLOCK"),
+        // A former primary may lack commits that it has sent. GTIDs prevent that one is applied twice.
+        ("replicate_same_server_id", "ON"),
         // Has an effect only where the plugin is installed.
         ("loose_auth_socket", "OFF"),
     ],
