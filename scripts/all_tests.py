@@ -27,7 +27,7 @@ MARIADB = "mariadb|semisync_repairs::a_|runs_no_events|gtid_domain"
 # These scenarios choose their servers themselves, so another version of a database changes nothing for them.
 OWN_SERVERS = (
     "versions::|mixed_cluster|package::|presets::|in_containers|^harness::|harness_faults::|logical_slots::"
-    "|postgres_lives|postgres_18|8_0_moves_into|upgrades::soak::|upgrades::postgres_"
+    "|postgres_lives|postgres_18|[0-9]_moves_into|upgrades::soak::|upgrades::postgres_"
 )
 
 

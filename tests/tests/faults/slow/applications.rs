@@ -102,10 +102,17 @@ fn postgres_serves_a_second_application() {
         let owner = set_up_and_use(cluster)?;
 
         let create = |name| run(cluster, &owner, &format!("create extension {name}; drop extension {name}"));
-        create("pg_buffercache")?;
         create("hstore")?;
         fails(create("pgrowlocks"), "permission denied")?;
         let findings = String::from_utf8(cluster.trine(&["doctor", "--json"])?.stdout)?;
+        // Before version 18, only Debian's builds can have such a list.
+        let sql = cluster.sql(&cluster.primary()?, "app")?;
+        let settings = "select name from pg_settings where name ~ '^extension_(control_path|destdir)$'";
+        if sql.rows(settings)?.is_empty() {
+            ensure!(findings.contains("has neither extension_control_path"), "{findings}");
+            return fails(create("pg_buffercache"), "permission denied");
+        }
+        create("pg_buffercache")?;
         ensure!(findings.contains("absent is not installed"), "{findings}");
         cluster.trine_ok(&["set", r#"engine.allowed_extensions=["pgrowlocks"]"#, "--yes"])?;
         wait_until("the new list", SOON, || Ok(create("pgrowlocks").is_ok()))?;

@@ -197,8 +197,9 @@ mod soak {
         run(&parent.cluster, "checkpoint")?;
         parent.cluster.trine_ok(&["backup", "--full"])?;
         let clone = parent.clone_with("clone", &[])?;
-        // The catalogs for the query are fetched here.
+        // The catalogs for the query and for `doctor` are fetched here.
         run(&clone, &format!("explain {COLD}"))?;
+        clone.trine(&["doctor"])?;
         ensure!(clone.status()?.health == "healthy", "{}", clone.describe());
         let has_problem = |text: &str| {
             // The exit codes say that something is wrong.
@@ -220,7 +221,8 @@ mod soak {
             Ok(found) => bail!("a damaged backup has given {found}"),
             Err(error) => ensure!(format!("{error:#}").contains("Input/output error"), "{error:#}"),
         }
-        wait_until("the name of the pack", SOON, || has_problem("pack-"))?;
+        wait_until("the name of the pack", SOON, || has_problem("pack-"))
+            .with_context(|| clone.describe())?;
         let refused = parent.clone_with("refused", &[]).err().context("a damaged backup was cloned")?;
         ensure!(format!("{refused:#}").contains("can't read the base backup"), "{refused:#}");
         ensure!(parent.holds()? == 1, "a failed clone has left its hold");

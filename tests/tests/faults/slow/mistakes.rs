@@ -32,7 +32,15 @@ fn postgres_rolls_back_what_clients_cannot_use_and_names_a_bad_spare_and_a_crash
     scenario("mistakes", &options, |s| {
         let cluster = &s.cluster;
         is_rolled_back(cluster, "engine.parameters.default_transaction_isolation=serializable")?;
-        is_rolled_back(cluster, "engine.parameters.session_preload_libraries=sepgsql")?;
+        // No session can load this library. Not every build has it.
+        let setting = "engine.parameters.session_preload_libraries=sepgsql";
+        let has_library = "select (pg_stat_file(setting || '/sepgsql.so', true)).size > 0 is true \
+                           from pg_config where name = 'PKGLIBDIR'";
+        if cluster.sql("n1", "app")?.value(has_library)? == "t" {
+            is_rolled_back(cluster, setting)?;
+        } else {
+            ensure!(said(cluster, &["set", setting, "--yes"])?.contains("sepgsql is not installed"));
+        }
         cluster.trine_ok(&["set", "engine.parameters.idle_session_timeout=500ms", "--yes"])?;
         let idle = "select count(*) from pg_stat_activity where usename = 'trine' and state = 'idle' and \
                     state_change < now() - interval '0.6 s'";

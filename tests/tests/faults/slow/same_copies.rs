@@ -107,7 +107,7 @@ fn ddl_is_refused_or_has_one_result(database: TestDatabase) {
             let session = NodeSession::of(cluster, &cluster.primary()?)?;
             let more = "set sql_generate_invisible_primary_key = 1; \
                 create table app.keyless (a int, key (a)); \
-                set restrict_fk_on_non_standard_key = 0; \
+                /*!80400 set restrict_fk_on_non_standard_key = 0 */; \
                 create table app.child (a int references app.keyless (a))";
             wide.split("; ")
                 .chain(more.split("; "))

@@ -10,11 +10,15 @@ fn a_stream_takes_no_earlier_shutdown_for_the_last_and_mends_its_indexes() -> Re
         let admin = plain_postgres(cluster, folder)?;
         let root = |sql: &str| value(cluster, &admin, sql);
         // The index is sorted by bytes, and claims the order of English.
-        root(
+        let locale = root(
+            "select attname::text from pg_attribute \
+            where attrelid = 'pg_collation'::regclass and attname in ('colliculocale', 'colllocale')",
+        )?;
+        root(&format!(
             "create collation odd from \"C\"; create table words (w text collate odd primary key); \
             insert into words values ('B'), ('a'), ('C'), ('d'); update pg_collation set collprovider = 'i', \
-            colliculocale = 'en', collcollate = null, collctype = null where collname = 'odd'",
-        )?;
+            {locale} = 'en', collcollate = null, collctype = null where collname = 'odd'"
+        ))?;
         cluster.follow(&Options::network(), &[&admin])?;
         let streaming = "select count(*) from pg_stat_replication where replay_lsn is not null";
         let all_stream = || {
