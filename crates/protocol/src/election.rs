@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::report::{CopyState, NodeReport, Seal, ServiceReport};
 use crate::state::{ClusterState, EpochState};
 use crate::successor::Rank;
-use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule};
+use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule, differing_copies};
 
 /// The result of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,11 +171,14 @@ pub(crate) fn covered_by_others(
 ) -> BTreeMap<NodeName, NodeReport> {
     let EpochState::Electing { prefer, without, .. } = &state.epoch_state else { return BTreeMap::new() };
     let (sealed, _) = sealed_positions(state, reports);
-    let furthest = sealed.iter().filter(|(n, _)| without.as_ref() != Some(*n)).map(|(_, p)| *p).max();
+    // With the same log, a sound copy is worth the wait: clients would build on the other's wrong rows.
+    let differing = differing_copies(state);
+    let worth = |name: &NodeName, position: Position| (position, !differing.contains_key(name));
+    let best = sealed.iter().filter(|(n, _)| without.as_ref() != Some(*n)).map(|(n, p)| worth(n, *p)).max();
     let cover = |(name, report): (&NodeName, &&NodeReport)| {
         let (epoch, received) = services.get(name)?.received?;
         let seal = report.seal.filter(|seal| seal.epoch == epoch && seal.position.is_none())?;
-        let is_covered = Position::default() < received && Some(received) <= furthest;
+        let is_covered = Position::default() < received && Some(worth(name, received)) <= best;
         let seal = Some(Seal { position: Some(Position::default()), log_reset: false, ..seal });
         // Somebody wants the preferred node to win.
         (is_covered && prefer.as_ref() != Some(name))

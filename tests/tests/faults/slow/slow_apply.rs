@@ -66,7 +66,12 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         }
         cluster.kill_node(&lost)?;
         is_called_waiting(cluster, &standbys[1], "(table app.slow, rows changed so far: ")?;
-        standbys.iter().try_for_each(|standby| release_applier(cluster, standby))?;
+        release_applier(cluster, &standbys[0])?;
+        let sealed = format!("sealed epoch={}", status.epoch + 1);
+        wait_until("the seal of the copy that differs", SOON, || {
+            Ok(cluster.node(&standbys[0]).agent_log().contains(&sealed))
+        })?;
+        release_applier(cluster, &standbys[1])?;
         let primary = cluster.wait_new_primary(status.epoch)?.primary;
         ensure!(primary.as_ref() == standbys.get(1), "{primary:?} is elected");
 

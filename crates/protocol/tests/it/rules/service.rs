@@ -227,9 +227,21 @@ fn a_starved_primary_has_more_time_and_a_slow_disk_is_no_better_successor() {
 }
 
 #[test]
-fn an_election_waits_only_for_the_replay_of_a_standby_that_has_received_more() {
-    let winner = |received: Option<u64>| {
+fn an_election_waits_only_for_the_replay_of_a_standby_that_has_more_or_is_sounder() {
+    let winner = |received: Option<u64>, differing: &[usize]| {
         let mut state = open_cluster();
+        apply_ok(&mut state, Change::RaiseLevel { level: FeatureLevel::NEWEST });
+        for node in differing.iter().copied().map(name) {
+            let differs = Change::BeginTrouble {
+                id: format!("copies-differ/{node}"),
+                about: Some(node),
+                severity: TroubleSeverity::Critical,
+                text: "a test".to_owned(),
+                since_ms: 0,
+                evidence: BTreeMap::new(),
+            };
+            apply_ok(&mut state, differs);
+        }
         let change = begin_epoch(&state);
         apply_ok(&mut state, change);
         let mut scene = Scene::of(state);
@@ -243,7 +255,10 @@ fn an_election_waits_only_for_the_replay_of_a_standby_that_has_received_more() {
             _ => None,
         })
     };
-    assert_eq!([None, Some(10), Some(11)].map(winner), [None, Some(rule(3, &[2])), None]);
+    let elected = Some(rule(3, &[2]));
+    assert_eq!([None, Some(10), Some(11)].map(|at| winner(at, &[])), [None, elected.clone(), None]);
+    assert_eq!(winner(Some(10), &[3]), None, "a sound copy with the same log is worth the wait");
+    assert_eq!([winner(Some(9), &[3]), winner(Some(10), &[2, 3])], [elected.clone(), elected]);
 }
 
 #[test]
