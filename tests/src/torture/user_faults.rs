@@ -152,12 +152,10 @@ pub fn cancel_waits(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Result<
 /// # Errors
 /// The database accepts no session of the superuser.
 pub fn reset_log(cluster: &Cluster, node: &str) -> Result<()> {
-    let reset = if cluster.test_database() == TestDatabase::Mysql {
-        "reset binary logs and gtids"
-    } else {
-        "reset master"
-    };
     let session = NodeSession::of(cluster, node)?;
+    // MySQL 8.2 has renamed the statement. MariaDB skips this comment.
+    let is_renamed = session.value("select 0 /*!80200 + 1 */")? == "1";
+    let reset = if is_renamed { "reset binary logs and gtids" } else { "reset master" };
     // The agent may kill the database before it answers.
     let _ = session.rows(reset);
     Ok(())

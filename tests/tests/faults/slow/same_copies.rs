@@ -112,6 +112,10 @@ fn ddl_is_refused_or_has_one_result(database: TestDatabase) {
             wide.split("; ")
                 .chain(more.split("; "))
                 .try_for_each(|statement| session.rows(statement).map(drop))?;
+            // Before 8.0.34, no default can have this function.
+            if session.value("select 0 /*!80034 + 1 */")? == "0" {
+                refused.retain(|statement| !statement.contains("user()"));
+            }
         }
         for (all, expected) in [(accepted, None), (refused, Some(UNSAFE_STATEMENT))] {
             for statements in all {

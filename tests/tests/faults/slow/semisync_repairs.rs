@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::sql::SecretsFile;
+use trine_tests::torture::user_faults::reset_log;
 use trine_tests::{Options, Scenario, WriterOptions, checks, now_ns, on_both, scenario_on, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -388,10 +389,7 @@ fn a_log_that_somebody_resets(database: TestDatabase) {
         let load = WriterOptions { clients: 8, pace_ms: 0, dsn: s.cluster.writers()?, ..Default::default() };
         let writer = s.writer_with(load)?;
         writer.wait_acked(500)?;
-        let reset =
-            if database == TestDatabase::Mysql { "reset binary logs and gtids" } else { "reset master" };
-        // The agent ends the database, perhaps before the database answers.
-        let _ = NodeSession::of(&s.cluster, &status.primary.clone().unwrap())?.rows(reset);
+        reset_log(&s.cluster, &status.primary.clone().unwrap())?;
         s.cluster.wait_new_primary(status.epoch)?;
         writer.wait_acked(100)?;
         s.cluster.wait_healthy().map(drop)
