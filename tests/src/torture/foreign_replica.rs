@@ -22,14 +22,18 @@ const ALARM_TIMEOUT: Duration = Duration::from_secs(100);
 /// The acknowledged position. It is beyond the end of the file, so it would cover commits that come later.
 const FAR_AHEAD: u64 = 1 << 30;
 
-/// Creates the replica's account, which has no password.
+/// Creates the replica's account, which has no password, and checks that the replica gets the log.
 ///
 /// # Errors
-/// The primary accepts no session of the superuser.
+/// The primary accepts no session of the superuser, or refuses the replica.
 pub fn create_account(cluster: &Cluster) -> Result<()> {
-    let session = NodeSession::of(cluster, &cluster.primary()?)?;
-    session.rows(&format!("create user if not exists {LOG_ROLE}@localhost identified by ''"))?;
-    session.rows(&format!("grant replication slave on *.* to {LOG_ROLE}@localhost")).map(drop)
+    let primary = cluster.primary()?;
+    let session = NodeSession::of(cluster, &primary)?;
+    session.rows(&format!("create user if not exists {LOG_ROLE}@'%' identified by ''"))?;
+    session.rows(&format!("grant replication slave on *.* to {LOG_ROLE}@'%'"))?;
+    // During a step, a refusal counts as the effect of another fault. So only this check fails a run.
+    let (request, _) = request_and_ack(cluster, &primary)?;
+    request_log(cluster, &primary, &request).map(drop).context("the foreign replica gets no log")
 }
 
 /// Reads the log through the writer endpoint of `node` and acknowledges it, until the step is over. The
@@ -38,20 +42,9 @@ pub fn create_account(cluster: &Cluster) -> Result<()> {
 /// # Errors
 /// The database does not answer, or refuses the replica.
 pub fn acknowledge_log(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Result<()> {
-    let (status, plugin) = match cluster.test_database() {
-        TestDatabase::Mysql => ("show binary log status", "caching_sha2_password"),
-        _ => ("show master status", "mysql_native_password"),
-    };
-    let end = NodeSession::of(cluster, node)?.rows(status)?.pop().unwrap_or_default();
-    let [file, position, ..] = end.as_slice() else { bail!("the database has no log") };
-    let position: u32 = position.parse()?;
-    // After the position come the flags and the replica's server id.
-    let request = [&[0x12][..], &position.to_le_bytes(), &[0, 0, 99, 0, 0, 0], file.as_bytes()].concat();
-    let ack = packet(0, &[&[0xef][..], &FAR_AHEAD.to_le_bytes(), file.as_bytes()].concat());
+    let (request, ack) = request_and_ack(cluster, node)?;
     while !stop.load(Ordering::Relaxed) {
-        let mut replica = log_in(cluster, node, plugin)?;
-        replica.write_all(&[&packet(0, &request)[..], &ack].concat())?;
-        receive_ok(&mut replica).context("requesting the log")?;
+        let mut replica = request_log(cluster, node, &[&request[..], &ack].concat())?;
         replica.set_read_timeout(Some(ACK_INTERVAL))?;
         while !stop.load(Ordering::Relaxed) && replica.write_all(&ack).is_ok() {
             match replica.read(&mut [0; 8192]) {
@@ -75,8 +68,24 @@ pub fn wait_alarm_over(cluster: &Cluster) -> Result<()> {
     cluster.wait_status("the end of the alarm about a foreign replica", ALARM_TIMEOUT, is_over).map(drop)
 }
 
-/// Opens a session that asks for semi-synchronous replication.
-fn log_in(cluster: &Cluster, node: &str, plugin: &str) -> Result<TcpStream> {
+/// Returns the packet that requests the log from its end, and the packet that acknowledges more than exists.
+fn request_and_ack(cluster: &Cluster, node: &str) -> Result<(Vec<u8>, Vec<u8>)> {
+    let session = NodeSession::of(cluster, node)?;
+    // MySQL 8.2 has renamed the statement.
+    let end = session.rows("show master status").or_else(|_| session.rows("show binary log status"))?;
+    let end = end.concat();
+    let [file, position, ..] = end.as_slice() else { bail!("the database has no log") };
+    let position: u32 = position.parse()?;
+    // After the position come the flags and the replica's server id.
+    let request = [&[0x12][..], &position.to_le_bytes(), &[0, 0, 99, 0, 0, 0], file.as_bytes()].concat();
+    let ack = [&[0xef][..], &FAR_AHEAD.to_le_bytes(), file.as_bytes()].concat();
+    Ok((packet(0, &request), packet(0, &ack)))
+}
+
+/// Opens a session that asks for semi-synchronous replication, sends `request`, and reads the first event.
+fn request_log(cluster: &Cluster, node: &str, request: &[u8]) -> Result<TcpStream> {
+    let is_mysql = cluster.test_database() == TestDatabase::Mysql;
+    let plugin = if is_mysql { "caching_sha2_password" } else { "mysql_native_password" };
     let address = (cluster.node(node).address.parse::<std::net::IpAddr>()?, 6432).into();
     let connect = move || Ok(TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?);
     let mut replica = cluster.client_namespace().enter(connect)?;
@@ -92,6 +101,8 @@ fn log_in(cluster: &Cluster, node: &str, plugin: &str) -> Result<TcpStream> {
         @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', @mariadb_slave_capability = 4";
     replica.write_all(&packet(0, variables.as_bytes()))?;
     receive_ok(&mut replica).context("asking for semi-synchronous replication")?;
+    replica.write_all(request)?;
+    receive_ok(&mut replica).context("requesting the log")?;
     Ok(replica)
 }
 
