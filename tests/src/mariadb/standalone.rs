@@ -1,4 +1,4 @@
-//! A separate MariaDB server on a copy of a database's files.
+//! A separate server of MariaDB or MySQL on a copy of a database's files.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -14,7 +14,7 @@ use crate::wait::wait_for;
 /// The time limit for the server to start, crash recovery included, and to end.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// A MariaDB server without network and passwords. Dropping the value kills the server.
+/// A server without network and passwords. Dropping the value kills the server.
 #[derive(Debug)]
 pub struct StandaloneServer {
     child: Child,
@@ -38,14 +38,26 @@ pub fn mysql_version() -> String {
 }
 
 impl StandaloneServer {
-    /// Starts the server on these files. The server recovers and changes the files.
+    /// Starts MariaDB on these files. The server recovers and changes the files.
     ///
     /// # Errors
     /// The server can't be started.
     pub fn start(files: &Path) -> Result<Self> {
+        Self::start_program(Path::new("mariadbd"), files)
+    }
+
+    /// Starts MySQL on these files.
+    ///
+    /// # Errors
+    /// The server can't be started.
+    pub fn start_mysql(files: &Path) -> Result<Self> {
+        Self::start_program(&mysql_folder().join("bin/mysqld"), files)
+    }
+
+    fn start_program(program: &Path, files: &Path) -> Result<Self> {
         namespace::run(Command::new("chown").args(["-R", "mysql:mysql"]).arg(files))?;
         let socket = files.join("alone.sock");
-        let mut c = Command::new("mariadbd");
+        let mut c = Command::new(program);
         c.args(["--no-defaults", "--user=mysql", "--skip-networking", "--skip-grant-tables"]);
         c.arg(format!("--datadir={}", files.display())).arg(format!("--tmpdir={}", files.display()));
         c.arg(format!("--socket={}", socket.display()))
@@ -57,7 +69,7 @@ impl StandaloneServer {
             }
         }
         let child = c.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        Ok(Self { child: child.context("starting mariadbd")?, socket })
+        Ok(Self { child: child.with_context(|| format!("starting {}", program.display()))?, socket })
     }
 
     /// Opens a session as soon as the server accepts one.
@@ -69,7 +81,7 @@ impl StandaloneServer {
         let said = || std::fs::read_to_string(&log).unwrap_or_default();
         wait_for("a server on a copy of the files", READY_WITHIN, || {
             let ended = self.child.try_wait()?;
-            ensure!(ended.is_none(), "mariadbd has ended: {ended:?}");
+            ensure!(ended.is_none(), "the server has ended: {ended:?}");
             NodeSession::open(&self.socket, "root", None).map(Some)
         })
         .with_context(said)

@@ -25,7 +25,7 @@ pub(super) struct RestoredCopy {
 
 impl RestoredCopy {
     /// Restores `target` into the first node of a new cluster, and starts this cluster. Without `as_cluster`,
-    /// PostgreSQL and MariaDB are started alone, which is faster. `number` names the folder.
+    /// a database with its own replication is started alone, which is faster. `number` names the folder.
     pub(super) fn make(
         store: &TestStore,
         old: &Cluster,
@@ -34,7 +34,7 @@ impl RestoredCopy {
         number: usize,
         as_cluster: bool,
     ) -> Result<Self> {
-        let is_alone = !as_cluster && matches!(engine, TestedEngine::Postgres | TestedEngine::Mariadb);
+        let is_alone = !as_cluster && engine.replicates_itself();
         let mut options = Options { disks: Vec::new(), ..engine.options()? };
         if is_alone {
             (options.topology, options.disks) = (Topology::Local, vec![("n1", DiskKind::Small(4096))]);
@@ -78,7 +78,9 @@ fn list_of_copy(new: &Cluster) -> Result<Vec<u64>> {
         let query = "select coalesce(string_agg(value::text, ' ' order by pos), '') from torture_list";
         single_user_value(&data, query)?.split_whitespace().map(str::to_owned).collect()
     } else {
-        let mut server = StandaloneServer::start(&data)?;
+        let is_mysql = new.test_database() == TestDatabase::Mysql;
+        let mut server =
+            if is_mysql { StandaloneServer::start_mysql } else { StandaloneServer::start }(&data)?;
         server.local()?.rows("select val from app.torture_list order by pos")?.concat()
     };
     values.iter().map(|value| Ok(value.parse()?)).collect()
