@@ -1,8 +1,9 @@
 //! Keeps a client alive whose send is blocked, because its database waits for a lock or its session pauses.
 //!
 //! Clients notice a silent node with `TCP_USER_TIMEOUT`. Linux also ends their connection if our window stays
-//! closed for that time. So the endpoint goes on taking bytes, as few as it can. A large receive buffer opens
-//! its window only in steps of 64 KiB and more, and the smallest one in steps of about 3 KiB.
+//! closed for that time. So the endpoint goes on taking bytes, as few as it can. A trickle is not enough: the
+//! client's kernel counts the time anew only if its next packet fits into the window, and with segmentation
+//! offload this packet has 64 KiB, or 128 KiB on the loopback.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -24,11 +25,17 @@ use crate::Conn;
 /// timeout of the printed URIs.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// More than the smallest receive buffer holds.
-const MAX_STEP: usize = 8 << 10;
+/// The time between two steps, each of which empties the receive buffer.
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The receive buffer during a blockage. The kernel doubles this size, and keeps a part for its own use.
+const NARROW_BUFFER: usize = 96 << 10;
+
+/// More than this buffer holds.
+const MAX_STEP: usize = 4 * NARROW_BUFFER;
 
 /// The limits for the bytes of such steps: in one session, and in the whole process.
-const MAX_OF_SESSION: usize = 32 << 20;
+const MAX_OF_SESSION: usize = 64 << 20;
 const MAX_OF_ALL: usize = 128 << 20;
 
 /// The receive buffer after a blockage. The kernel no longer tunes it, and cuts it to `net.core.rmem_max`.
@@ -68,7 +75,7 @@ impl BackloggedStream {
 #[derive(Debug)]
 struct Backlog {
     socket: MonitoredStream,
-    /// Exactly while there are some, the receive buffer is small.
+    /// Exactly while there are some, the receive buffer is narrow.
     pieces: VecDeque<Bytes>,
     /// The share of this session in [`TAKEN_BY_ALL`].
     taken: usize,
@@ -93,7 +100,12 @@ impl Backlog {
             self.next_look = None;
             return;
         }
-        while self.next_look.get_or_insert_with(|| Box::pin(sleep(INTERVAL))).as_mut().poll(cx).is_ready() {
+        loop {
+            let interval = if self.pieces.is_empty() { INTERVAL } else { STEP_INTERVAL };
+            if self.next_look.get_or_insert_with(|| Box::pin(sleep(interval))).as_mut().poll(cx).is_pending()
+            {
+                return;
+            }
             self.next_look = None;
             self.look(cx);
         }
@@ -112,7 +124,7 @@ impl Backlog {
         let unread = self.socket.unread_if_full();
         let arrived = unread.map(|unread| self.read + unread as u64);
         if let Some(unread) = unread.filter(|_| std::mem::replace(&mut self.arrived, arrived) == arrived) {
-            self.socket.set_receive_buffer(0);
+            self.socket.set_receive_buffer(NARROW_BUFFER);
             // These bytes count for no limit: they only move from the kernel's memory to ours.
             if self.take(cx, unread) == 0 {
                 self.widen();
@@ -155,7 +167,12 @@ impl AsyncRead for BackloggedStream {
             this.read += (buf.filled().len() - before) as u64;
             return Poll::Ready(Ok(()));
         };
-        buf.put_slice(&piece.split_to(piece.len().min(buf.remaining())));
+        let len = piece.len().min(buf.remaining());
+        buf.put_slice(&piece.split_to(len));
+        // Otherwise a database that reads more slowly than the steps would use up the limits for good.
+        let freed = len.min(this.taken);
+        this.taken -= freed;
+        TAKEN_BY_ALL.fetch_sub(freed, Relaxed);
         if !piece.has_remaining() {
             this.pieces.pop_front();
             if this.pieces.is_empty() {

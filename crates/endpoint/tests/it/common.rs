@@ -86,6 +86,8 @@ impl Setup {
         let clock = Arc::new(BootClock);
         let endpoint = Endpoint::new(self.kind, self.wire, self.limits, dialer.clone(), rx, clock, self.tls);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // As on Ethernet. With the huge segments of the loopback, a nearly closed window works differently.
+        socket2::SockRef::from(&listener).set_tcp_mss(1460).unwrap();
         let on = listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
         let (e, s) = (endpoint.clone(), shutdown.clone());
