@@ -10,9 +10,6 @@ use trine_store::{Catalog, Descriptor, LogHistory, Mark, RestoreTarget, Store, S
 use super::expected::PositionTimes;
 use crate::store::TestStore;
 
-/// A primary sleeps at least this long between a mark and its next look at the log, in milliseconds.
-const SAMPLE_INTERVAL_MS: u64 = 100;
-
 /// The marks of this many last milliseconds of an epoch may be those of a standby, which lags.
 const STANDBY_MARKS_MS: u64 = 3000;
 
@@ -96,7 +93,7 @@ impl StoredLog {
     /// What the marks say about an offset of the run.
     ///
     /// A mark's time is read after its offset, so it says by when the log had reached the offset. When the
-    /// offset was read is not known, but it was after the mark before.
+    /// offset was read is not known, but it was after the mark before. A backup asks for two marks at once.
     pub(super) fn times_of(&self, offset: u64) -> Result<PositionTimes> {
         let after = self.first_mark_from(offset)?.context("the position is after the last mark")?;
         let before = if after.offset == offset { Some(after) } else { self.mark_at(after.time_ms - 1)? };
@@ -105,8 +102,7 @@ impl StoredLog {
             && let Some(before) = self.last_complete_mark(before)?
             && let Some(earlier) = self.mark_at(before.time_ms - 1)?
         {
-            let has_slept = self.is_one_epoch(earlier.offset, before.offset);
-            complete_ms = earlier.time_ms + if has_slept { SAMPLE_INTERVAL_MS } else { 0 };
+            complete_ms = earlier.time_ms;
         }
         Ok(PositionTimes { complete_ms, reached_ms: after.time_ms })
     }
@@ -133,10 +129,6 @@ impl StoredLog {
             Err(StoreError::UnmarkedTime { marked, end, .. }) => Some([marked, end]),
             _ => None,
         }
-    }
-
-    fn is_one_epoch(&self, one: u64, other: u64) -> bool {
-        self.history.epoch_before(one) == self.history.epoch_before(other)
     }
 
     /// The first mark of the run at or after an offset.
