@@ -10,6 +10,7 @@ pub(super) const CRC_RESIDUE: u32 = 0x2144_df1c;
 /// The kinds of events that matter.
 pub(super) mod kind {
     pub(crate) const QUERY: u8 = 2;
+    pub(crate) const ROTATE: u8 = 4;
     /// Says how the events after it are written.
     pub(crate) const FORMAT: u8 = 15;
     pub(crate) const XID: u8 = 16;

@@ -99,6 +99,9 @@ impl RelayWriter {
                 describe(self.last)
             )));
         }
+        if self.dialect == Dialect::MySql && self.open.is_some() {
+            self.add_closing_file().map_err(self.write_error())?;
+        }
         let Some((mut file, _)) = self.open.take() else { return Ok(false) };
         let index: Vec<String> =
             (1..=self.files).map(|number| format!("{}/{}\n", self.listed_as, file_name(number))).collect();
@@ -132,6 +135,16 @@ impl RelayWriter {
         )))
     }
 
+    /// MySQL takes the last file with a transaction or a rotation for one that a crash has cut short. It cuts
+    /// this file off where an XID repeats, although clients may use the XID of an XA transaction again. So
+    /// the last file has only a rotation.
+    fn add_closing_file(&mut self) -> io::Result<()> {
+        let format_event = self.format_event.clone();
+        self.begin_file(&format_event)?;
+        let source = [&(MAGIC.len() as u64).to_le_bytes()[..], b"end.000001"].concat();
+        self.write(&new_event(kind::ROTATE, &source, has_checksums(&format_event)))
+    }
+
     /// Each batch may come from another node or another file. Its format event tells the applier so.
     ///
     /// A file has the events of one process only. Two processes may use the same XID, and MySQL cuts a file
@@ -141,6 +154,10 @@ impl RelayWriter {
         {
             return self.write(format_event);
         }
+        self.begin_file(format_event)
+    }
+
+    fn begin_file(&mut self, format_event: &[u8]) -> io::Result<()> {
         if let Some((mut full, _)) = self.open.take() {
             full.flush()?;
         }

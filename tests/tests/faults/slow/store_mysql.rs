@@ -96,6 +96,10 @@ fn each_time_is_restored_and_the_new_cluster_goes_on(database: TestDatabase) {
         wait_restorable(cluster)?;
         cluster.start_node(&lost)?;
         let acknowledged = writer.stop()?.acked_ids();
+        // The last file of the log has one XID several times.
+        for change in ["update app.steps set note = 1", "update app.steps set note = 2"].repeat(2) {
+            on_primary(cluster, &["xa start 'x'", change, "xa end 'x'", "xa prepare 'x'", "xa commit 'x'"])?;
+        }
         let rows = |session: &NodeSession| -> Result<BTreeSet<i64>> {
             session.rows(&written)?.iter().flatten().map(|number| Ok(number.parse()?)).collect()
         };
