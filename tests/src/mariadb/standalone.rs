@@ -60,6 +60,8 @@ impl StandaloneServer {
         let mut c = Command::new(program);
         c.args(["--no-defaults", "--user=mysql", "--skip-networking", "--skip-grant-tables"]);
         c.arg(format!("--datadir={}", files.display())).arg(format!("--tmpdir={}", files.display()));
+        // MySQL does not start without the default folder, which only its installed package has.
+        c.arg(format!("--secure-file-priv={}", files.display()));
         c.arg(format!("--socket={}", socket.display()))
             .arg(format!("--log-error={}", files.join("alone.log").display()));
         // The binary log, if there is one, decides which prepared transactions are committed.
