@@ -1,4 +1,4 @@
-//! The numbers of the binary log's format. Source: `log_event.h` of MariaDB, and `binlog_event.h` of MySQL.
+//! The binary log's format. Source: `log_event.h` of MariaDB, and `binlog_event.h` of MySQL.
 
 /// The first bytes of a log file, unless MySQL has encrypted the file.
 pub(super) const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
@@ -32,4 +32,37 @@ pub(super) mod kind {
         [3, 4, FORMAT, MARIADB_CHECKPOINT, MYSQL_PREVIOUS_GTIDS, MARIADB_GTID_LIST];
     /// The same for a relay log of MariaDB, which also has heartbeats.
     pub(crate) const OF_NO_TRANSACTION: [u8; 6] = [3, 4, FORMAT, 27, MARIADB_CHECKPOINT, MARIADB_GTID_LIST];
+}
+
+/// Whether the events after this format event end with a checksum. The format event says so in the byte
+/// before its own checksum.
+pub(super) fn has_checksums(format_event: &[u8]) -> bool {
+    format_event.iter().nth_back(4) == Some(&1)
+}
+
+/// Makes an event without a time and without a server.
+pub(super) fn new_event(kind: u8, body: &[u8], has_checksum: bool) -> Vec<u8> {
+    let length = u32::try_from(HEADER + body.len() + if has_checksum { 4 } else { 0 }).unwrap_or(u32::MAX);
+    let mut event = [&[0; 4][..], &[kind], &[0; 4], &length.to_le_bytes(), &[0; 6], body].concat();
+    if has_checksum {
+        event.extend(crc32fast::hash(&event).to_le_bytes());
+    }
+    event
+}
+
+/// Makes the beginning of a file of MySQL's relay log.
+pub(super) fn mysql_relay_start(format_event: &[u8]) -> Vec<u8> {
+    // MySQL refuses a file that does not name the GTIDs before it. An empty set is enough.
+    let before = new_event(kind::MYSQL_PREVIOUS_GTIDS, &[0; 8], has_checksums(format_event));
+    [&MAGIC[..], format_event, &before].concat()
+}
+
+/// Makes the only event of the file that closes a relay log of MySQL.
+///
+/// MySQL 9 takes the last file with a transaction or a rotation for one that a crash has cut short. It cuts
+/// this file off where an XID repeats, although clients may use the XID of an XA transaction again. It does
+/// not look at the files before.
+pub(super) fn mysql_closing_event(format_event: &[u8]) -> Vec<u8> {
+    let source = [&(MAGIC.len() as u64).to_le_bytes()[..], b"end.000001"].concat();
+    new_event(kind::ROTATE, &source, has_checksums(format_event))
 }

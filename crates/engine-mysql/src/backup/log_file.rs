@@ -9,7 +9,7 @@ use crc32fast::Hasher;
 use trine_engine_core::common::safe_fs;
 use trine_protocol::Epoch;
 
-use crate::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, kind};
+use crate::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, has_checksums, kind};
 use crate::dialect::mariadb::binlog::is_transaction_end;
 use crate::dialect::{GtidSet, mariadb, mysql};
 use crate::failover::kept_log::last_in_gtid_list;
@@ -233,22 +233,6 @@ impl LogFile {
             read => read.map(|()| Some(bytes)),
         }
     }
-}
-
-/// Whether the events after this format event end with a checksum. The format event says so in the byte
-/// before its own checksum.
-pub(super) fn has_checksums(format_event: &[u8]) -> bool {
-    format_event.iter().nth_back(4) == Some(&1)
-}
-
-/// Makes an event without a time and without a server.
-pub(super) fn new_event(kind: u8, body: &[u8], has_checksum: bool) -> Vec<u8> {
-    let length = u32::try_from(HEADER + body.len() + if has_checksum { 4 } else { 0 }).unwrap_or(u32::MAX);
-    let mut event = [&[0; 4][..], &[kind], &[0; 4], &length.to_le_bytes(), &[0; 6], body].concat();
-    if has_checksum {
-        event.extend(crc32fast::hash(&event).to_le_bytes());
-    }
-    event
 }
 
 fn invalid(what: &str) -> io::Error {

@@ -9,9 +9,8 @@ use trine_engine_core::{EngineError, OffsetUnit};
 use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, TransactionBatch};
 
-use super::log_file::{has_checksums, new_event};
 use super::log_reader::is_successor;
-use crate::binlog_format::{HEADER, MAGIC, kind};
+use crate::binlog_format::{HEADER, MAGIC, kind, mysql_closing_event, mysql_relay_start};
 use crate::dialect::{Dialect, mariadb};
 use crate::state::Mysql;
 
@@ -135,14 +134,10 @@ impl RelayWriter {
         )))
     }
 
-    /// MySQL takes the last file with a transaction or a rotation for one that a crash has cut short. It cuts
-    /// this file off where an XID repeats, although clients may use the XID of an XA transaction again. So
-    /// the last file has only a rotation.
     fn add_closing_file(&mut self) -> io::Result<()> {
         let format_event = self.format_event.clone();
         self.begin_file(&format_event)?;
-        let source = [&(MAGIC.len() as u64).to_le_bytes()[..], b"end.000001"].concat();
-        self.write(&new_event(kind::ROTATE, &source, has_checksums(&format_event)))
+        self.write(&mysql_closing_event(&format_event))
     }
 
     /// Each batch may come from another node or another file. Its format event tells the applier so.
@@ -164,12 +159,10 @@ impl RelayWriter {
         (self.files, self.format_event) = (self.files + 1, format_event.to_vec());
         let file = safe_fs::create(&self.data.join(file_name(self.files)), 0o600, self.owner)?;
         self.open = Some((BufWriter::with_capacity(1 << 18, file), 0));
-        self.write(&[&MAGIC[..], format_event].concat())?;
-        if self.dialect == Dialect::MySql {
-            // MySQL refuses a file that does not name the GTIDs before it. An empty set is enough.
-            self.write(&new_event(kind::MYSQL_PREVIOUS_GTIDS, &[0; 8], has_checksums(format_event)))?;
-        }
-        Ok(())
+        self.write(&match self.dialect {
+            Dialect::MariaDb => [&MAGIC[..], format_event].concat(),
+            Dialect::MySql => mysql_relay_start(format_event),
+        })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

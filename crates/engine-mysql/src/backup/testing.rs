@@ -2,8 +2,7 @@
 
 use trine_protocol::Epoch;
 
-use super::log_file::new_event;
-use crate::binlog_format::{MAGIC, kind};
+use crate::binlog_format::{MAGIC, kind, new_event};
 use crate::dialect::mysql::EPOCH_UUID;
 use crate::log_end::first_of;
 

@@ -164,6 +164,9 @@ impl Mysql {
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
             self.log_checked.store(self.log_length(), Ordering::Relaxed);
             let (spec, cuts) = self.prepare()?;
+            if self.config.dialect == Dialect::MySql {
+                self.close_relay_log().await?;
+            }
             self.guard.spawn(&spec).await?;
             match self.wait_until_up().await {
                 Err(EngineError::StartFailed { why, log }) if cuts && self.mariadb_kept_log_end(&log)? => {

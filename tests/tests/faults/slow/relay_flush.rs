@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_secs(60);
 const STANDBYS: [&str; 2] = ["n2", "n3"];
 
 on_both!(
-    slow: a_power_cut_loses_nothing;
+    slow: a_power_cut_loses_nothing, a_restart_keeps_what_follows_a_repeated_xid;
     soak: a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows
 );
 
@@ -95,6 +95,54 @@ fn a_power_cut_loses_nothing(database: TestDatabase) {
         ensure!(NodeSession::of(&s.cluster, "n2")?.value("select @@sync_relay_log")? == "0");
         ensure!(rows_lost_in_a_power_cut(&s.cluster)? == 0);
         Ok(())
+    });
+}
+
+/// The standbys have applied nothing, and their relay logs end within an event of the last transaction.
+fn a_restart_keeps_what_follows_a_repeated_xid(database: TestDatabase) {
+    scenario_on(database, "xid", Options::local(), |s| {
+        let (cluster, before) = (&s.cluster, s.cluster.wait_healthy()?);
+        let lost = cluster.primary()?;
+        let standbys: Vec<_> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != lost).collect();
+        let client = NodeSession::of(cluster, &lost)?;
+        client.rows("create table app.t (name varchar(20) primary key)")?;
+        let readers = [NodeSession::of(cluster, standbys[0])?, NodeSession::of(cluster, standbys[1])?];
+        for reader in &readers {
+            wait_until("the table", SOON, || reader.rows("lock tables app.t read").map(|_| true))?;
+        }
+        let insert = |name: &str| format!("insert into app.t values ('{name}')");
+        for name in ["a", "b", "c"] {
+            for step in ["xa start 'x'", &insert(name), "xa end 'x'", "xa prepare 'x'", "xa commit 'x'"] {
+                client.rows(step)?;
+            }
+        }
+        client.rows(&insert("d"))?;
+        client.rows(&insert("unfinished"))?;
+        let row_in = |node: &str| -> Result<(PathBuf, usize)> {
+            let last = relay_files(cluster, node)?.pop_last().context("no relay log")?;
+            let at = fs::read(&last)?.windows(10).rposition(|bytes| bytes == b"unfinished");
+            Ok((last, at.context("the last row is not received")?))
+        };
+        for node in &standbys {
+            wait_until("the last row", SOON, || row_in(node).map(|_| true))?;
+        }
+        standbys.iter().try_for_each(|node| cluster.signal_node(node, Signal::STOP))?;
+        cluster.kill_nodes(&["n1", "n2", "n3"])?;
+        for node in &standbys {
+            let (file, at) = row_in(node)?;
+            fs::File::options().write(true).open(file)?.set_len(at as u64 + 20)?;
+            cluster.start_node(node)?;
+        }
+        let primary = cluster.wait_new_primary(before.epoch)?.primary.context("no primary")?;
+        NodeSession::of(cluster, &primary)?.rows(&insert("e"))?;
+        for node in &standbys {
+            let read = || NodeSession::of(cluster, node)?.value("select group_concat(name) from app.t");
+            wait_until("the new row", SOON, || Ok(read()?.ends_with('e')))?;
+            ensure!(read()? == "a,b,c,d,e", "{node} has {}", read()?);
+        }
+        let events = cluster.trine_ok(&["events"])?;
+        ensure!(!events.contains("needs a whole new copy"), "{events}");
+        cluster.start_node(&lost)
     });
 }
 

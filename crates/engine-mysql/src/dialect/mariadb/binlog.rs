@@ -2,6 +2,7 @@
 //! headers of the events, and the GTIDs. The database itself can't be asked: it deletes its relay log when it
 //! starts.
 
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -159,6 +160,18 @@ pub(crate) fn cut_at_hole(file: &Path) -> io::Result<()> {
         return Ok(());
     }
     let input = safe_fs::open(file)?;
+    if !has_hole_after(&input, end) {
+        // The next reader reports the damage.
+        return Ok(());
+    }
+    tracing::warn!(file = %file.display(), at = end, "the log ends at a hole, as a power loss leaves it");
+    let (about, mut bytes) = (input.metadata()?, Vec::new());
+    input.take(end).read_to_end(&mut bytes)?;
+    safe_fs::write(file, &bytes, 0o600, Some((about.uid(), about.gid())), true)
+}
+
+/// Whether a hole explains that the event at `end` can't be read.
+fn has_hole_after(input: &File, end: u64) -> bool {
     let mut header = [0; HEADER];
     let event = input.read_exact_at(&mut header, end).ok().and_then(|()| Event::parse(&header));
     let event_end = end + (HEADER + event.map_or(0, |event| event.length)) as u64;
@@ -169,14 +182,29 @@ pub(crate) fn cut_at_hole(file: &Path) -> io::Result<()> {
         let mut rest = vec![0; (SECTOR - at % SECTOR) as usize];
         input.read_exact_at(&mut rest, at).is_ok() && rest.iter().all(|byte| *byte == 0)
     };
-    if ![end, event_end - 4].into_iter().chain(sectors).any(is_hole) {
-        // The next reader reports the damage.
-        return Ok(());
+    [end, event_end - 4].into_iter().chain(sectors).any(is_hole)
+}
+
+/// Returns the format event of a log's last file, and where its events end: at the end of the file, at an
+/// event that is cut off, or at a hole (see [`cut_at_hole`]).
+///
+/// # Errors
+/// The file can't be read or understood.
+pub(crate) fn format_and_end(file: &Path) -> io::Result<(Vec<u8>, u64)> {
+    let (input, mut format, mut end) = (safe_fs::open(file)?, Vec::new(), MAGIC.len() as u64);
+    let read = each_event(file, |event, _| {
+        if end == MAGIC.len() as u64 && event.kind == kind::FORMAT {
+            format.resize(HEADER + event.length, 0);
+        }
+        end += (HEADER + event.length) as u64;
+    });
+    match read {
+        Err(error) if error.kind() != io::ErrorKind::InvalidData || !has_hole_after(&input, end) => {
+            Err(error)
+        }
+        _ if format.is_empty() => Err(invalid(&format!("{}: it has no format event", file.display()))),
+        _ => input.read_exact_at(&mut format, MAGIC.len() as u64).map(|()| (format, end)),
     }
-    tracing::warn!(file = %file.display(), at = end, "the log ends at a hole, as a power loss leaves it");
-    let (about, mut bytes) = (input.metadata()?, Vec::new());
-    input.take(end).read_to_end(&mut bytes)?;
-    safe_fs::write(file, &bytes, 0o600, Some((about.uid(), about.gid())), true)
 }
 
 /// Calls `visit` for each event of a file, up to the first event that is cut off.
