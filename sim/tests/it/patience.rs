@@ -2,7 +2,7 @@
 
 use trine_sim::cluster::{Fault, Product, RunConditions, RunOutcome, TargetNode};
 
-use crate::common::{plan, runner, step};
+use crate::common::{outcome, plan, runner, step};
 
 /// The first node leads. The fault begins when all nodes know of the strain.
 fn run(strained: Option<usize>, fault: Fault, lasts: u64) -> RunOutcome {
@@ -30,6 +30,19 @@ fn only_a_node_s_own_patience_delays_the_end_of_its_sessions() {
         let story = run(Some(strained), Fault::AgentsCut(TargetNode::Node(2)), 8000).story;
         assert!(story.contains("is_cut_off=true"), "no load explains ports that accept nothing");
         story.contains("to=no database (n3 is cut off")
+    });
+    assert_eq!(gives_up, [true, false]);
+}
+
+/// Consensus stops at its first write, and no controller tells the primary about the other disks.
+#[test]
+fn a_primary_leaves_its_hanging_disk_only_for_a_better_one() {
+    let gives_up = [1, 3].map(|disks| {
+        let hang = |node| step(3000, 15_000, Fault::DiskHangs(TargetNode::Node(node)));
+        let run = outcome(1, Product::Postgres, &(0..disks).map(hang).collect::<Vec<_>>());
+        assert_eq!(run.failures, Vec::<String>::new());
+        assert!(run.story.contains("a disk fails"));
+        run.story.contains("fenced: this node has stopped serving")
     });
     assert_eq!(gives_up, [true, false]);
 }

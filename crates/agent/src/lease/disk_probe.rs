@@ -249,7 +249,7 @@ impl Probe {
             node.strain.record_write(node.clock.now(), waited, false);
             if waited >= node.patience().limit(HANG_TIMEOUT) {
                 let what = format!("has not finished a small write for {} s", waited.as_secs());
-                self.fail(node, &what, node.gives_up(waited, HANG_TIMEOUT));
+                self.fail(node, &what, node.gives_up(waited, HANG_TIMEOUT).await);
             }
         }
     }

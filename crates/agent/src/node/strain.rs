@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::join_all;
 use trine_platform::Clock;
-use trine_protocol::{Moment, NodeName, NodeWork, Patience, ServiceReport};
+use trine_protocol::{ClusterState, Moment, NodeName, NodeWork, Patience, ServiceReport};
 
-use super::Node;
+use super::{FullReport, Node};
 
 /// The usual limits leave room for work that takes this many times as long as on an idle machine.
 const PROCESSOR_SLACK: f64 = 8.0;
@@ -27,6 +28,9 @@ const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a failover under strain keeps the cluster patient.
 const FAILOVER_MEMORY: Duration = Duration::from_secs(300);
+
+/// How long a primary that is about to give up waits for the reports of the other nodes.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What this node has measured of its own load.
 #[derive(Debug)]
@@ -155,11 +159,33 @@ impl Node {
     }
 
     /// Whether this primary has `waited` long enough for its database or disk to leave the epoch to another.
-    pub(crate) fn gives_up(&self, waited: Duration, usual: Duration) -> bool {
-        let (patience, state, view) = (self.patience(), self.state(), self.cluster_view.borrow());
-        let reports = view.reports.iter().map(|(name, r)| (name, &r.report, r.service.as_ref()));
-        let others = view.is_recent(&*self.clock).then_some(reports);
+    pub(crate) async fn gives_up(&self, waited: Duration, usual: Duration) -> bool {
+        let (patience, state) = (self.patience(), self.state());
+        if waited < patience.limit(usual) {
+            return false;
+        }
+        let known = self.reports_of_others(&state).await;
+        let others =
+            known.as_ref().map(|all| all.iter().map(|(name, r)| (name, &r.report, r.service.as_ref())));
         patience.gives_up(&state, self.me(), (waited, usual), others)
+    }
+
+    /// Consensus waits for the disks, so there may be no controller just when they hang. A primary then asks
+    /// the nodes themselves. `None`: no node has answered.
+    async fn reports_of_others(&self, state: &ClusterState) -> Option<BTreeMap<NodeName, FullReport>> {
+        let view = self.cluster_view.borrow().clone();
+        if view.is_recent(&*self.clock) {
+            return Some(view.reports);
+        }
+        let ask = |name: NodeName| async move {
+            let report = self.peers.call(&name, "node/report", &(), REPORT_TIMEOUT).await;
+            Some((name, report.ok()?))
+        };
+        state.primary().filter(|primary| *primary == self.me())?;
+        let others: Vec<_> = state.members.keys().filter(|name| *name != self.me()).cloned().collect();
+        let reports: BTreeMap<_, _> =
+            join_all(others.into_iter().map(ask)).await.into_iter().flatten().collect();
+        (!reports.is_empty()).then_some(reports)
     }
 }
 

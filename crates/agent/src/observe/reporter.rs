@@ -66,7 +66,7 @@ pub(crate) async fn run_inspector(node: Arc<Node>) {
         if let Some(epoch) = leading
             && seen.process == ProcessState::Hung
             && seen.silent > HANG_TIMEOUT
-            && node.gives_up(seen.silent, HANG_TIMEOUT)
+            && node.gives_up(seen.silent, HANG_TIMEOUT).await
         {
             let silent = seen.silent.as_secs_f64();
             let why = seen.unwell.map_or_else(String::new, |why| format!(": {why}"));

@@ -142,7 +142,7 @@ pub(super) async fn promote(
     let (mut promotion, began) = (pin!(engine.promote(epoch, &members, sealed)), Instant::now());
     let promoted = loop {
         match timeout(PROMOTE_TIMEOUT / 10, &mut promotion).await {
-            Err(_) if !node.gives_up(began.elapsed(), PROMOTE_TIMEOUT) => {}
+            Err(_) if !node.gives_up(began.elapsed(), PROMOTE_TIMEOUT).await => {}
             ended => break ended,
         }
     };
