@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-releases=(7c52d83 33c4ff34 27dc21af 761889ee)
+releases=(7c52d83 33c4ff34 27dc21af 761889ee bc26509f)
 cache=${TRINE_PREVIOUS:-/var/cache/trine-previous}
 
 # Cargo reuses a dependency only with the same version, profile and features. Gives the workspace in $1 ours.

@@ -8,7 +8,7 @@ unset CONTEXT ENGINE
 export PACKAGES=postgresql-17-pgvector
 # shellcheck source=scripts/demo-kubernetes/common.sh
 . scripts/demo-kubernetes/common.sh
-released=761889ee store=file:///mnt/store/backups
+released=bc26509f store=file:///mnt/store/backups
 
 equal() { [ "$1" = "$2" ] || die "expected '$2', found '$1'"; }
 ids() { kubectl get pod "$@" -o 'custom-columns=:metadata.uid'; }

@@ -72,8 +72,8 @@ if [ "$tier" = soak ] || { [ "$tier" = slow ] && has '[ :]slow::'; }; then
     ! has soak:: || bash scripts/patroni-for-tests.sh --program
     ! has ::package:: || bash scripts/machines.sh prepare
     ! has '::versions::.*release|mixed_cluster' || bash scripts/previous-version.sh --build
-    ! has ::versions:: || bash scripts/previous-version.sh --build-latest
 fi
+! has ::versions:: || bash scripts/previous-version.sh --build-latest
 
 # A cluster's agents take their share of the processors first, however little its test gets done. So more
 # clusters than processors starve each other.

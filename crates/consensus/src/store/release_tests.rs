@@ -56,6 +56,7 @@ async fn files_of_earlier_versions_are_read() {
         (state_of("33c4ff34"), 2, 4, 1..=24, Some("an upgrade")),
         (state_of("27dc21af"), 3, 4, 1..=26, Some("an upgrade")),
         (state_of("761889ee"), 4, 4, 1..=26, Some("an upgrade")),
+        (state_of("bc26509f"), 4, 4, 1..=24, Some("an upgrade")),
     ] {
         let state = replay(&dir).await;
         assert_eq!(state.members.keys().map(NodeName::as_str).collect::<Vec<_>>(), ["n1", "n2", "n3"]);

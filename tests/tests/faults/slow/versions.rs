@@ -27,7 +27,10 @@ pub(super) const SECOND: &str = "33c4ff34";
 
 const THIRD: &str = "27dc21af";
 
-const LATEST: &str = "761889ee";
+/// The last release without strong reads.
+const FOURTH: &str = "761889ee";
+
+const LATEST: &str = "bc26509f";
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -259,8 +262,8 @@ fn postgres_and_its_store_are_upgraded_node_by_node() -> Result<()> {
 }
 
 #[test]
-fn strong_reads_are_refused_while_a_node_does_not_know_them() -> Result<()> {
-    scenario("upgrade-strong", &created_by(LATEST)?, |s| {
+fn strong_reads_are_refused_beside_a_release_that_does_not_know_them() -> Result<()> {
+    scenario("upgrade-strong", &created_by(FOURTH)?, |s| {
         let (cluster, new) = (&s.cluster, trine_binary()?);
         let set = |how| local(cluster, &new, &["set", "endpoint.reader_consistency=strong", how]);
         let upgrade = |node: &str| {
@@ -308,7 +311,7 @@ fn roll_volume(from: &str) -> Result<()> {
 /// `tests/compat/README.md` says where the files come from.
 #[test]
 fn the_volume_of_a_killed_primary_of_each_release_is_read() -> Result<()> {
-    for name in [FIRST, SECOND, THIRD, LATEST] {
+    for name in [FIRST, SECOND, THIRD, FOURTH, LATEST] {
         let (kept, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat"), tempfile::tempdir()?);
         run(Command::new("tar").arg("-xf").arg(kept.join(name).join("node.tar.gz")).current_dir(&dir))?;
         let storage = DirectoryStorage::open(dir.path().join("volume"))?;
@@ -343,7 +346,7 @@ fn the_commands_and_options_of_the_releases_remain() -> Result<()> {
     let new = trine_binary()?;
     // The help does not list `trine volume`.
     let known = [options_of(&new, "")?, options_of(&new, " volume")?].concat();
-    for name in [FIRST, SECOND, THIRD, LATEST] {
+    for name in [FIRST, SECOND, THIRD, FOURTH, LATEST] {
         let mut options = options_of(&release(name)?, "")?;
         ensure!(options.contains(&(" local up".to_owned(), "--dir".to_owned())), "{options:?}");
         options.retain(|option| !known.contains(option));
