@@ -2,7 +2,7 @@
 name: trine
 
 x-node: &node
-  image: ${TRINE_IMAGE:-trine:0.3.0}
+  image: ${TRINE_IMAGE:-trine:0.4.0}
   depends_on: {secrets: {condition: service_completed_successfully}}
   networks: {default: {aliases: [db]}}
   restart: unless-stopped
@@ -28,7 +28,7 @@ x-node: &node
 
 services:
   secrets:
-    image: ${TRINE_IMAGE:-trine:0.3.0}
+    image: ${TRINE_IMAGE:-trine:0.4.0}
     command: [node, create-secrets, --out, /secrets]
     volumes: ["secrets:/secrets"]
   n1:
