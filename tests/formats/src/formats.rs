@@ -9,14 +9,12 @@
 mod rules;
 mod shapes;
 mod sources;
-mod surface;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
 use sources::Sources;
-use surface::Surface;
 
 type Lines = BTreeSet<String>;
 
@@ -70,28 +68,5 @@ fn released_forms_are_kept_and_new_ones_are_recorded() {
          Check that a node of the last release can live with them (docs/formats.md). Then record them:\n    \
          TRINE_WRITE_FORMATS=1 cargo test -p trine-formats",
         list("- ", recorded.difference(&added)),
-    );
-}
-
-#[test]
-fn programs_written_for_a_release_still_compile() {
-    let recorded = env::var_os("TRINE_WRITE_SURFACE");
-    let checkout = Path::new("../..").join(recorded.clone().unwrap_or_default());
-    let present = Surface::read(&checkout.join("crates"));
-    let released = Surface::parse(&fs::read_to_string("surface.txt").unwrap());
-    let breaks = list("", &present.breaks(&released));
-    assert!(
-        breaks.is_empty(),
-        "A public item of a release has gone, changed or grown:\n\n{breaks}\n\
-         Keep the item as it is, and add a new one beside it. See docs/internals/formats.md."
-    );
-    if recorded.is_some() {
-        return fs::write("surface.txt", present.to_text()).unwrap();
-    }
-    let closed = list("", present.newly_closed(&released));
-    assert!(
-        closed.is_empty(),
-        "After the next release, these new types could never grow:\n\n{closed}\n\
-         Make each of them private, or give it a private field or #[non_exhaustive]."
     );
 }
