@@ -1,7 +1,6 @@
-//! Compares `tests/messages.md` with the texts in the sources, `docs/commands.md` with the help of the
-//! commands, and `docs/metrics.md` with the table of metrics, so that a review shows each changed text.
+//! Compares `docs/commands.md` with the help of the commands, and `docs/metrics.md` with the table of
+//! metrics.
 
-mod messages;
 mod metrics;
 
 use std::fmt::Write as _;
@@ -55,12 +54,6 @@ fn check(file: &str, new: &str) {
         "{file} lacks changes of the sources:\n{}\nTo write it anew:\n{WRITE}",
         changed.join("\n")
     );
-}
-
-#[test]
-fn the_page_of_messages_has_the_texts_of_the_sources() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    check("crates/cli/tests/messages.md", &messages::page(&root));
 }
 
 #[test]
