@@ -21,8 +21,7 @@ pub struct Verification {
     pub differences: Vec<Difference>,
     /// The number of differences that are not in `differences`.
     pub more: u64,
-    /// The nodes whose copies were compared from beginning to end. Only for databases that replicate by
-    /// themselves.
+    /// The nodes that have taken part until the end. Empty before the end.
     pub compared: BTreeSet<NodeName>,
     /// The tables that were not compared, and why.
     pub left_out: Vec<String>,
@@ -30,29 +29,59 @@ pub struct Verification {
     /// their tables are compared. Empty: the rows of all tables.
     #[serde(default)]
     pub only: Vec<String>,
+    /// Everything before this place has been compared. Set by the caller to resume a comparison.
+    #[serde(default)]
+    pub cursor: Cursor,
+    /// The nodes that have taken part without a gap, from the cursor at the start to the present one.
+    #[serde(default)]
+    pub comparing: BTreeSet<NodeName>,
+    /// Set by the caller: the fresh clones, each with the node whose copy it was made from.
+    #[serde(default)]
+    pub clones: BTreeMap<NodeName, NodeName>,
+}
+
+/// A place in the order in which a comparison reads. It means the same on each node, and after a restart.
+/// The default is the beginning.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Cursor {
+    /// The table or file.
+    pub item: String,
+    /// How much of it has been compared.
+    pub offset: u64,
+    /// What else the engine needs to go on from here.
+    pub part: String,
 }
 
 impl Verification {
     /// The maximum number of differences that are listed. A disk that has lost all its data differs
     /// everywhere.
     pub const MAX_DIFFERENCES: usize = 20;
+
+    /// Whether these equal copies may overrule another one. That takes two witnesses, and a fresh clone only
+    /// repeats what its source has.
+    #[must_use]
+    pub fn outvotes(&self, equal: &BTreeSet<NodeName>) -> bool {
+        let repeats = |node: &NodeName| self.clones.get(node).is_some_and(|source| equal.contains(source));
+        equal.iter().filter(|node| !repeats(node)).count() >= 2
+    }
 }
 
 /// A part of the log of which a replay does not make what the primary has made.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ReplayFault {
     /// The offsets before and after the part.
     pub log: Range<u64>,
     /// The nodes that have replayed it, each with its error or with what differs.
     pub nodes: BTreeMap<NodeName, String>,
+    /// Whether the replay met other rows than the primary had: a key exists already, or a row is missing.
+    pub rows_differ: bool,
 }
 
 impl ReplayFault {
     /// A fault of these nodes.
     #[must_use]
     pub fn new(log: Range<u64>, nodes: BTreeMap<NodeName, String>) -> Self {
-        Self { log, nodes }
+        Self { log, nodes, rows_differ: false }
     }
 }
 
