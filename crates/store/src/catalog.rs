@@ -117,12 +117,12 @@ impl Catalog {
         // If a clock was set back, a time may also be in the log before its backup.
         let older = usize::from(matches!(target, RestoreTarget::Time(_)));
         let start = |backups: &[Manifest]| {
-            let sound = backups.iter().rev().filter(|backup| backup.damage.is_none() && is_usable(backup));
+            let sound = backups.iter().rev().filter(|backup| backup.is_sound() && is_usable(backup));
             sound.filter(leads_there).nth(older).map_or(0, |backup| backup.start)
         };
         let mut this = Self::read_from(store, start).await?;
         this.backups.retain(&is_usable);
-        if this.listed_from > 0 && !this.plan(target).await.is_ok_and(|plan| plan.backup.damage.is_none()) {
+        if this.listed_from > 0 && !this.plan(target).await.is_ok_and(|plan| plan.backup.is_sound()) {
             this.list_whole_log().await?;
         }
         Ok(this)
@@ -301,8 +301,8 @@ impl Catalog {
         tails.into_values().collect()
     }
 
-    /// Chooses the newest base backup from which the log leads to `target`. A backup with
-    /// [damage](Manifest::damage) is the last resort.
+    /// Chooses the newest base backup from which the log leads to `target`. A backup that is not
+    /// [sound](Manifest::is_sound) is the last resort.
     ///
     /// # Errors
     /// [`StoreError::OutsideWindows`]: the target is too early, too late, or in a gap. With
@@ -333,7 +333,7 @@ impl Catalog {
             Some(RestorePlan { backup: backup.clone(), point, log })
         };
         let mut backups: Vec<&Manifest> = self.backups.iter().rev().filter(usable).collect();
-        backups.sort_by_key(|backup| backup.damage.is_some());
+        backups.sort_by_key(|backup| !backup.is_sound());
         backups.into_iter().find_map(plan).ok_or(StoreError::OutsideWindows)
     }
 

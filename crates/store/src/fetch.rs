@@ -84,6 +84,9 @@ impl BackupFetch<'_> {
         let (folder, needed) = (self.folder.clone(), backup.size.saturating_add(spare));
         store.blocking.run(move || check_space(&folder, needed.saturating_sub(disk_usage(&folder)))).await?;
         tracing::info!(backup = %backup.id, bytes = backup.size, "fetching a base backup");
+        if let Some(flaw) = backup.flaw() {
+            tracing::warn!(backup = %backup.id, flaw, "this base backup is not sound");
+        }
         (self.report)(FetchEvent::Begun(backup));
         let progress = |bytes| (self.report)(FetchEvent::Bytes(bytes));
         let reused = match store.restore_files(backup, &self.folder, &self.old, &progress).await {

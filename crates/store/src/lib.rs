@@ -13,6 +13,7 @@
 //! | `bases/BASE` | the [`Manifest`] of a base backup. It is written last: no manifest, no backup |
 //! | `verified/BASE-TIME` | a [`BackupVerification`] |
 //! | `damaged/…` | an empty note that a backup or a piece is damaged, or that log is unfit for a replay |
+//! | `suspects/CLUSTER/NODE/FROM-TO` | an empty note that the node's copy may have been damaged then |
 //! | `holds/NAME.ID` | a [`Hold`] |
 //! | `boundaries/ID` | what lies before this boundary has expired |
 //! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
@@ -50,6 +51,7 @@ mod place;
 mod retention;
 mod sites;
 mod store;
+mod suspects;
 mod verify;
 
 pub use access::{AccessRules, PrimarySettings};

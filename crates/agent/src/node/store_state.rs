@@ -197,6 +197,9 @@ pub(crate) struct BackupSurvey {
     /// If there is none because a statement can't be replayed: the last time before it that can be restored.
     #[serde(default)]
     pub(crate) restorable_to_ms: Option<u64>,
+    /// Whether this backup is suspect and the shipper's own, so that another node has to make the next one.
+    #[serde(default)]
+    pub(crate) wants_relief: bool,
 }
 
 /// What the store had when the shipper last compared it with the needs of a restore.

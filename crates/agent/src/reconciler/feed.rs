@@ -116,7 +116,9 @@ async fn open(
 /// The error of a copy that can't use the log after the offset `from`. A later base backup gets it past
 /// there.
 async fn stuck(node: &Node, store: &Store, from: u64, why: String) -> ReconcileError {
-    match plan_latest(node, store, move |backup| backup.start > from).await {
+    match plan_latest(node, store, move |backup| backup.start > from && backup.suspect_since_ms.is_none())
+        .await
+    {
         Ok(_) => unusable(&why),
         Err(FetchError::Store(StoreError::NothingRestorable | StoreError::OutsideWindows)) => {
             ReconcileError::NoLaterBackup(why)

@@ -8,7 +8,8 @@
 //!   old copy was cut off. So it has all that the old copy has acknowledged, and nothing that the primary
 //!   lacks. The log that the copy needs next is the primary's newest.
 //! - No sync rule names the node when the work begins. So no commit waits for the copy then.
-//! - The base backup is of another node's files. The old copy may be replaced because it is damaged.
+//! - The base backup is sound, and of another node's files. The old copy may be replaced because it is
+//!   damaged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub(super) const MAX_REASON_LENGTH: usize = 600;
 /// Why the copy does not come from the store.
 #[derive(Debug, thiserror::Error)]
 enum StoreCopyError {
-    #[error("the store has no base backup of another node that leads to the present")]
+    #[error("the store has no sound base backup of another node that leads to the present")]
     NoBackup,
     #[error("the log since the base backup is larger than the data")]
     LongLog,
@@ -152,7 +153,7 @@ async fn make_copy(
     let cut_off = engine.cut_off().await;
     let store = wait_stored(node, history, shipping_timeout).await?;
     let me = node.me().to_string();
-    let first = plan(node, &store, move |backup| backup.node != me && backup.damage.is_none()).await?;
+    let first = plan(node, &store, move |backup| backup.node != me && backup.is_sound()).await?;
     let log_bytes = match first.log.transactions {
         Some(count) => count.saturating_mul(OffsetUnit::TRANSACTION_BYTES),
         None => first.log.to.saturating_sub(first.log.from),
@@ -172,7 +173,8 @@ async fn make_copy(
     let history = answer.ok().flatten().ok_or(StoreCopyError::NoPrimary)?.history;
     wait_stored(node, &history, shipping_timeout).await?;
     let id = backup.id.clone();
-    let RestorePlan { point, log, .. } = plan(node, &store, move |backup| backup.id == id).await?;
+    let RestorePlan { point, log, .. } =
+        plan(node, &store, move |backup| backup.id == id && backup.is_sound()).await?;
     if !continues_with(point.position, &log.history, &history) {
         return Err(StoreCopyError::Behind);
     }

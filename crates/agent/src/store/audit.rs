@@ -62,11 +62,13 @@ pub(super) async fn look(node: &Arc<Core>) -> Result<Option<Audit>, StoreError> 
     let Some((config, source)) = config.store.as_ref().zip(state.source.as_ref()) else {
         return Ok(None);
     };
-    let tell = |started_ms, restorable_to_ms| {
+    let tell = |backup: Option<&Manifest>, restorable_to_ms| {
         state.survey.send_replace(Some(BackupSurvey {
             log: order.log.clone(),
-            started_ms,
+            started_ms: backup.map(|backup| backup.started_ms),
             restorable_to_ms,
+            wants_relief: backup
+                .is_some_and(|b| b.suspect_since_ms.is_some() && b.node == node.me().as_str()),
         }));
     };
     let known = last.take().filter(|audit| {
@@ -93,7 +95,7 @@ pub(super) async fn look(node: &Arc<Core>) -> Result<Option<Audit>, StoreError> 
     // A time in the future would make each new backup useless.
     let useless_before = source.last_replay_barrier().await.filter(|ms| *ms <= node.clock.wall_ms());
     audit.backup = audit.backup.filter(|backup| Some(backup.started_ms) >= useless_before);
-    tell(audit.backup.as_ref().map(|backup| backup.started_ms), audit.restorable_to_ms);
+    tell(audit.backup.as_ref(), audit.restorable_to_ms);
     Ok(Some(audit))
 }
 
@@ -150,7 +152,7 @@ async fn has_replay_gap(store: &Store, order: &ShipOrder, found: &NewestBackup) 
     Ok(store.replay_gaps(&order.history).await?.iter().any(|gap| backup.start < gap.end))
 }
 
-/// Also reports the damaged pages that the newest backup has found.
+/// Also reports a newest backup that is not sound.
 async fn check_newest(
     node: &Core,
     auditor: &mut StoreAuditor,
@@ -159,10 +161,12 @@ async fn check_newest(
 ) -> Result<NewestBackup, StoreError> {
     let mut backups = store.backups().await?;
     backups.retain(|backup| order.history.contains(backup.end));
-    node.store.set_problem(StoreTask::Damage, backups.last().and_then(describe_damage));
-    let Some(backup) = backups.into_iter().rfind(|backup| backup.name.is_none()) else {
-        return Ok((None, None));
-    };
+    let damage = backups.last().and_then(describe_damage);
+    let newest = backups.into_iter().rfind(|backup| backup.name.is_none());
+    let suspect = newest.as_ref().filter(|backup| backup.suspect_since_ms.is_some()).and_then(Manifest::flaw);
+    let suspect = suspect.map(|flaw| format!("no other node has made a new base backup yet: {flaw}"));
+    node.store.set_problem(StoreTask::Damage, suspect.or(damage));
+    let Some(backup) = newest else { return Ok((None, None)) };
     let loss = auditor.check(store, &backup, &order.history, order.stored.unwrap_or(0)).await?;
     Ok((Some(backup), loss))
 }

@@ -178,6 +178,7 @@ async fn store_files(
     let range = snapshot.log_range().filter(|range| end.epoch == before.epoch && range.end <= end.offset);
     let start = range.ok_or(BackupError::PrimaryChanged)?.start;
     writer.set_damage(snapshot.damage());
+    writer.end_reading(node.config().cluster_id.clone(), node.clock.wall_ms());
     drop(snapshot);
     writer.flush().await?;
     wait_until_stored(node, store, start, end).await?;

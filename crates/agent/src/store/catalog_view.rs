@@ -50,7 +50,7 @@ impl CatalogView<'_> {
             stored_bytes: backup.stored_bytes,
             has_log: self.0.is_restorable(backup),
             verified: verified.map(|v| TestRestoreView { time_ms: v.time_ms, version: v.version.clone() }),
-            damage: backup.damage.clone(),
+            damage: backup.flaw(),
         }
     }
 
@@ -96,6 +96,7 @@ impl CatalogView<'_> {
             backup_bytes: plan.backup.size,
             log_bytes: plan.log_bytes(),
             log_transactions: plan.log.transactions,
+            damage: plan.backup.flaw(),
         }
     }
 

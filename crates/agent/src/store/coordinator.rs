@@ -351,7 +351,13 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
         let differing = trine_protocol::differing_copies(&node.state());
         let is_fit = |name: &NodeName| node.state().handicap(name).is_none() && !differing.contains_key(name);
         let is_ready = |name: &NodeName| streams(name) && has_store(name) && is_fit(name);
-        takeover.relieve(!is_fit(takeover.shipper()), is_ready, now);
+        let survey =
+            answered().find(|(name, _)| *name == takeover.shipper()).and_then(|(_, a)| a.survey.as_ref());
+        if survey.is_some_and(|survey| survey.wants_relief && survey.log == order.log) {
+            takeover.pass_on(is_ready, now);
+        } else {
+            takeover.relieve(!is_fit(takeover.shipper()), is_ready, now);
+        }
     }
     is_done
 }

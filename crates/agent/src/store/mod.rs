@@ -29,6 +29,7 @@ mod schedule;
 mod shipment;
 mod shipper;
 mod stored_time;
+mod suspects;
 mod takeover;
 mod verifier;
 mod verify_folder;
@@ -55,6 +56,8 @@ pub(crate) use queries::{list_backups, preview_restore};
 pub(crate) use replay_gap::{back_up_after_gap, report_replay_error, report_replay_gap};
 pub(crate) use schedule::request_backup;
 pub(crate) use shipper::accept_order;
+#[allow(unused_imports)]
+pub(crate) use suspects::mark_backups;
 pub use verifier::VERIFIER_VERSION;
 pub use verify_folder::VerifyFolder;
 

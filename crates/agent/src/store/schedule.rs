@@ -173,6 +173,7 @@ impl Schedule {
             let (age, base) = (Duration::from_millis(now_ms.abs_diff(last.started_ms)), BaseExtent::of(last));
             let log_bytes = unit.estimate_bytes(&order.history, base.end, stored);
             match cx.config().backup_window {
+                _ if last.suspect_since_ms.is_some() && last.node != cx.node.me().as_str() => true,
                 Some(window) => window.is_due(last.started_ms, every, now_ms),
                 None => age >= every || base.is_outgrown(log_bytes, age, every),
             }

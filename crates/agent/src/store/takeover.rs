@@ -118,6 +118,14 @@ impl Takeover {
         }
     }
 
+    /// Chooses another standby that `is_ready`, or else the primary.
+    pub(super) fn pass_on(&mut self, is_ready: impl Fn(&NodeName) -> bool, now: Moment) {
+        let standby = self.standbys.iter().find(|node| **node != self.shipper && is_ready(node));
+        if let Some(next) = standby.or(Some(&self.primary)).filter(|next| **next != self.shipper) {
+            self.choose(next.clone(), now);
+        }
+    }
+
     /// Whether no node that answers has the log that the store needs next. A node that only fails to reach
     /// the store may still have it.
     pub(super) fn is_log_lost(&self) -> bool {
@@ -218,6 +226,16 @@ mod tests {
         assert_eq!(t.shipper().as_str(), "n2");
         t.relieve(true, |node| node.as_str() == "n3", at(40));
         assert_eq!(t.shipper().as_str(), "n3");
+    }
+
+    #[test]
+    fn a_shipper_with_a_suspect_backup_passes_the_work_to_any_other_node() {
+        let mut t = takeover();
+        let shippers = ["n2 n3", "n3", "", "n2"].map(|ready| {
+            t.pass_on(|node| ready.contains(node.as_str()), at(1));
+            t.shipper().to_string()
+        });
+        assert_eq!(shippers, ["n3", "n1", "n1", "n2"]);
     }
 
     #[test]

@@ -95,7 +95,7 @@ pub struct BackupView {
     pub has_log: bool,
     /// The latest test restore. `None`: the backup was never verified.
     pub verified: Option<TestRestoreView>,
-    /// Which pages are damaged, by the database's own checksums.
+    /// Which pages are damaged, by the database's own checksums, or why the node's copy is suspect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
 }
@@ -166,4 +166,7 @@ pub struct RestoreSummary {
     pub log_bytes: Option<u64>,
     /// The number of transactions that are replayed. `None`: the log counts bytes.
     pub log_transactions: Option<u64>,
+    /// What is known against the base backup. Set only if no sound one leads to this state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }

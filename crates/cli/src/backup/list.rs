@@ -46,7 +46,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
                 _ => " no log",
             },
         ));
-        backup.damage.iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
+        backup.flaw().iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
     }
     let (data, log) = (print::bytes(catalog.data_stored_bytes), print::bytes(catalog.log_stored_bytes));
     print::line(format!("\nthe store has {data} of base backups, and {log} of log"));

@@ -16,7 +16,7 @@ use trine_config::Config;
 use trine_restore::{RESTORE_FOLDER, RestoreJob};
 
 pub(crate) use self::clone::clone;
-pub(super) use self::display::{log_bar, observer};
+pub(super) use self::display::{describe_flaw, log_bar, observer};
 use super::open::{node_config, open};
 use super::volume;
 use crate::args::{RestoreArgs, StoreArgs};

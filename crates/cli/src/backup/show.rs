@@ -44,7 +44,7 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
         &describe_point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }, unit),
     );
     row("size", &format!("{}, {} stored", print::bytes(backup.size), print::bytes(backup.stored_bytes)));
-    backup.damage.iter().for_each(|damage| row("damage", damage));
+    backup.flaw().iter().for_each(|damage| row("damage", damage));
     let verified = catalog.verification(backup);
     let verified = verified.map(|v| format!("{}, by {}", local_time::with_zone(v.time_ms), v.version));
     row("verified", verified.as_deref().unwrap_or("never"));

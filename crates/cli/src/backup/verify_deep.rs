@@ -18,7 +18,7 @@ use trine_store::{
 };
 
 use super::open::{node_config, open};
-use super::restore::{log_bar, observer};
+use super::restore::{describe_flaw, log_bar, observer};
 use crate::args::VerifyBackupArgs;
 use crate::create::{create_folder, io_failure};
 use crate::failure::{CliResult, Failure, error_chain};
@@ -65,6 +65,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let store = open(&args.store).await?;
     let plan = RestoreJob::new(store.clone(), RestoreTarget::Latest, &|_| {}).await?.plan;
     let backup = plan.backup.id.clone();
+    describe_flaw(&plan.backup).into_iter().for_each(print::note);
     let path = VerifyFolder::path_of(&config);
     let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
     let (passed, replay) = tokio::select! {

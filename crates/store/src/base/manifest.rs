@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use trine_protocol::Position;
 
@@ -74,6 +75,13 @@ pub struct Manifest {
     /// What the database's own checksums say is damaged in the files, as a text for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+    /// The copy of `node` has turned out to be damaged, and was last known to be sound at this time, before
+    /// the end of the backup. This comes from a [note](crate::Store::note_suspect_copy).
+    #[serde(skip)]
+    pub suspect_since_ms: Option<u64>,
+    /// `None`: an older version has made the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reading: Option<FileReading>,
     /// The bytes that this backup and all its ancestors have added to the store. Older versions need this.
     pub(crate) chain_bytes: u64,
     /// `None`: an older version has made the backup, which may refer to any backup of its chain.
@@ -83,6 +91,15 @@ pub struct Manifest {
     /// The seed of the blocks' hashes. It is the same in the whole chain, and unknown to the database's
     /// clients, who could otherwise write two pages with the same hash.
     pub(crate) seed: u64,
+}
+
+/// Whose files a backup has, and until when they were read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileReading {
+    /// Sites share a series, and their nodes may have the same names.
+    pub(crate) cluster_id: String,
+    /// By the node's clock. [`Manifest::finished_ms`] is by the primary's.
+    pub(crate) ended_ms: u64,
 }
 
 /// The numbers of the objects that an index consists of.
@@ -120,6 +137,27 @@ impl Manifest {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.id == self.chain
+    }
+
+    /// Whether nothing is known against the files that the backup was made of.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.damage.is_none() && self.suspect_since_ms.is_none()
+    }
+
+    /// Why the backup is not [sound](Self::is_sound), as a text for people.
+    #[must_use]
+    pub fn flaw(&self) -> Option<String> {
+        let suspicion = self.suspect_since_ms.map(|since_ms| {
+            let time = Timestamp::from_second((since_ms / 1000).cast_signed()).ok().filter(|_| since_ms > 0);
+            let since = time.map_or("its creation".to_owned(), |time| time.to_string());
+            format!(
+                "the copy on {} has turned out to be damaged, so its base backups since {since} may \
+                 lack rows, or have wrong ones",
+                self.node
+            )
+        });
+        [self.damage.clone(), suspicion].into_iter().flatten().reduce(|a, b| format!("{a}; {b}"))
     }
 
     /// Whether `text` is the name or the id of the backup.

@@ -6,6 +6,7 @@ use trine_protocol::Position;
 
 use super::frame::{FRAME_BYTES, Frame};
 use super::index::{BLOCK_BYTES, Block, FileExtent, FrameLocation, IndexPart, hash_block};
+use super::manifest::FileReading;
 use super::packer::Packer;
 use super::parent::ParentIndex;
 use super::sources::Sources;
@@ -129,6 +130,8 @@ impl BaseWriter {
             size: 0,
             stored_bytes: 0,
             damage: None,
+            suspect_since_ms: None,
+            reading: None,
             chain_bytes,
             sources: None,
             index_parts: IndexParts::default(),
@@ -236,6 +239,11 @@ impl BaseWriter {
     /// Records what the database's own checksums say about the files. See [`Manifest::damage`].
     pub fn set_damage(&mut self, damage: Option<String>) {
         self.manifest.damage = damage;
+    }
+
+    /// Records the cluster of the node, and the node's time after it has read the last file.
+    pub fn end_reading(&mut self, cluster_id: String, ended_ms: u64) {
+        self.manifest.reading = Some(FileReading { cluster_id, ended_ms });
     }
 
     /// Stores all that was added so far. Unlike [`finish`](Self::finish), this leaves a writer that can be

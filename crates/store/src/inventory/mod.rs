@@ -55,6 +55,7 @@ impl Inventory {
         if damaged.others.is_empty() {
             this.read_unlisted(store, &mut damaged.others).await?;
         }
+        store.mark_suspects(this.manifests.iter_mut().map(|record| &mut record.value).collect()).await?;
         Ok((this, damaged))
     }
 
@@ -163,7 +164,9 @@ impl Store {
     /// # Errors
     /// The storage fails.
     pub async fn backups(&self) -> Result<Vec<Manifest>, StoreError> {
-        Ok(Inventory::read_backups(self).await?.0.backups())
+        let mut backups = Inventory::read_backups(self).await?.0.backups();
+        self.mark_suspects(backups.iter_mut().collect()).await?;
+        Ok(backups)
     }
 
     /// The holds, sorted by name. A hold that has ended is here until a janitor deletes it.

@@ -83,8 +83,8 @@ impl Janitor {
         })
     }
 
-    /// The boundary that keeps what `policy` asks for. `None`: no backup is older than the window, or a hold
-    /// keeps everything.
+    /// The boundary that keeps what `policy` asks for. `None`: no sound backup is older than the window, or a
+    /// hold keeps everything.
     pub(super) fn next_boundary(
         &self,
         policy: &RetentionPolicy,
@@ -100,7 +100,8 @@ impl Janitor {
         let backups: Vec<&Record<Manifest>> = self.inventory.manifests.iter().filter(counts).collect();
         // Three clocks have dated a backup. One that is behind must not make a new backup old.
         let begins_window = |Record { created_ms, value, .. }: &Record<Manifest>| {
-            value.started_ms.max(value.finished_ms).max(*created_ms) <= cutoff_ms && is_restorable(value)
+            let is_old = value.started_ms.max(value.finished_ms).max(*created_ms) <= cutoff_ms;
+            is_old && value.is_sound() && is_restorable(value)
         };
         let (older, recent) = backups.split_at(backups.iter().rposition(|backup| begins_window(backup))?);
         let kept: Vec<Pin> = recent.iter().map(|backup| Pin::of(&backup.value)).collect();

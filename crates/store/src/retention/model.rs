@@ -125,6 +125,8 @@ fn full_backup(started_ms: u64, start: u64) -> Manifest {
         size: 0,
         stored_bytes: 0,
         damage: None,
+        suspect_since_ms: None,
+        reading: None,
         chain_bytes: 0,
         sources: None,
         index_parts: IndexParts::default(),

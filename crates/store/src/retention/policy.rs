@@ -55,8 +55,9 @@ impl RetentionPolicy {
     /// Chooses the backups that stay for their periods, longest periods first. `older` are the backups
     /// before the window and `recent` the others, both oldest first.
     ///
-    /// A period keeps its first full backup, which needs the least space, or else its first backup. Periods
-    /// without a backup do not count, so a cluster that stands still loses nothing.
+    /// A period keeps its first full backup, which needs the least space, or else its first backup. Sound
+    /// backups come first. Periods without a backup do not count, so a cluster that stands still loses
+    /// nothing.
     pub(super) fn choose<'a>(
         &self,
         older: &[&'a Manifest],
@@ -70,11 +71,11 @@ impl RetentionPolicy {
         ] {
             let mut best = BTreeMap::new();
             for (index, backup) in older.iter().chain(recent).enumerate() {
-                let rank = (!backup.is_full(), index);
+                let rank = (!backup.is_sound(), !backup.is_full(), index);
                 let number = period.number(backup.started_ms.max(backup.finished_ms));
                 best.entry(number).and_modify(|best| *best = rank.min(*best)).or_insert(rank);
             }
-            let newest_first = best.values().rev().filter_map(|(_, index)| older.get(*index));
+            let newest_first = best.values().rev().filter_map(|(_, _, index)| older.get(*index));
             chosen.extend(newest_first.take(count).map(|backup| (*backup, period)));
         }
         chosen

@@ -20,4 +20,5 @@ mod retention;
 mod simulation;
 mod sites;
 mod slow;
+mod suspects;
 mod transactions;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use trine_agent::CatalogView;
 use trine_engine::OffsetUnit;
 use trine_restore::{ReadEstimate, RestoreEvent, RestoreJob, describe_replay, replay_time};
-use trine_store::{FetchEvent, RestorePlan, RestoreTarget};
+use trine_store::{FetchEvent, Manifest, RestorePlan, RestoreTarget};
 
 use crate::backup::list::describe_point;
 use crate::failure::error_chain;
@@ -36,7 +36,17 @@ pub(super) fn describe_as(job: &RestoreJob, what: &str) -> String {
     lines.push(format!("  base backup  {}, {}", plan.backup.id, print::bytes(plan.backup.size)));
     let log = plan.log.transactions.map(|count| format!("{count} transactions"));
     lines.push(format!("  log          {}", log.or(plan.log_bytes().map(print::bytes)).unwrap_or_default()));
+    lines.extend(describe_flaw(&plan.backup));
+    if !plan.backup.is_sound() && !matches!(job.target, RestoreTarget::Backup(_)) {
+        lines.push("  No sound base backup leads to this state. `trine backup list` shows all.".to_owned());
+    }
     lines.join("\n")
+}
+
+/// The warning for a base backup that is not sound.
+pub(crate) fn describe_flaw(backup: &Manifest) -> Option<String> {
+    let text = format!("! the base backup {} is not sound: {}", backup.id, print::inline(&backup.flaw()?));
+    Some(print::wrap(&text, 80, 2).join("\n"))
 }
 
 /// `--dry-run`.
@@ -74,19 +84,13 @@ fn show(bar: &mut ProgressBar, event: RestoreEvent<'_>) {
             print::note("can't write a hold into the store; the restore has 12 hours to read it")
         }
         RestoreEvent::Fetch(FetchEvent::Begun(backup)) => {
-            if let Some(damage) = &backup.damage {
-                print::note(format!(
-                    "! the base backup {} has damaged pages: {}",
-                    backup.id,
-                    print::inline(damage)
-                ));
-            }
             *bar = bytes_bar("base backup", Some(backup.size));
         }
         RestoreEvent::Fetch(FetchEvent::Bytes(bytes)) => bar.inc(bytes),
         RestoreEvent::Fetch(FetchEvent::FellBack(damage, older)) => {
             bar.finish_and_clear();
             print::note(format!("! {}\n  using the older base backup {}", error_chain(damage), older.id));
+            describe_flaw(older).into_iter().for_each(print::note);
         }
         RestoreEvent::Fetch(FetchEvent::Complete(backup, reused)) => {
             bar.finish_and_clear();
