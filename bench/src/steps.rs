@@ -99,6 +99,9 @@ fn reports(state: &ClusterState, now: Moment) -> BTreeMap<NodeName, ReceivedRepo
                 standbys: if n == 1 { standbys.clone() } else { BTreeMap::new() },
                 reaches: BTreeSet::new(),
                 short_of_room: false,
+                acknowledged: Position::default(),
+                proof: trine_protocol::Proof::Proved,
+                is_clone: false,
                 level: FeatureLevel::default(),
             };
             (name(n), ReceivedReport { report, at: now })

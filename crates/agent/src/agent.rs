@@ -246,7 +246,6 @@ async fn start_on(
     let notifier = Notifier::new(config.notification_targets(&secrets)?, clock.clone(), network.clone());
     let listeners = Listeners::open(&config, &*network, (&client_ports, &peer_port)).await?;
     let dns = Dns::open(&config, &network, &clock, &client_ports).await?;
-    let voter = LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease)?;
     let events = Arc::new(EventLog::open(disk.clone()));
     let pending_reform = pending_reform(&*disk)?;
     let awaits_new_vote = awaits_new_vote(&*disk)?;
@@ -270,6 +269,14 @@ async fn start_on(
     // The connections to the other nodes carry the renewals. Like consensus, they run on the runtime in whose
     // context they are created.
     let (peers, raft) = TokioContext::new(connect, heartbeat.clone()).await?;
+    // Only the lock of consensus shows that no earlier agent can still make a promise.
+    let voter = match LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease) {
+        Ok(voter) => voter,
+        Err(error) => {
+            trine_consensus::Consensus::shutdown(&*raft).await;
+            return Err(error);
+        }
+    };
     engine.set_peers(Arc::new(PeerEngines(peers.clone())));
     let source = config.store.as_ref().and_then(|_| engine.enable_backups());
     if missing.is_none() {
@@ -288,6 +295,7 @@ async fn start_on(
         connections: Connections::of(engine.clone()),
         administering: Arc::new(Administering::of(engine.clone()).into()),
         voter,
+        floor: crate::node::Saved::floor(disk.clone()),
         events,
         drills: DrillStore::open(disk.clone()),
         availability: Availability::new(disk.clone()),
@@ -332,6 +340,7 @@ async fn start_on(
             serving,
             host,
             inspection: watch::channel(Inspection::of(CopyState::Missing, ProcessState::Stopped)).0,
+            proof: crate::node::Saved::proof(disk.clone()),
             cluster_view: watch::channel(ClusterView::default()).0,
             progress: watch::channel(trine_engine_core::Progress::default()).0,
             store: StoreState { source, witness: LogWitness::open(disk.clone()), ..StoreState::default() },
@@ -391,6 +400,7 @@ async fn start_on(
     task("kept", Box::pin(run_kept_data_cleanup(node.clone(), disk.clone())));
     task("reconciler", Box::pin(run_reconciler(node.clone(), Replication::of(engine.clone()))));
     task("looking", Box::pin(run_inspector(node.clone())));
+    task("witness", Box::pin(crate::observe::run_witness(node.clone())));
     task("reaching", Box::pin(run_reachability_checks(node.clone(), network.clone())));
     task("reporting", Box::pin(run_reporter(node.clone())));
     task("controller", Box::pin(run_controller(node.clone())));

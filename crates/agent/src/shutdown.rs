@@ -72,6 +72,7 @@ pub(crate) async fn shut_down(
     }
     stop(node).await;
     save_marks(node).await;
+    let _ = timeout(MARKS_TIMEOUT, async { tokio::join!(node.proof.save(), node.floor.save()) }).await;
     // The threads of the ports also answer requests. If a request blocks such a thread, the database must end
     // nevertheless, so the agent waits for the ports only now.
     if timeout(CLOSE_TIMEOUT, port_tasks.shutdown()).await.is_err() {
@@ -130,7 +131,7 @@ async fn step_down_before_shutdown(node: &Arc<Node>) {
 /// Stops the database cleanly, and releases the lease, so that the other nodes do not wait for its end.
 async fn stop(node: &Arc<Node>) {
     let served = node.serving.epoch();
-    stop_or_kill(node, node.fencing.stalled(STOP_TIMEOUT), node.fencing.stop()).await;
+    stop_or_kill(node, node.fencing.stalled(STOP_TIMEOUT), node.planned_stop(node.fencing.stop())).await;
     if timeout(KILL_TIMEOUT, wait_stopped(node)).await.is_err() {
         tracing::error!("the database's processes do not end: check them with ps");
         return;

@@ -146,6 +146,18 @@ fn shown(full: &trine_api::FullStatus) -> String {
     all.join("\n")
 }
 
+/// Names the copies that wait for a comparison. A site that only follows compares nothing.
+fn unproved(s: &Status) -> Option<String> {
+    let waiting = s.nodes.iter().filter(|n| n.proof == Some(trine_protocol::Proof::Unproved));
+    let names: Vec<&str> = waiting.map(|n| n.name.as_str()).collect();
+    let running = s.nodes.iter().find_map(|n| n.verification.as_ref()).filter(|v| v.running);
+    let progress = running.map_or_else(String::new, |v| {
+        format!(" ({} of {} done)", print::bytes(v.done_bytes), print::bytes(v.total_bytes))
+    });
+    (!names.is_empty() && s.primary.is_some())
+        .then(|| format!("unproved until compared with the other copies: {}{progress}", names.join(", ")))
+}
+
 /// Formats the status as lines of at most `width` characters.
 pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
     let health = match s.health {
@@ -163,6 +175,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
         );
         lines.extend(print::wrap(&text, width, 2));
     }
+    lines.extend(unproved(s).iter().flat_map(|text| print::wrap(text, width, 2)));
     lines.extend(s.availability.as_ref().and_then(availability::headline));
     lines.extend(s.store.iter().flat_map(|store| print::wrap(&backups(store), width, 2)));
     let replacement = s.replacement.iter().filter(|text| !s.alarms.contains(text));

@@ -32,15 +32,16 @@ pub(crate) async fn verify(args: &VerifyArgs) -> CliResult {
     }
     let before = client.status().await?;
     let accepted = client.request(&Request::Verify).await?;
-    let old = latest(&before).map_or(0, |v| if v.running { v.number - 1 } else { v.number });
+    let old = latest(&before).map_or(0, |v| if v.running && !v.paced { v.number - 1 } else { v.number });
     let asked = Instant::now();
     let deadline = asked + Duration::from_secs(args.timeout);
-    let bar = bar(&accepted.message);
+    let (bar, mut found) = (bar(&accepted.message), Vec::new());
     loop {
         let status = client.status().await;
         let now = status.as_ref().ok().filter(|s| s.epoch == before.epoch).and_then(latest);
         match now {
-            Some(v) if v.number > old => {
+            Some(v) if v.number > old && !v.paced => {
+                found.clone_from(&v.differences);
                 show(bar.as_ref(), v);
                 if !v.running {
                     if let Some(bar) = &bar {
@@ -50,8 +51,9 @@ pub(crate) async fn verify(args: &VerifyArgs) -> CliResult {
                 }
             }
             _ if status.as_ref().is_ok_and(|s| s.epoch != before.epoch) => {
+                found.iter().for_each(|difference| print::note(print::inline(difference)));
                 return Err(Failure::failed(
-                    "another node leads now, so the former primary did not finish the comparison",
+                    "another node leads now: the comparison has outvoted the primary, or was interrupted",
                 )
                 .hint("see `trine events`, then run `trine verify` again"));
             }

@@ -83,7 +83,7 @@ pub(crate) static KEYS: &[SettingKey] = &[
     key("engine.allowed_extensions", Texts, "[]", Reload,
         "the extensions of PostgreSQL that the owner of a database may create"),
     key("engine.verify_every_h", Number(0, 87_600, Hours), "24", Live,
-        "the time between two comparisons of the copies. 0: only by trine verify"),
+        "the time between two comparisons of the copies. 0: no periodic ones"),
 
     key("database.*", Kind::Description, "", FileOnly, "how a database on a volume is started and checked"),
     key("volume.grade", Word(&["disk", "memory"]), "\"disk\"", AgentRestart,
@@ -91,7 +91,7 @@ pub(crate) static KEYS: &[SettingKey] = &[
     key("volume.journal_mb", Number(16, 1_048_576, Mebibytes), "1024", AgentRestart,
         "how much log is kept for standbys that reconnect. With engine.machine_percent, a share of the disk"),
     key("volume.verify_every_h", Number(0, 87_600, Hours), "168", Live,
-        "the time between two comparisons of the copies. 0: only by trine verify"),
+        "the time between two comparisons of the copies. 0: no periodic ones"),
     key("volume.verify_mb_s", Number(1, 100_000, MebibytesPerSecond), "16", Live,
         "how fast an automatic comparison reads"),
 

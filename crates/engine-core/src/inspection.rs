@@ -42,6 +42,9 @@ pub struct Inspection {
     /// On a standby: the age of the data that readers see. Zero when the standby streams and has applied
     /// everything that it has received.
     pub lag: Option<Duration>,
+    /// On a primary that sends log before it has flushed it: the offset up to which the log is acknowledged.
+    #[serde(default)]
+    pub committed: Option<u64>,
     /// On a primary: the standbys that receive its log and are not far behind.
     pub standbys: BTreeMap<NodeName, StandbyStatus>,
     /// On a primary: whether other nodes can rewind to it. True once the primary has passed its first
@@ -126,6 +129,7 @@ impl Inspection {
             received: None,
             replayed: None,
             lag: None,
+            committed: None,
             standbys: BTreeMap::new(),
             rewind_ready: false,
             receiver_error: None,

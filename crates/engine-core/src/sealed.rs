@@ -14,6 +14,7 @@ use trine_protocol::{Epoch, Position};
 #[must_use]
 pub struct Sealed {
     position: Position,
+    received: Option<Position>,
     log_reset: bool,
     planned: bool,
     last_loss: Option<Epoch>,
@@ -23,13 +24,24 @@ impl Sealed {
     /// For implementations of [`Engine`](crate::Engine): the copy is sealed, and its data reaches this
     /// position.
     pub fn at(position: Position) -> Self {
-        Self { position, log_reset: false, planned: false, last_loss: None }
+        Self { position, received: None, log_reset: false, planned: false, last_loss: None }
     }
 
-    /// Like [`at`](Self::at), but somebody has reset the log of the copy. So the copy has everything that it
-    /// ever had, and the position says less.
+    /// Like [`at`](Self::at), but the log of the copy was reset or is damaged. So the position says less than
+    /// the copy has had.
     pub fn with_reset_log(position: Position) -> Self {
-        Self { position, log_reset: true, planned: false, last_loss: None }
+        Self { log_reset: true, ..Self::at(position) }
+    }
+
+    /// Says that the copy has the beginning of a further record, up to this position.
+    pub fn with_unfinished_record(self, received: Position) -> Self {
+        Self { received: Some(received), ..self }
+    }
+
+    /// The end of an unfinished record after the [`position`](Self::position).
+    #[must_use]
+    pub fn received(&self) -> Option<Position> {
+        self.received
     }
 
     /// Says whether the promotion is that of a switchover.
@@ -61,7 +73,7 @@ impl Sealed {
         self.position
     }
 
-    /// Whether somebody has reset the log of the copy. The copy then has more than its position says.
+    /// Whether the position says less than the copy has had.
     #[must_use]
     pub fn is_log_reset(&self) -> bool {
         self.log_reset

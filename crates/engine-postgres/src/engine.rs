@@ -260,7 +260,7 @@ impl Engine for PostgresEngine {
     }
 
     async fn seal(&self) -> Result<Sealed, EngineError> {
-        self.run(|this| async move { this.seal().await }).await.map(Sealed::at)
+        self.run(|this| async move { this.seal().await }).await
     }
 
     async fn promote(

@@ -40,6 +40,7 @@ impl EngineState {
         if volume.primary_epoch().is_some() {
             seen.role = Some(Role::Primary);
             seen.rewind_ready = true;
+            seen.committed = Some(now.commit);
             if volume.waits_for_space() {
                 seen.alarm =
                     Some("the database's writes wait for disk space: free some, or grow the disks".into());

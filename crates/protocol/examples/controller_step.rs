@@ -132,6 +132,9 @@ fn reports(names: &[NodeName], state: &ClusterState, down: bool) -> BTreeMap<Nod
             standbys: names.iter().map(|n| (n.clone(), position)).collect(),
             reaches: BTreeSet::new(),
             short_of_room: false,
+            acknowledged: Position::default(),
+            proof: trine_protocol::Proof::Proved,
+            is_clone: false,
             level: FeatureLevel::default(),
         };
         (name.clone(), ReceivedReport { report, at: NOW })

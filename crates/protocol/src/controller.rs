@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::command::{Change, Durability, Evidence, OperatorRequest};
 use crate::election::{
-    ElectionResult, are_leases_over, covered_by_others, elect, elect_without, missing_after_seals, rule_for,
+    ElectionResult, are_leases_over, covered_by_others, elect, elect_without, missing_after_seals, proof_of,
+    rule_for,
 };
 use crate::failure_history::FailureHistory;
 use crate::problem::released::{NO_SAFE_ELECTION, STEPPED_DOWN, WAITS_FOR_APPLY};
@@ -16,9 +17,9 @@ use crate::report::{
 };
 use crate::stall::{StallDetector, StallReports};
 use crate::state::{ClusterState, EpochState, Leadership, STOPPED};
-use crate::successor::{switchover_target, urgent_successor};
+use crate::successor::{awaits_proof, may_lead, switchover_target, urgent_successor};
 use crate::survivor::end_exceptions;
-use crate::{Epoch, Moment, NodeName};
+use crate::{Epoch, Moment, NodeName, Proof};
 
 /// The age from which a report no longer counts. Five polls of 100 ms.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(500);
@@ -29,6 +30,13 @@ const ELECTION_DELAY: Duration = Duration::from_millis(150);
 
 /// The same for the former primary while all disks are full. Its database has to start first.
 const FULL_DISK_DELAY: Duration = Duration::from_secs(5);
+
+/// How long an election waits for the seal of a copy that is trusted more than the winner, unless that copy
+/// is known to get on with its replay.
+const PROVED_SEAL_DELAY: Duration = Duration::from_secs(5);
+
+/// How long a requested switchover waits for the comparison of its target. Clients are served meanwhile.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long an election may be impossible before an alarm is raised.
 const NO_PRIMARY_ALARM_AFTER: Duration = Duration::from_secs(5);
@@ -90,7 +98,7 @@ impl Controller {
         self.group = Some(group);
     }
 
-    /// Sets the nodes that still apply their log for a seal. This only decides the text of an alarm.
+    /// Sets the nodes that still apply their log for a seal.
     pub fn set_applying(&mut self, applying: BTreeSet<NodeName>) {
         self.applying = applying;
     }
@@ -149,6 +157,16 @@ impl Controller {
             return Vec::new();
         }
         let since = first_seen(&mut self.no_primary_since, state.epoch, now);
+        // A copy whose seal does not get on is not worth the wait, however sound it is.
+        let is_stuck = |n: &NodeName, r: &NodeReport| {
+            now.since(since) >= PROVED_SEAL_DELAY && is_replaying(state, r) && !self.applying.contains(n)
+        };
+        let doubt = |(n, r): (&NodeName, &&NodeReport)| {
+            is_stuck(n, r).then(|| (n.clone(), NodeReport { proof: Proof::Damaged, ..(*r).clone() }))
+        };
+        let (stuck, mut fresh): (Vec<_>, _) = (fresh.iter().filter_map(doubt).collect(), fresh.clone());
+        fresh.extend(stuck.iter().map(|(name, report)| (name.clone(), report)));
+        let fresh = &fresh;
         let (covered, mut with_covered) = (covered_by_others(state, fresh, &self.services), fresh.clone());
         with_covered.extend(covered.iter().map(|(name, report)| (name.clone(), report)));
         let fresh = &with_covered;
@@ -177,6 +195,9 @@ impl Controller {
                 let awaited = fresh.iter().any(|(n, r)| is_wanted(n) && is_about_to_seal(state, r));
                 let delay = if returns_to_full_disk(state, fresh) { FULL_DISK_DELAY } else { ELECTION_DELAY };
                 if (awaited || delay == FULL_DISK_DELAY) && now.since(safe_since) < delay {
+                    return Vec::new();
+                }
+                if awaits_better_copy(state, fresh, proof_of(fresh, &primary), now.since(since)) {
                     return Vec::new();
                 }
                 let mut changes = Vec::from_iter(state.mark_survivor(&rule));
@@ -231,12 +252,17 @@ impl Controller {
         if let Some(over) = end_epoch(state, led, fresh) {
             return vec![over];
         }
-        if let Some(handing_over) = self.hand_over(state, led, fresh, now) {
+        // A damaged primary finishes its transactions only if the epoch can't end without it.
+        let is_damaged = proof_of(fresh, &led.primary) == Proof::Damaged;
+        if !is_damaged && let Some(handing_over) = self.hand_over(state, led, fresh, now) {
             return vec![handing_over];
         }
         let reports = StallReports { nodes: fresh, services: &self.services };
         if let Some(stalled) = self.stall.step(state, led, reports, now) {
             return vec![stalled];
+        }
+        if is_damaged && let Some(handing_over) = self.hand_over(state, led, fresh, now) {
+            return vec![handing_over];
         }
         let mut changes: Vec<Change> = self.failures.epoch_runs(state, led, now).into_iter().collect();
         if led.opened && state.holds(NO_PRIMARY) {
@@ -253,8 +279,8 @@ impl Controller {
         changes
     }
 
-    /// Moves the primary from a caretaker to a node that may lead, or from a node whose disk is nearly full
-    /// to a node that has room.
+    /// Moves the primary from a caretaker to a node that may lead, from a node whose disk is nearly full to a
+    /// node that has room, or from a damaged copy to a better one.
     ///
     /// The move is a switchover, not a simple end of the epoch. If the old primary were just ended, it could
     /// have log entries that its successor lacks. Its copy could not follow while it is evidence, and the
@@ -267,14 +293,15 @@ impl Controller {
         now: Moment,
     ) -> Option<Change> {
         let short = fresh.get(&led.primary).is_some_and(|r| r.short_of_room);
-        if !(led.opened && (led.caretaker || short)) {
+        let is_damaged = fresh.get(&led.primary).is_some_and(|r| r.proof == Proof::Damaged);
+        if !(led.opened && (led.caretaker || short || is_damaged)) {
             return None;
         }
         let reports = StallReports { nodes: fresh, services: &self.services };
         let mut able = fresh.clone();
         // No request stands for this move, so nothing calls it off: the primary tries the paths beforehand.
-        let tried =
-            self.services.get(&led.primary).and_then(|s| s.successors.as_ref()).filter(|_| !led.caretaker);
+        let tried = self.services.get(&led.primary).and_then(|s| s.successors.as_ref());
+        let tried = tried.filter(|_| short && !led.caretaker);
         able.retain(|node, _| reports.obstacle(node).is_none() && tried.is_none_or(|all| all.contains(node)));
         let do_clients_wait = led.caretaker || (led.successor.is_some() && state.request.is_none());
         let successor = urgent_successor(state, &able, led.caretaker)
@@ -286,7 +313,7 @@ impl Controller {
         if now.since(since) < SWITCHOVER_TIMEOUT {
             return None;
         }
-        let why = if led.caretaker { "must not lead" } else { "has little room on its disk" };
+        let why = if short && !led.caretaker { "has little room on its disk" } else { "must not lead" };
         let because = format!("{} {why} and has not stopped within {SWITCHOVER_TIMEOUT:?}", led.primary);
         begin_epoch(state, state.epoch.next(), &because, Some(successor))
     }
@@ -375,9 +402,16 @@ impl Controller {
                 let reports = StallReports { nodes: fresh, services: &self.services };
                 let able = eligible.iter().filter(|n| reports.obstacle(n).is_none()).cloned().collect();
                 let chosen = |among| switchover_target(state, to.as_ref(), among, fresh);
-                let mut wanted = eligible.iter().filter(|n| to.as_ref().is_none_or(|to| to == *n));
-                let is_report_due = wanted.any(|n| !fresh.contains_key(n))
-                    && now.since(first_seen(&mut self.silent_since, *number, now)) < SUCCESSOR_REPORT_TIMEOUT;
+                let wanted = eligible.iter().filter(|n| to.as_ref().is_none_or(|to| to == *n));
+                let patience = wanted.map(|n| match fresh.get(n) {
+                    None => SUCCESSOR_REPORT_TIMEOUT,
+                    Some(_) if awaits_proof(state, n, fresh) => COMPARISON_TIMEOUT,
+                    Some(_) => Duration::ZERO,
+                });
+                let is_report_due = patience
+                    .max()
+                    .filter(|limit| !limit.is_zero())
+                    .is_some_and(|limit| now.since(first_seen(&mut self.silent_since, *number, now)) < limit);
                 match (chosen(&able), chosen(eligible)) {
                     (Ok(target), _) => vec![Change::StartSwitchover { epoch: state.epoch, target }],
                     _ if is_report_due => Vec::new(),
@@ -484,7 +518,7 @@ fn end_epoch(
     let own = fresh.get(&led.primary);
     if own.is_some_and(|r| r.stepped_down == Some(state.epoch)) {
         let because = match led.caretaker {
-            true => format!("{} must not lead (priority 0) and has handed over its data", led.primary),
+            true => format!("{} must not lead and has handed over its data", led.primary),
             false if led.successor.is_some() => "switchover".to_owned(),
             false => format!("{} {STEPPED_DOWN}", led.primary),
         };
@@ -544,11 +578,34 @@ fn is_about_to_seal(state: &ClusterState, report: &NodeReport) -> bool {
         && matches!(report.database, DatabaseState::Following { .. } | DatabaseState::Sealed)
 }
 
+fn is_replaying(state: &ClusterState, report: &NodeReport) -> bool {
+    is_about_to_seal(state, report) && !has_position(state, report)
+}
+
+fn has_position(state: &ClusterState, report: &NodeReport) -> bool {
+    report.seal.is_some_and(|seal| seal.epoch == state.epoch && seal.position.is_some())
+}
+
+/// Returns `true` if a copy that is trusted more than the winner's `proof` may be about to seal. Without the
+/// winner, the election would wait for that copy, too.
+fn awaits_better_copy(
+    state: &ClusterState,
+    fresh: &BTreeMap<NodeName, &NodeReport>,
+    proof: Proof,
+    waited: Duration,
+) -> bool {
+    let is_better = |name: &NodeName| match fresh.get(name) {
+        Some(report) => report.proof > proof && is_replaying(state, report),
+        // The leader of consensus may have changed just now. The former primary has most likely crashed.
+        None => waited < MAX_REPORT_AGE && state.guarding.iter().all(|rule| rule.primary != *name),
+    };
+    state.begun && proof < Proof::Proved && state.voters().any(|n| may_lead(state, n) && is_better(n))
+}
+
 /// Returns `true` if all disks are nearly full, and the preferred node has not sealed its copy yet.
 fn returns_to_full_disk(state: &ClusterState, fresh: &BTreeMap<NodeName, &NodeReport>) -> bool {
     let EpochState::Electing { prefer: Some(node), .. } = &state.epoch_state else { return false };
-    let has_sealed = |r: &NodeReport| r.seal.is_some_and(|s| s.epoch == state.epoch && s.position.is_some());
-    fresh.values().all(|r| r.short_of_room) && fresh.get(node).is_some_and(|r| !has_sealed(r))
+    fresh.values().all(|r| r.short_of_room) && fresh.get(node).is_some_and(|r| !has_position(state, r))
 }
 
 /// Returns the change that replaces an epoch without a primary by another epoch. The new epoch keeps the

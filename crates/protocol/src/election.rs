@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::{CopyState, NodeReport, Seal, ServiceReport};
 use crate::state::{ClusterState, EpochState};
-use crate::successor::Rank;
-use crate::{Durability, Epoch, Evidence, NodeName, Position, SyncRule, differing_copies};
+use crate::successor::{Rank, may_lead};
+use crate::{Durability, Epoch, Evidence, NodeName, Position, Proof, SyncRule, differing_copies};
 
 /// The result of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum ElectionResult {
         primary: NodeName,
         /// The first sync rule of the epoch.
         rule: SyncRule,
-        /// Whether the primary is a caretaker: it must not lead (priority 0), and only hands its data on.
+        /// Whether the primary only hands its data on, because its priority is 0 or its copy is damaged.
         caretaker: bool,
         /// The position of the primary's data. Zero: the primary's log was reset, so its position says
         /// nothing.
@@ -42,6 +42,9 @@ pub enum ElectionResult {
 /// lead, and the other nodes must be enough for the first rule. (The copy may need a rewind, and a rewind
 /// that is not atomic waits while a rule names the copy.)
 ///
+/// The winner must reach the floor that the voters report, whatever the copies say about themselves. And a
+/// copy that is trusted less wins only if the others can't lead without a loss.
+///
 /// A person who accepts data loss accepts that of the preferred node, and no more. So an election that is not
 /// safe waits for the copy of this node, without a time limit. If the node fails, the person decides again.
 ///
@@ -64,6 +67,44 @@ pub(crate) fn elect_without(
     reports: &BTreeMap<NodeName, &NodeReport>,
     without: Option<&NodeName>,
 ) -> ElectionResult {
+    let mut any = elect_among(state, reports, without, Proof::Damaged);
+    let ElectionResult::Elect { primary, rule, caretaker, .. } = &mut any else { return any };
+    if is_chosen_by_person(state) {
+        return any;
+    }
+    let proof = proof_of(reports, primary);
+    for least in [Proof::Proved, Proof::Unproved].into_iter().filter(|least| *least > proof) {
+        let better = elect_among(state, reports, without, least);
+        if let ElectionResult::Elect { primary, .. } = &better
+            && reports.get(primary).is_some_and(|report| Rank::of(state, primary, report).is_fit())
+        {
+            return better;
+        }
+    }
+    // The log of a damaged copy is needed, but no client should build on its rows.
+    let is_heir = |n: &NodeName| may_lead(state, n) && proof_of(reports, n) > Proof::Damaged;
+    *caretaker |= proof == Proof::Damaged && rule.standbys.iter().any(is_heir);
+    any
+}
+
+/// Whether a person has accepted a loss, or has forced the switchover that this election completes.
+fn is_chosen_by_person(state: &ClusterState) -> bool {
+    let open = state.request_log.back().filter(|request| request.outcome.is_none());
+    matches!(state.epoch_state, EpochState::Electing { accept_loss: true, .. })
+        || open.is_some_and(|request| Some(request.number) == state.forced_request)
+}
+
+pub(crate) fn proof_of(reports: &BTreeMap<NodeName, &NodeReport>, node: &NodeName) -> Proof {
+    reports.get(node).map_or(Proof::Damaged, |report| report.proof)
+}
+
+/// The election that leaves out the node `without`, and all copies whose proof is below `least`.
+fn elect_among(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeName, &NodeReport>,
+    without: Option<&NodeName>,
+    least: Proof,
+) -> ElectionResult {
     let EpochState::Electing { prefer, accept_loss, .. } = &state.epoch_state else {
         return ElectionResult::Wait(vec!["the epoch already has a primary".to_owned()]);
     };
@@ -80,16 +121,22 @@ pub(crate) fn elect_without(
         ));
     }
 
-    let (mut sealed, reset) = sealed_positions(state, reports);
-    let left_out = without.and_then(|n| sealed.remove_entry(n));
+    let (sealed, reset) = sealed_positions(state, reports);
+    let is_doubted = |n: &NodeName| proof_of(reports, n) < least;
+    let (left_out, sealed): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        sealed.into_iter().partition(|(n, _)| without == Some(n) || is_doubted(n));
     let furthest = sealed.values().max().copied();
-    let covered = left_out.filter(|(_, position)| furthest.is_some_and(|f| f >= *position));
-    let names: BTreeSet<NodeName> = sealed.keys().cloned().chain(covered.map(|(n, _)| n)).collect();
+    let (covered, passed_over): (Vec<_>, Vec<_>) = left_out.iter().partition(|(_, p)| furthest >= Some(**p));
+    let names: BTreeSet<NodeName> = sealed.keys().chain(covered.iter().map(|(n, _)| *n)).cloned().collect();
+    // The end of a doubted copy's log is not dropped on the word of another doubted copy.
+    let drops_doubted = passed_over.iter().any(|(n, _)| without != Some(*n));
+    let witnesses: BTreeSet<NodeName> =
+        names.iter().filter(|n| !(drops_doubted && is_doubted(n))).cloned().collect();
     let proven = is_proven(state, furthest);
     for rule in state.rules_in_force() {
-        if !rule.is_safe(&names) && !proven && !accept_loss {
+        if !rule.is_safe(&witnesses) && !proven && !accept_loss {
             let absent: Vec<&str> =
-                rule.nodes().filter(|n| !names.contains(*n)).map(NodeName::as_str).collect();
+                rule.nodes().filter(|n| !witnesses.contains(*n)).map(NodeName::as_str).collect();
             missing.push(format!(
                 "a commit acknowledged by {} and {} of its standbys may be only on {}",
                 rule.primary,
@@ -98,7 +145,15 @@ pub(crate) fn elect_without(
             ));
         }
     }
-    let is_lossless = proven || state.rules_in_force().iter().all(|rule| rule.is_safe(&names));
+    let is_safe = proven || state.rules_in_force().iter().all(|rule| rule.is_safe(&witnesses));
+    let floor = floor(state, reports, &sealed).filter(|floor| furthest.is_some_and(|f| f < *floor));
+    if let Some(floor) = floor.filter(|_| is_safe && !accept_loss) {
+        missing.push(format!(
+            "commits up to {floor} were acknowledged, but the log of each sealed copy ends before: a disk \
+             has lost them"
+        ));
+    }
+    let is_lossless = is_safe && floor.is_none();
     if let Some(chosen) = awaited.filter(|_| *accept_loss && !is_lossless) {
         missing.push(format!(
             "a person has accepted only the loss of what {chosen} lacks, and {chosen} has not sealed a \
@@ -106,7 +161,8 @@ pub(crate) fn elect_without(
         ));
     }
     if !missing.is_empty() {
-        missing.extend(reset.iter().map(|n| format!("the log of {n} was reset, so its copy proves nothing")));
+        let text = |n| format!("the log of {n} was reset or is damaged, so its copy proves nothing");
+        missing.extend(reset.iter().map(text));
     }
 
     let Some(furthest) = furthest else {
@@ -114,7 +170,7 @@ pub(crate) fn elect_without(
         return ElectionResult::Wait(missing);
     };
     let equals = sealed.iter().filter(|(_, p)| **p == furthest).map(|(n, _)| n);
-    let may_lead = |n: &NodeName| state.members.get(n).is_some_and(|m| m.priority > 0);
+    let may_lead = |n: &NodeName| may_lead(state, n);
     let best = equals.max_by_key(|n| {
         let rank = reports.get(*n).map(|r| (Rank::of(state, n, r), Reverse(r.replay_lag)));
         // A node of priority 0 loses even if it is the preferred node.
@@ -128,6 +184,9 @@ pub(crate) fn elect_without(
              (priority 0)"
         ));
     }
+    if least > Proof::Damaged && caretaker {
+        missing.push(format!("{primary} is trusted most, but must not lead (priority 0)"));
+    }
     // Another node that may lead is enough, even if it has no copy yet: it gets a copy from the caretaker and
     // then takes over.
     if caretaker && !reports.keys().any(may_lead) {
@@ -140,7 +199,8 @@ pub(crate) fn elect_without(
     // With too few standbys, commits would wait, so the node that is left out may still be the better
     // primary. The exception is `proven`: then that node is known to be unable to lead, and an epoch that
     // waits for its first standby is better than none.
-    if let Some(out) = without.filter(|_| standbys.len() < state.settings.acks && !proven) {
+    let out = without.filter(|_| !proven).or(passed_over.first().filter(|_| drops_doubted).map(|(n, _)| *n));
+    if let Some(out) = out.filter(|_| standbys.len() < state.settings.acks) {
         let (few, acks) = (standbys.len(), state.settings.acks);
         missing
             .push(format!("{primary} would have {few} standbys without {out}, but each commit needs {acks}"));
@@ -159,7 +219,24 @@ pub(crate) fn elect_without(
     if let Some(out) = without {
         evidence.insert("left out".to_owned(), out.to_string());
     }
+    for (name, position) in left_out.iter().filter(|(n, _)| is_doubted(n)) {
+        let proof = if proof_of(reports, name) == Proof::Damaged { "damaged" } else { "unproved" };
+        evidence.insert(format!("position of {name}"), format!("{position}, but its copy is {proof}"));
+    }
     ElectionResult::Elect { primary, rule, caretaker, position: furthest, evidence }
+}
+
+/// Returns the position that the winner among `sealed` must reach, if one applies.
+fn floor(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeName, &NodeReport>,
+    sealed: &BTreeMap<NodeName, Position>,
+) -> Option<Position> {
+    // A sound copy whose log was reset is only here as the last resort, and has more than it can show.
+    let is_reset = |r: &&NodeReport| r.proof > Proof::Damaged && r.seal.is_some_and(|seal| seal.log_reset);
+    // A site that is promoted continues the log of another site, which may have given the commits up.
+    let applies = !state.is_newly_promoted() && !sealed.keys().any(|n| reports.get(n).is_some_and(is_reset));
+    reports.values().map(|report| report.acknowledged).max().filter(|_| applies)
 }
 
 /// Returns the reports of the nodes that still replay, but have received no more than a sealed copy has. Such
@@ -174,10 +251,17 @@ pub(crate) fn covered_by_others(
     // With the same log, a sound copy is worth the wait: clients would build on the other's wrong rows.
     let differing = differing_copies(state);
     let worth = |name: &NodeName, position: Position| (position, !differing.contains_key(name));
-    let best = sealed.iter().filter(|(n, _)| without.as_ref() != Some(*n)).map(|(n, p)| worth(n, *p)).max();
+    // A copy may have received the beginning of a record beyond its position. No copy can replay that.
+    let reach = |name: &NodeName, position: Position| {
+        let received = services.get(name).and_then(|s| s.received).filter(|(epoch, _)| *epoch == state.epoch);
+        received.map_or(position, |(_, received)| received.max(position))
+    };
     let cover = |(name, report): (&NodeName, &&NodeReport)| {
         let (epoch, received) = services.get(name)?.received?;
         let seal = report.seal.filter(|seal| seal.epoch == epoch && seal.position.is_none())?;
+        // A copy that is trusted less may be left out of the election.
+        let stays = |n: &NodeName| without.as_ref() != Some(n) && proof_of(reports, n) >= report.proof;
+        let best = sealed.iter().filter(|(n, _)| stays(n)).map(|(n, p)| worth(n, reach(n, *p))).max();
         let is_covered = Position::default() < received && Some(worth(name, received)) <= best;
         let seal = Some(Seal { position: Some(Position::default()), log_reset: false, ..seal });
         // Somebody wants the preferred node to win.

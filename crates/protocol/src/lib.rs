@@ -21,6 +21,7 @@ mod member_step;
 mod operations;
 mod patience;
 mod problem;
+mod proof;
 mod proposals;
 mod record;
 mod replacement;
@@ -67,6 +68,7 @@ pub use problem::released::{ElectionWait, NO_SAFE_ELECTION, WAITS_FOR_APPLY};
 pub use problem::{
     AlarmFacts, AlarmKind, CONTROLLER_ALARMS, NO_PRIMARY, NOT_OPEN, Problem, TOO_FEW_STANDBYS,
 };
+pub use proof::{Proof, SMALLEST_PAGE, acknowledged, best_proof, has_better_source, is_replay_outvoted};
 pub use record::Record;
 pub use replacement::{
     NextReplacement, ProbedDisk, ProbedDisks, ReplacedPart, Replacement, ReplacementHistory,
@@ -93,6 +95,7 @@ pub use specification::{
 pub use state::{
     ApplyOutcome, ClusterState, EpochState, Leadership, RequestRecord, SlowMove, Trouble, differing_copies,
 };
+pub use successor::{awaits_proof, unproved_text};
 pub use sync::SyncRule;
 pub use time::Moment;
 pub use trouble::{NodeProblem, ProblemKind, TroubleCheck, TroubleEvent, TroubleSeverity, TroubleStep};

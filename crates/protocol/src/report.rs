@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, FeatureLevel, Moment, NodeName, Position};
+use crate::{Epoch, FeatureLevel, Moment, NodeName, Position, Proof};
 
 /// A node's report and the time of its arrival.
 #[derive(Clone, Debug)]
@@ -59,6 +59,15 @@ pub struct NodeReport {
     /// The newest feature level that the node's version knows.
     #[serde(default)]
     pub level: FeatureLevel,
+    /// The floor: the furthest position that a primary has told this voter to be acknowledged.
+    #[serde(default)]
+    pub acknowledged: Position,
+    /// How far the copy is trusted.
+    #[serde(default)]
+    pub proof: Proof,
+    /// Whether the copy was made from another one, and no independent copy has confirmed it yet.
+    #[serde(default)]
+    pub is_clone: bool,
 }
 
 /// What keeps a node, or the nodes that it connects to, from serving. A node sends this with its
@@ -155,7 +164,7 @@ pub struct Seal {
     /// The position, read after replication was cut. `None`: replication is not cut yet, or the node has no
     /// copy.
     pub position: Option<Position>,
-    /// Whether somebody has reset the log of the copy. Then the copy has more than `position` says.
+    /// Whether the log of the copy was reset or is damaged. Then the copy has had more than `position` says.
     #[serde(default)]
     pub log_reset: bool,
 }

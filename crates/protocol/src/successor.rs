@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::proof::best_proof;
 use crate::report::{NodeReport, is_streaming};
-use crate::{AlarmKind, ClusterState, Disruption, NodeName, Readiness, admit, differing_copies};
+use crate::{AlarmKind, ClusterState, Disruption, NodeName, Proof, Readiness, admit, differing_copies};
 
 /// How much log the target of a switchover may still have to replay, in bytes. One WAL segment, which crosses
 /// a network in about 0.1 s.
@@ -16,6 +17,7 @@ pub(crate) struct Rank {
     copy_agrees: bool,
     can_serve: bool,
     has_room: bool,
+    proof: Proof,
     is_fast: bool,
     is_zone_wanted: bool,
     stays: bool,
@@ -27,9 +29,10 @@ pub(crate) struct Rank {
 impl Rank {
     pub(crate) fn of(state: &ClusterState, node: &NodeName, report: &NodeReport) -> Self {
         Self {
-            copy_agrees: !differing_copies(state).contains_key(node),
+            copy_agrees: report.proof > Proof::Damaged && !differing_copies(state).contains_key(node),
             can_serve: lasting_fault(state, node).is_none(),
             has_room: !report.short_of_room,
+            proof: report.proof,
             is_fast: !state.is_slow(node),
             is_zone_wanted: !state.avoids(node),
             stays: !state.is_leaving(node),
@@ -38,6 +41,15 @@ impl Rank {
             priority: state.members.get(node).map_or(0, |m| m.priority),
         }
     }
+
+    /// Whether nothing is known that weighs more than the proof.
+    pub(crate) fn is_fit(self) -> bool {
+        self.copy_agrees && self.can_serve && self.has_room
+    }
+}
+
+pub(crate) fn may_lead(state: &ClusterState, node: &NodeName) -> bool {
+    state.members.get(node).is_some_and(|member| member.priority > 0)
 }
 
 /// Returns the trouble that would keep `node` from serving as the primary. A standby with it may look well.
@@ -114,6 +126,25 @@ pub(crate) fn urgent_successor(
     (caretaker || (rank.copy_agrees && rank.has_room)).then(|| best.clone())
 }
 
+/// Returns `true` if `node` takes over only by force, until a comparison has proved its copy.
+#[must_use]
+pub fn awaits_proof(state: &ClusterState, node: &NodeName, fresh: &BTreeMap<NodeName, &NodeReport>) -> bool {
+    let is_forced = state.request.as_ref().is_some_and(|(number, _)| Some(*number) == state.forced_request);
+    let mut leaders = fresh.clone();
+    leaders.retain(|n, _| may_lead(state, n));
+    let is_unproved = fresh.get(node).is_some_and(|report| report.proof == Proof::Unproved);
+    !is_forced && is_unproved && best_proof(state, &leaders) == Some(Proof::Proved)
+}
+
+/// Returns why a node for which [`awaits_proof`] holds does not take over.
+#[must_use]
+pub fn unproved_text(node: &NodeName) -> String {
+    format!(
+        "the copy of {node} is unproved since its crash: wait for the comparison, or accept the risk with \
+         `trine switchover --force --to {node}`"
+    )
+}
+
 /// Returns the node that is to take over in a switchover, or the reason why no node can.
 pub(crate) fn switchover_target(
     state: &ClusterState,
@@ -122,7 +153,7 @@ pub(crate) fn switchover_target(
     fresh: &BTreeMap<NodeName, &NodeReport>,
 ) -> Result<NodeName, String> {
     let fit = |n: &NodeName| -> Result<(Rank, u64), String> {
-        if state.members.get(n).is_none_or(|m| m.priority == 0) {
+        if !may_lead(state, n) {
             return Err(format!("{n} must not lead: its priority is 0"));
         }
         let report = fresh.get(n).filter(|_| eligible.contains(n));
@@ -142,8 +173,10 @@ pub(crate) fn switchover_target(
         let replayed = report.position.map_or(0, |p| p.offset).saturating_sub(report.replay_lag);
         Ok((Rank::of(state, n, report), replayed))
     };
+    let proved =
+        |n: &NodeName| if awaits_proof(state, n, fresh) { Err(unproved_text(n)) } else { Ok(n.clone()) };
     if let Some(to) = to {
-        return fit(to).map(|_| to.clone());
+        return fit(to).and_then(|_| proved(to));
     }
     let best = eligible.iter().filter_map(|n| Some((fit(n).ok()?, Reverse(n)))).max();
     let Some(((rank, _), Reverse(n))) = best else {
@@ -156,6 +189,6 @@ pub(crate) fn switchover_target(
     }
     match state.handicap(n) {
         Some(why) => Err(format!("{why}, and no better standby is ready: wait, or choose it with --to {n}")),
-        None => Ok(n.clone()),
+        None => proved(n),
     }
 }

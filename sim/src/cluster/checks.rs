@@ -116,7 +116,9 @@ pub(super) fn copies_are_equal(world: &World) -> bool {
     let Some(primary) = primary(world) else { return false };
     let all = primary.flushed == primary.log.len() && primary.visible() == primary.log.len();
     let all = all && primary.semi.pending.is_empty();
-    all && world.members().all(|m| m.db.flushed == m.db.log.len() && m.db.log == primary.log)
+    all && world
+        .members()
+        .all(|m| m.db.flushed == m.db.log.len() && m.db.log == primary.log && !m.db.is_rotten)
 }
 
 /// Returns a description of all databases, for people who look for a problem.

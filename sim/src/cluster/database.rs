@@ -37,6 +37,8 @@ pub(super) struct Database {
     /// The password that the agent has last handed to its engine.
     pub(super) app_password: String,
     pub(super) log: Vec<Entry>,
+    /// Whether the data is not what the log says.
+    pub(super) is_rotten: bool,
     /// The number of records that are certain to survive a power loss.
     pub(super) flushed: usize,
     /// The number of records that a standby shows to readers.
@@ -97,6 +99,7 @@ impl Database {
             converted_id: None,
             app_password: String::new(),
             log: Vec::new(),
+            is_rotten: false,
             flushed: 0,
             replayed: 0,
             process: watch::channel(ProcessState::Stopped).0,

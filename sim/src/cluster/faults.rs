@@ -8,7 +8,7 @@ use trine_api::Request;
 
 use super::database::ForeignReceiver;
 use super::node::{address, name};
-use super::plan::{Alteration, Chore, Fault, Step, TargetNode};
+use super::plan::{Alteration, Chore, Fault, Lie, Step, TargetNode};
 use super::product::Product;
 use super::simulation::Simulation;
 use super::world::{MS, lock};
@@ -35,6 +35,7 @@ impl Simulation<'_> {
         let i = match step.fault {
             PowerOff(who)
             | Wiped(who)
+            | Fault::DiskLies(who, _)
             | AgentKilled(who)
             | AgentFrozen(who)
             | MachineFrozen(who)
@@ -75,6 +76,12 @@ impl Simulation<'_> {
         };
         match step.fault {
             PowerOff(_) | Wiped(_) => self.power_off(i),
+            Fault::DiskLies(_, lie) => {
+                if lie != Lie::LostWrite {
+                    self.power_off(i);
+                }
+                lock(&self.world).lie(i, lie);
+            }
             AllOff(last, later) => {
                 (0..self.plan.nodes).for_each(|i| self.power_off(i));
                 // The last node behaves as if only its own power were off for longer.
@@ -140,7 +147,7 @@ impl Simulation<'_> {
         for (_, step, i) in over {
             lock(&self.world).trace(format!("over: {:?} (n{})", step.fault, i + 1));
             match step.fault {
-                Fault::PowerOff(_) => self.power_on(i),
+                Fault::PowerOff(_) | Fault::DiskLies(..) => self.power_on(i),
                 Fault::Wiped(_) => {
                     let wiped = {
                         let mut world = lock(&self.world);

@@ -12,6 +12,7 @@ use trine_protocol::{ClusterState, FeatureLevel, ProbedDisk, ReplacedPart, Repla
 use trine_store::Bucket;
 
 use super::handle::DatabaseHandle;
+use super::plan::InjectedBug;
 use super::rewording;
 
 /// A machine as one process of its agent sees it.
@@ -20,6 +21,7 @@ pub(super) struct SimHost {
     handle: DatabaseHandle,
     volume: PathBuf,
     scrambles: Option<bool>,
+    bug: Option<InjectedBug>,
 }
 
 impl SimHost {
@@ -29,7 +31,8 @@ impl SimHost {
             equipment.running = equipment.installed;
             equipment.volume.clone()
         });
-        Self { scrambles: handle.with(|w, _| w.scrambles), handle, volume }
+        let (scrambles, bug) = handle.with(|w, _| (w.scrambles, w.bug));
+        Self { handle, volume, scrambles, bug }
     }
 }
 
@@ -85,7 +88,11 @@ impl Host for SimHost {
     }
 
     fn rewording(&self) -> Option<fn(&ClusterState, Value) -> Value> {
-        Some(if self.scrambles? { rewording::scrambled } else { rewording::unless_only_text })
+        match self.bug {
+            Some(InjectedBug::NoFloor) => Some(rewording::without_floor),
+            Some(InjectedBug::CrashForgotten) => Some(rewording::without_crashes),
+            _ => Some(if self.scrambles? { rewording::scrambled } else { rewording::unless_only_text }),
+        }
     }
 
     fn bucket(&self) -> Option<Arc<dyn Bucket>> {

@@ -31,6 +31,8 @@ pub enum Fault {
     AllOff(TargetNode, u64),
     /// The node loses its power and comes back with new disks.
     Wiped(TargetNode),
+    /// The node's disk lies. No seed draws this, because only one such fault at a time is survived.
+    DiskLies(TargetNode, Lie),
     /// The agent is killed with SIGKILL and started again.
     AgentKilled(TargetNode),
     /// The agent is frozen. Its guard and its database go on.
@@ -99,6 +101,17 @@ pub enum Fault {
     Paused,
     /// A person changes the cluster.
     Alter(Alteration),
+}
+
+/// What a disk does without an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lie {
+    /// The node loses its power, and comes back with wrong data and its whole log.
+    Data,
+    /// The node loses its power, and comes back with half of its log.
+    Log,
+    /// The data becomes wrong while the database runs.
+    LostWrite,
 }
 
 /// A change of the cluster's specification.
@@ -183,6 +196,12 @@ pub enum InjectedBug {
     TailUnnoticed,
     /// Nothing notices that a primary's log was reset.
     OverlooksLogReset,
+    /// An error of a replay does not say that the rows differ.
+    PrimaryAlwaysRight,
+    /// The reports have no floor. (This one and the next are for all products.)
+    NoFloor,
+    /// The reports call every copy proved that is not known to be damaged.
+    CrashForgotten,
 }
 
 /// A cluster and its faults.

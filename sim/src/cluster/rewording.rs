@@ -1,4 +1,5 @@
-//! Makes the sentences in reports and proposals unreadable, to show that no decision reads them.
+//! Changes reports and proposals on their way: makes their sentences unreadable, to show that no decision
+//! reads them, or takes a safeguard out.
 
 use serde_json::Value;
 use trine_protocol::{Change, ClusterState};
@@ -15,6 +16,17 @@ pub(super) fn unless_only_text(state: &ClusterState, sent: Value) -> Value {
 pub(super) fn scrambled(state: &ClusterState, mut sent: Value) -> Value {
     scramble(&mut sent);
     unless_only_text(state, sent)
+}
+
+pub(super) fn without_floor(_: &ClusterState, mut sent: Value) -> Value {
+    sent.pointer_mut("/report/acknowledged/offset").into_iter().for_each(|offset| *offset = 0.into());
+    sent
+}
+
+pub(super) fn without_crashes(_: &ClusterState, mut sent: Value) -> Value {
+    let unproved = sent.pointer_mut("/report/proof").filter(|proof| *proof == "unproved");
+    unproved.into_iter().for_each(|proof| *proof = "proved".into());
+    sent
 }
 
 /// Whatever has a space and a letter is a sentence. It keeps its length, so the network has the same work.

@@ -115,6 +115,8 @@ pub(super) struct World {
     pub(super) storage: Option<SimBucket>,
     time: Arc<AtomicU64>,
     pub(super) next_id: u64,
+    /// The entries that clients have written on a copy with wrong data.
+    pub(super) rotten_entries: BTreeSet<u64>,
     /// Every promotion so far: the epoch, the machine, and the last record of its log at that time.
     promotions: Vec<(u64, usize, Option<u64>)>,
 }
@@ -151,6 +153,7 @@ impl World {
             storage: None,
             time,
             next_id: 0,
+            rotten_entries: BTreeSet::new(),
             promotions: Vec::new(),
         }
     }
@@ -218,6 +221,9 @@ impl World {
     pub(super) fn append(&mut self, i: usize, kind: EntryKind) -> usize {
         self.next_id += 1;
         let id = self.next_id;
+        if matches!(kind, EntryKind::Append(_) | EntryKind::Write { .. }) {
+            self.note_write(i, id);
+        }
         let semisync = self.product.is_semisync();
         let db = &mut self.machine(i).db;
         if semisync {

@@ -57,6 +57,14 @@ pub enum Action {
     Wipe(usize),
     /// An administrator resets the log of this primary. The data stays, and the agent ends the database.
     ResetLog(usize),
+    /// The voters that run take the floor of this primary.
+    KeepFloor(usize),
+    /// The disk of this crashed machine drops the last entry of its log.
+    CutLog(usize),
+    /// The disk of this machine changes its data.
+    Rot(usize),
+    /// The standby can't replay an entry, because its data is not that of the primary.
+    FailReplay(usize),
     /// The primary's node asks all voters for its lease.
     RenewLease(usize),
     /// A message about a lease arrives.
@@ -101,6 +109,10 @@ impl fmt::Display for Action {
             Self::TearCopy(i) => write!(f, "{} loses half of its copy", n(i)),
             Self::Wipe(i) => write!(f, "{} loses all that it ever wrote", n(i)),
             Self::ResetLog(i) => write!(f, "somebody resets the log of {}", n(i)),
+            Self::KeepFloor(i) => write!(f, "the voters take the floor of {}", n(i)),
+            Self::CutLog(i) => write!(f, "the disk of {} drops the end of its log", n(i)),
+            Self::Rot(i) => write!(f, "the disk of {} changes its data", n(i)),
+            Self::FailReplay(i) => write!(f, "{} can't replay an entry", n(i)),
             Self::RenewLease(i) => write!(f, "{} asks for its lease", n(i)),
             Self::Deliver(message) => write!(f, "arrives: {message:?}"),
             Self::WaitForDeadline => f.write_str("time passes, to the end of a lease somewhere"),

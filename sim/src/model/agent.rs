@@ -8,7 +8,7 @@ use trine_protocol::{
 };
 
 use super::log::Log;
-use super::state::{Db, PrimaryDb, Proposal, RepairTask, Rule, Setting, epoch_u8};
+use super::state::{Db, PrimaryDb, Proposal, RepairTask, Rule, Setting, Trust, epoch_u8};
 use super::{ModelCluster, Mutant, State};
 
 /// The task of a primary. A compact form of [`Goal::Lead`].
@@ -349,6 +349,10 @@ impl ModelCluster {
         agent.needs = None;
         agent.sealed = None;
         let copied: Log = s.nodes[primary].log.prefix(begun.upto);
+        if repair_task.repair == Repair::Rebuild && self.has_lying_disks() {
+            s.nodes[i].trust =
+                Trust { floor: s.nodes[i].trust.floor, is_clone: true, ..s.nodes[primary].trust };
+        }
         let node = &mut s.nodes[i];
         node.flushed = copied.len();
         node.log = copied;

@@ -9,7 +9,7 @@ use super::state::{Db, InvariantViolation, Setting, epoch_u8};
 use super::{ModelCluster, State};
 
 impl ModelCluster {
-    fn record_violation(&self, s: &mut State, what: InvariantViolation) {
+    pub(super) fn record_violation(&self, s: &mut State, what: InvariantViolation) {
         s.violation.get_or_insert(what);
     }
 

@@ -62,6 +62,7 @@ impl ModelCluster {
             flushed: 1,
             log_reset: false,
             copy: CopyState::Complete,
+            trust: Default::default(),
             joined: true,
             view: 0,
             db: if i == 0 { Db::Stopped } else { Db::Following { epoch: FIRST_EPOCH, primary: 0 } },
@@ -252,7 +253,8 @@ impl ModelCluster {
         };
         let leases_over = self.has_mutant(Mutant::LeaseNotWaitedOut) || agent.voter.lease_left(now).is_zero();
         let log_reset = node.log_reset && !self.has_mutant(Mutant::ResetLogCounts);
-        s.seal_reports[i] = Some(SealReport { epoch, position, log_reset, copy, leases_over });
+        s.seal_reports[i] =
+            Some(SealReport { epoch, position, log_reset, copy, trust: node.trust, leases_over });
     }
 
     /// The controller elects a primary if the reports allow it. Among equals `among_equals` wins, because
@@ -269,7 +271,7 @@ impl ModelCluster {
         *out = without.map(|i| self.names[i].clone());
         let reports: Vec<(NodeName, NodeReport)> = self
             .node_ids()
-            .filter_map(|i| Some((self.names[i].clone(), report_of(s.seal_reports[i]?))))
+            .filter_map(|i| Some((self.names[i].clone(), self.report_of(s.seal_reports[i]?))))
             .collect();
         let reports = reports.iter().map(|(n, r)| (n.clone(), r)).collect();
         match elect(&state, &reports) {
@@ -277,10 +279,11 @@ impl ModelCluster {
                 if let Some(chosen) = chosen {
                     self.check_accepted_loss(s, chosen, self.index(&primary));
                 }
+                self.check_winner(s, &state, self.index(&primary));
                 let change = elect_primary(state.epoch, primary, rule, position);
                 self.commit(s, 0, change)
             }
-            ElectionResult::Wait(_) => false,
+            ElectionResult::Wait(_) => self.check_wait(s, &state, &reports),
         }
     }
 }
@@ -309,26 +312,35 @@ fn clear_event_log(state: &mut ClusterState) {
     state.troubles.retain(|_, trouble| trouble.is_held);
 }
 
-/// Returns a report with the values that an election reads.
-fn report_of(report: SealReport) -> NodeReport {
-    let epoch = Epoch(report.epoch.into());
-    let lease_left = if report.leases_over { Duration::ZERO } else { Duration::from_nanos(1) };
-    NodeReport {
-        promised: epoch,
-        seen: Epoch::ZERO,
-        silence: Duration::ZERO,
-        seal: Some(Seal { epoch, lease_left, position: report.position, log_reset: report.log_reset }),
-        data: report.copy,
-        database: DatabaseState::Sealed,
-        floor: Epoch::ZERO,
-        position: report.position,
-        replay_lag: 0,
-        failed: None,
-        stepped_down: None,
-        needs: None,
-        standbys: BTreeMap::new(),
-        reaches: BTreeSet::new(),
-        short_of_room: false,
-        level: FeatureLevel::default(),
+impl ModelCluster {
+    /// Returns a report with the values that an election reads.
+    pub(super) fn report_of(&self, report: SealReport) -> NodeReport {
+        let epoch = Epoch(report.epoch.into());
+        let lease_left = if report.leases_over { Duration::ZERO } else { Duration::from_nanos(1) };
+        NodeReport {
+            promised: epoch,
+            seen: Epoch::ZERO,
+            silence: Duration::ZERO,
+            seal: Some(Seal { epoch, lease_left, position: report.position, log_reset: report.log_reset }),
+            data: report.copy,
+            database: DatabaseState::Sealed,
+            floor: Epoch::ZERO,
+            position: report.position,
+            replay_lag: 0,
+            failed: None,
+            stepped_down: None,
+            needs: None,
+            standbys: BTreeMap::new(),
+            reaches: BTreeSet::new(),
+            short_of_room: false,
+            acknowledged: if self.has_mutant(Mutant::NoFloor) {
+                Position::default()
+            } else {
+                report.trust.floor
+            },
+            proof: self.proof(report.trust),
+            is_clone: report.trust.is_clone,
+            level: FeatureLevel::default(),
+        }
     }
 }

@@ -85,6 +85,8 @@ impl ModelCluster {
             node.log = node.log.prefix(node.flushed);
         }
         node.flushed = node.log.len();
+        // Other searches would only grow by this.
+        node.trust.has_crashed = self.has_lying_disks();
         s.messages.retain(|m| m.from() != i && m.to() != i);
     }
 

@@ -21,6 +21,7 @@ mod consensus;
 mod database;
 mod lease;
 mod log;
+mod lying_disk;
 mod members;
 mod message;
 mod recovery;
@@ -105,6 +106,11 @@ impl Model for ModelCluster {
             may(remaining.tears > 0 && node.copy != CopyState::Missing, Action::TearCopy(i));
             may(remaining.wipes > 0, Action::Wipe(i));
             may(remaining.resets > 0 && self.can_write(s, i), Action::ResetLog(i));
+            let is_primary = runs && matches!(node.db, Db::Primary(_));
+            may(remaining.floors > 0 && is_primary, Action::KeepFloor(i));
+            may(remaining.cuts > 0 && !runs, Action::CutLog(i));
+            may((remaining.rots > 0 && !runs) || (remaining.lost_writes > 0 && is_primary), Action::Rot(i));
+            may(self.can_fail_replay(s, i), Action::FailReplay(i));
             may(remaining.switchovers > 0, Action::Switchover(i));
             may(remaining.members > 0 && s.latest().is_leaving(&self.names[i]), Action::DropMember(i));
             may(remaining.choices > 0, Action::ChooseSurvivor(i));
@@ -207,6 +213,10 @@ impl Model for ModelCluster {
                 (s.nodes[i].log_reset, s.nodes[i].db) = (true, Db::Stopped);
                 true
             }
+            Action::KeepFloor(i) => self.keep_floor(&mut s, i),
+            Action::CutLog(i) => self.cut_log(&mut s, i),
+            Action::Rot(i) => self.rot(&mut s, i),
+            Action::FailReplay(i) => self.fail_replay(&mut s, i),
             Action::RenewLease(i) => {
                 self.renew(&mut s, i);
                 true
@@ -241,6 +251,12 @@ impl Model for ModelCluster {
             Property::<Self>::always(NO_STALE_READ, |_, s| {
                 s.violation != Some(InvariantViolation::StaleRead)
             }),
+            Property::<Self>::always(NO_SPREAD, |_, s| {
+                s.violation != Some(InvariantViolation::DamageSpreads)
+            }),
+            Property::<Self>::always(FLOOR_IS_REACHED, |_, s| {
+                s.violation != Some(InvariantViolation::FloorTooHigh)
+            }),
         ];
         if self.scope.budget.epochs > 0 || self.scope.budget.choices > 0 {
             all.push(Property::<Self>::sometimes(LATER_EPOCH_COMMITS, |_, s| {
@@ -269,5 +285,9 @@ pub const ONE_PRIMARY: &str = "an epoch has one primary";
 pub const ONE_SERVING_NODE: &str = "at most one node serves";
 /// A read at a node that serves sees everything that was acknowledged.
 pub const NO_STALE_READ: &str = "a read is never stale";
+/// Wrong data neither leads where sound data could, nor replaces it.
+pub const NO_SPREAD: &str = "a damaged copy stays alone";
+/// With honest disks, each safe election reaches the floor.
+pub const FLOOR_IS_REACHED: &str = "the floor holds up no honest election";
 /// A majority whose copies prove everything gets a primary, opens and acknowledges a write.
 pub const RECOVERS: &str = "a healthy majority comes back";

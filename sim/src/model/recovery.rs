@@ -193,6 +193,9 @@ impl ModelCluster {
                 .map(|k| self.names[*k].clone())
                 .collect(),
             short_of_room: false,
+            acknowledged: trine_protocol::Position::default(),
+            proof: trine_protocol::Proof::Proved,
+            is_clone: false,
             level: FeatureLevel::default(),
         })
     }

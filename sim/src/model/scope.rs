@@ -54,6 +54,14 @@ budget! {
     wipes,
     /// Logs of primaries that an administrator resets.
     resets,
+    /// Moments at which the voters take the primary's floor.
+    floors,
+    /// Crashed machines whose disks drop the end of their log, below the floor.
+    cuts,
+    /// Crashed machines whose disks change their data, and leave their log as it is.
+    rots,
+    /// Running primaries whose disks do the same.
+    lost_writes,
     /// Changes of the sync rule to any other rule.
     rules,
     /// Steps towards the wanted members.
@@ -176,6 +184,12 @@ pub enum Mutant {
     ChosenNotAwaited,
     /// New voters count at once, not from the next election on.
     VotesCountAtOnce,
+    /// The voters do not report their floors.
+    NoFloor,
+    /// A copy that has crashed counts as proved.
+    CrashForgotten,
+    /// A standby whose replay fails always gives its copy up.
+    PrimaryAlwaysRight,
 }
 
 #[cfg(test)]

@@ -88,6 +88,30 @@ pub const SCOPES: &[Scope] = &[
         ..THREE
     },
     Scope {
+        name: "cut log",
+        about: "a crashed machine's disk drops the end of its log",
+        budget: Budget { writes: 1, epochs: 1, crashes: 1, floors: 1, cuts: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "floor",
+        about: "the voters keep a floor while the sync rule changes",
+        budget: Budget { writes: 1, epochs: 1, rules: 1, floors: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "rot",
+        about: "a crashed machine's disk changes its data",
+        budget: Budget { writes: 1, epochs: 1, crashes: 1, rots: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
+        name: "lost write",
+        about: "the disk of a running primary changes its data",
+        budget: Budget { writes: 1, epochs: 1, lost_writes: 1, ..NOTHING },
+        ..THREE
+    },
+    Scope {
         name: "rebuild",
         about: "a copy is made anew",
         budget: Budget { writes: 1, epochs: 1, rebuilds: 1, ..NOTHING },

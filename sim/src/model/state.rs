@@ -61,6 +61,10 @@ pub enum InvariantViolation {
     TwoServing,
     /// A node serves without some acknowledged entries.
     StaleRead,
+    /// A copy with wrong data is elected although a sound one could be, or replaces a sound one.
+    DamageSpreads,
+    /// The floor holds up an election although no disk has lied.
+    FloorTooHigh,
 }
 
 /// A replicated state with its hash. Many states of the model share the replicated state, so its hash is
@@ -82,6 +86,7 @@ pub(super) struct Node {
     /// Whether somebody has reset the log. Then `log` is what the data has, and the position says less.
     pub(super) log_reset: bool,
     pub(super) copy: CopyState,
+    pub(super) trust: Trust,
     /// Whether the node is a member of the consensus group. A wiped node is not a member until it has read
     /// the state from consensus.
     pub(super) joined: bool,
@@ -89,6 +94,16 @@ pub(super) struct Node {
     pub(super) view: usize,
     pub(super) db: Db,
     pub(super) agent: Option<Agent>,
+}
+
+/// What a node knows against lying disks, and the truth about its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Trust {
+    pub(super) floor: Position,
+    pub(super) has_crashed: bool,
+    pub(super) is_clone: bool,
+    /// Whether the data is wrong. No agent knows this.
+    pub(super) is_rotten: bool,
 }
 
 /// The state of a database.
@@ -164,6 +179,7 @@ pub(super) struct SealReport {
     pub(super) position: Option<Position>,
     pub(super) log_reset: bool,
     pub(super) copy: CopyState,
+    pub(super) trust: Trust,
     /// Whether every lease that the node may have granted has run out.
     pub(super) leases_over: bool,
 }

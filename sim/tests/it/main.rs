@@ -5,6 +5,7 @@ mod caution;
 mod clusters;
 mod common;
 mod firewalls;
+mod lying_disks;
 mod patience;
 mod rewording;
 mod safeguards;

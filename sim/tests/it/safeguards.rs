@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use trine_sim::model::{
-    CLOCK_BEYOND_ITS_BOUND, Mutant, NO_LOST_COMMIT, ONE_SERVING_NODE, RECOVERS, Scope, scope, search,
+    CLOCK_BEYOND_ITS_BOUND, Mutant, NO_LOST_COMMIT, NO_SPREAD, ONE_SERVING_NODE, RECOVERS, Scope, scope,
+    search,
 };
 
 const LIMIT: Duration = Duration::from_secs(1200);
@@ -76,6 +77,12 @@ mod slow {
         "lease, fast holder" with "epochs=1,renewals=1,switchovers=1" breaks ONE_SERVING_NODE;
         an_election_with_loss_waits_for_the_chosen_node: without ChosenNotAwaited,
         "choice" with "writes=1,losses=1,choices=1" breaks NO_LOST_COMMIT;
+        the_voters_keep_a_floor: without NoFloor,
+        "cut log" with "writes=1,epochs=1,crashes=1,floors=1,cuts=1" breaks NO_LOST_COMMIT;
+        a_crashed_copy_is_unproved: without CrashForgotten,
+        "rot" with "epochs=1,crashes=1,rots=1" breaks NO_SPREAD;
+        a_failed_replay_needs_a_second_witness: without PrimaryAlwaysRight,
+        "lost write" with "writes=1,lost_writes=1" breaks NO_SPREAD;
         a_copy_that_is_needed_to_open_is_rebuilt: without NoRebuildWhenStuck,
         "recovery, crash" with "writes=1,epochs=1,crashes=1" breaks RECOVERS;
         an_atomic_rewind_does_not_wait: without AtomicRewindWaits,

@@ -52,6 +52,9 @@ mod slow {
         torn: "torn";
         wiped: "wiped";
         reset: "reset";
+        cut_log: "cut log";
+        rot: "rot";
+        lost_write: "lost write";
         rebuild: "rebuild";
         atomic_rewind: "atomic rewind";
         switchover: "switchover";
@@ -74,6 +77,7 @@ mod soak {
     searches! {
         left_out: "left out";
         rule: "rule";
+        floor: "floor";
         gamble: "gamble";
         recovery_after_a_crash: "recovery, crash";
     }

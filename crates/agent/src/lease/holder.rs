@@ -11,7 +11,8 @@ use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use trine_protocol::{
-    Epoch, EventKind, Evidence, Goal, Grant, Lease, LeaseChoice, Moment, NodeName, Patience, lease_for_holder,
+    Epoch, EventKind, Evidence, Goal, Grant, Lease, LeaseChoice, Moment, NodeName, Patience, Position,
+    lease_for_holder,
 };
 
 use crate::node::{FenceReason, Node};
@@ -25,6 +26,9 @@ pub(crate) struct RenewRequest {
     /// renewals for as long as it leads.
     #[serde(default)]
     pub(crate) strain: u32,
+    /// The primary's floor.
+    #[serde(default)]
+    pub(crate) acknowledged: Position,
 }
 
 /// The maximum number of renewals under way to one voter. It keeps requests to a slow voter from piling up.
@@ -218,7 +222,8 @@ async fn request_renewal(
         }
         return (voter, sent, grant.ok());
     }
-    let request = RenewRequest { epoch, lease, strain: node.strain.report(sent).strain };
+    let (strain, acknowledged) = (node.strain.report(sent).strain, node.floor.get(&node.state()));
+    let request = RenewRequest { epoch, lease, strain, acknowledged };
     let answer = node.peers.call(&voter, "lease/renew", &request, lease / 2).await;
     if let Err(error) = &answer {
         tracing::debug!(%voter, %error, "no answer to a lease renewal");

@@ -49,6 +49,9 @@ pub(crate) struct FullReport {
     /// Only in a cluster with a source or a second site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) site: Option<trine_protocol::SiteReport>,
+    /// `None`: the node runs an older version, which keeps no proof of its copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) comparisons: Option<super::ComparisonReport>,
 }
 
 /// The reports that the controller has. Each node gets them as the answer to its own report.

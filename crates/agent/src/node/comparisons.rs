@@ -1,9 +1,12 @@
-//! What this node knows about copies that differ.
+//! What this node knows from its comparisons of the copies.
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use trine_protocol::NodeName;
+
+use super::CopyRecord;
 
 #[derive(Debug, Default)]
 pub(crate) struct Comparisons {
@@ -16,6 +19,18 @@ pub(crate) struct Comparisons {
     pub(crate) latest: watch::Sender<Option<trine_api::VerificationStatus>>,
     /// Starts a comparison of the copies' content.
     pub(crate) start_now: Notify,
-    /// On a primary: the copies that a comparison wants rebuilt, while the gate or the observer holds that.
-    pub(crate) held: watch::Sender<BTreeMap<NodeName, String>>,
+    /// On a primary: the records that the copies should have by now.
+    pub(crate) verdicts: watch::Sender<BTreeMap<NodeName, CopyRecord>>,
+    /// On a primary: the last request for a rebuild that need not wait for a comparison any more.
+    pub(crate) checked_request: watch::Sender<u64>,
+}
+
+/// The part of a node's report that is about comparisons.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ComparisonReport {
+    pub(crate) own: CopyRecord,
+    /// These two are as in [`Comparisons`].
+    pub(crate) verdicts: BTreeMap<NodeName, CopyRecord>,
+    pub(crate) checked_request: u64,
 }

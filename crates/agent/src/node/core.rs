@@ -14,12 +14,13 @@ use trine_engine_core::{Inspection, Progress};
 use trine_platform::Clock;
 use trine_protocol::{
     Actor, AlarmKind, ApplyOutcome, Change, ClusterState, Command, EventKind, Evidence, FeatureLevel,
-    NodeName,
+    NodeName, Proof,
 };
 use trine_transport::Peers;
 
+use super::own_proof::OwnProof;
 use super::{
-    Barriers, ClusterView, Host, Observation, Serving, SiteState, StoreClaim, StoreState, TaskMetrics,
+    Barriers, ClusterView, Host, Observation, Saved, Serving, SiteState, StoreClaim, StoreState, TaskMetrics,
 };
 
 /// How long a proposal may take. After that, the caller checks the state again.
@@ -37,6 +38,7 @@ pub(crate) struct Core {
     pub(crate) serving: Arc<Serving>,
     /// The latest inspection of the database.
     pub(crate) inspection: watch::Sender<Inspection>,
+    pub(crate) proof: Saved<OwnProof>,
     /// The latest reports of all nodes, from the controller.
     pub(crate) cluster_view: watch::Sender<ClusterView>,
     /// The progress of the copy that is being made.
@@ -69,6 +71,16 @@ impl Core {
     /// The cluster's state, as this node has applied it.
     pub(crate) fn state(&self) -> Arc<ClusterState> {
         self.consensus.state().borrow().clone()
+    }
+
+    /// Why this node's copy is damaged, by a checksum or by a comparison.
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.engine.damage().or(self.proof.record().damage)
+    }
+
+    /// How far this node's copy is trusted.
+    pub(crate) fn own_proof(&self) -> Proof {
+        if self.damage().is_some() { Proof::Damaged } else { self.proof.record().proof }
     }
 
     /// Proposes a change to consensus, on behalf of the agent. Returns the outcome, which may be a refusal.

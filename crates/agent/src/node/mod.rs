@@ -11,6 +11,7 @@ mod drill_store;
 mod duties;
 mod event_log;
 mod file_comparison;
+mod floor;
 mod host;
 mod investigation;
 mod latencies;
@@ -19,12 +20,14 @@ mod log_witness;
 mod minute_log;
 mod notifier;
 mod operation_state;
+mod own_proof;
 mod paths;
 mod position_history;
 mod replica_registry;
 mod report_store;
 mod rotation_state;
 mod route_table;
+mod saved;
 mod serving;
 mod site_state;
 mod store_claim;
@@ -47,7 +50,7 @@ use tokio::sync::{Notify, watch};
 use trine_api::DrillStatus;
 use trine_config::Secrets;
 use trine_endpoint::Endpoint;
-use trine_engine_core::{Inspection, Sealed, Upstream};
+use trine_engine_core::{EngineError, Inspection, ProcessState, Sealed, Upstream};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_protocol::{
     ClusterState, Condition, DisruptionPermit, Epoch, Goal, Moment, NodeName, Position, ProbedDisk,
@@ -61,7 +64,7 @@ pub(crate) use self::core::Core;
 pub(crate) use availability::{Availability, ProbeFailures};
 pub(crate) use catalog_cache::StoreContent;
 pub(crate) use cluster_view::{ClusterView, FullReport, MAX_REPORT_AGE};
-pub(crate) use comparisons::Comparisons;
+pub(crate) use comparisons::{ComparisonReport, Comparisons};
 pub(crate) use disk_state::{DiskState, KnownDisks};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
@@ -78,12 +81,14 @@ pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
 pub(crate) use operation_state::{OperationProgress, OperationState};
+pub(crate) use own_proof::CopyRecord;
 pub(crate) use paths::{PathKind, PathTable};
 pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
 pub(crate) use rotation_state::{RotationState, SecretHistory, SecretSet, SecretSetId, SecretsRecord};
 pub(crate) use route_table::{HandOverNotice, RouteTable, Waiter, is_strong};
+pub(crate) use saved::Saved;
 pub(crate) use serving::Serving;
 pub(crate) use site_state::SiteState;
 pub use store_claim::StoreClaim;
@@ -110,6 +115,7 @@ pub(crate) struct Node {
     pub(crate) connections: Connections,
     pub(crate) administering: Arc<tokio::sync::Mutex<Administering>>,
     pub(crate) voter: LocalVoter,
+    pub(crate) floor: Saved<floor::Floor>,
     /// The cluster's events on this node's disk.
     pub(crate) events: Arc<EventLog>,
     /// The drills that this node runs or has run.
@@ -342,15 +348,38 @@ impl Node {
         self.reports.record(from, full_report, suspect, &self.paths.verdicts().blocked)
     }
 
+    /// Starts the database. Without a planned stop before, its copy is unproved from now on.
+    pub(crate) async fn start_database(&self, engine: &Replication) -> Result<(), EngineError> {
+        let is_down = *self.engine.process().borrow() == ProcessState::Stopped;
+        self.proof.note_start(is_down, self.clock.wall_ms());
+        engine.start().await
+    }
+
+    /// Waits for a planned stop of the database, which keeps the proof of its copy.
+    pub(crate) async fn planned_stop(
+        &self,
+        stop: impl Future<Output = Result<(), EngineError>>,
+    ) -> Result<(), EngineError> {
+        let is_up = *self.engine.process().borrow() == ProcessState::Running;
+        stop.await?;
+        if is_up {
+            self.proof.note_planned_stop();
+        }
+        Ok(())
+    }
+
     /// Inspects the database now, and notifies the tasks and the controller of changes.
     pub(crate) async fn inspect(&self) -> Inspection {
         let began = self.clock.now();
         let seen = if self.disks.missing.borrow().is_some() {
             // Whatever is in the disk's place says nothing about this node's copy.
-            Inspection::of(trine_protocol::CopyState::Incomplete, trine_engine_core::ProcessState::Stopped)
+            Inspection::of(trine_protocol::CopyState::Incomplete, ProcessState::Stopped)
         } else {
             self.engine.inspect().await
         };
+        if *self.engine.process().borrow() != ProcessState::Stopped {
+            self.proof.note_running();
+        }
         let following = self.reconciler.borrow().following;
         self.store.witness.record_inspection(&seen, following, began, &*self.clock);
         if seen.streaming {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use trine_platform::{Blocking, Clock, Disk, DiskError};
 use trine_protocol::{ClusterSettings, Epoch, Grant, Moment, NodeName, Voter, lease_for_voter};
 
+use super::saved::{checked, with_checksum};
 use crate::errors::AgentError;
 
 /// The name of the state file with the promise.
@@ -44,14 +45,14 @@ struct PromiseFileVersion {
     version: u32,
 }
 
-fn parse(text: &[u8]) -> Result<PromiseRecord, AgentError> {
-    let corrupt = |e: serde_json::Error| AgentError::Corrupt { name: PROMISE_FILE, why: e.to_string() };
-    let PromiseFileVersion { version } = serde_json::from_slice(text).map_err(corrupt)?;
+/// `None`: the file is damaged, so only consensus knows what this voter may have promised.
+fn parse(text: &[u8]) -> Result<Option<PromiseRecord>, AgentError> {
+    let Some((json, _)) = checked(text) else { return Ok(None) };
+    let version = PromiseFileVersion::deserialize(&json).map_or(0, |file| file.version);
     if version > FORMAT_VERSION {
         return Err(AgentError::NewerFormat { name: PROMISE_FILE, found: version, known: FORMAT_VERSION });
     }
-    let PromiseFileContent { record, .. } = serde_json::from_slice(text).map_err(corrupt)?;
-    Ok(record)
+    Ok(PromiseFileContent::deserialize(&json).ok().map(|content| content.record))
 }
 
 /// The state file. Only one write runs at a time. A write that has begun finishes even if its caller no
@@ -75,7 +76,7 @@ impl PromiseFile {
         if record != self.record || !self.is_written {
             (self.record, self.is_written) = (record, false);
             let content = PromiseFileContent { version: FORMAT_VERSION, record };
-            self.disk.write(PROMISE_FILE, serde_json::json!(content).to_string().as_bytes())?;
+            self.disk.write(PROMISE_FILE, &with_checksum(&content))?;
             self.is_written = true;
         }
         self.longest_ms.store(record.lease_ms, Ordering::Relaxed);
@@ -108,7 +109,7 @@ impl LocalVoter {
         disk: Arc<dyn Disk>,
         lease: Duration,
     ) -> Result<Self, AgentError> {
-        let found = disk.read(PROMISE_FILE)?.map(|text| parse(&text)).transpose()?;
+        let found = disk.read(PROMISE_FILE)?.map(|text| parse(&text)).transpose()?.flatten();
         let record = found.unwrap_or_default();
         let longest = Some(record.lease_ms).filter(|ms| *ms > 0).map_or(lease, Duration::from_millis);
         let voter = Mutex::new(Voter::restored(found.map(|r| r.epoch), clock.now(), longest));
@@ -435,12 +436,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_corrupt_promise_is_an_error_and_stays_as_it_is() {
+    async fn no_flipped_bit_changes_a_promise() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join(PROMISE_FILE), b"{").unwrap();
         let disk = Arc::new(FileDisk::open(dir.path()).unwrap());
-        let opened = LocalVoter::open(Arc::new(BootClock), disk, Duration::from_secs(1));
-        assert!(matches!(opened, Err(AgentError::Corrupt { name: PROMISE_FILE, .. })));
-        assert_eq!(std::fs::read(dir.path().join(PROMISE_FILE)).unwrap(), b"{");
+        let open = || LocalVoter::open(Arc::new(BootClock), disk.clone(), Duration::from_secs(1)).unwrap();
+        open().restore_promise(Epoch(3)).await.unwrap();
+        let text = disk.read(PROMISE_FILE).unwrap().unwrap();
+        for bit in 0..text.len() * 8 {
+            let mut damaged = text.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            std::fs::write(dir.path().join(PROMISE_FILE), damaged).unwrap();
+            let voter = open();
+            assert!(!voter.knows_promise() || voter.promised() == Epoch(3), "bit {bit}");
+        }
     }
 }

@@ -18,6 +18,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod view_history;
+mod witness;
 
 pub(crate) use availability::{MinutesRequest, MonthCollector, minutes_for_peer, run_availability_monitor};
 pub use ballast::make_room;
@@ -34,3 +35,4 @@ pub(crate) use reachability::{
     PROBE_KEY, answer_probe, check_paths_now, own_outlook, run_reachability_checks,
 };
 pub(crate) use reporter::{is_readable, is_steady, own_report, run_inspector, run_reporter};
+pub(crate) use witness::run_witness;

@@ -89,7 +89,7 @@ fn apply_progress(unit: OffsetUnit, seen: &Inspection) -> String {
 }
 
 pub(super) fn damage(node: &Node) -> Option<String> {
-    node.engine.damage().map(|what| format!("its copy is damaged: {what}"))
+    node.damage().map(|what| format!("its copy is damaged: {what}"))
 }
 
 /// The problems of this node alone, the most important first. `trine status` shows the first one beside the

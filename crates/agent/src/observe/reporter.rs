@@ -18,7 +18,7 @@ use super::events::ready_level;
 use super::problems::{all_problems, damage, is_applying, lag_seconds, own_problems};
 use super::view_history::ViewHistory;
 use crate::lease::fence;
-use crate::node::{ClusterView, FenceReason, FullReport, Node, ReconcilerState};
+use crate::node::{ClusterView, ComparisonReport, FenceReason, FullReport, Node, ReconcilerState};
 
 /// The pause between two reports without news, while something is wrong or under way.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,6 +60,7 @@ pub(crate) async fn run_inspector(node: Arc<Node>) {
         }
         let seen = node.inspect().await;
         record_notices(&node, &seen, &mut known);
+        super::witness::record_inspection(&node, &seen);
         flow_control.adjust(&node, &seen).await;
         crate::reconciler::replace_damaged_copy(&node);
         let leading = node.reconciler.borrow().leading;
@@ -178,6 +179,7 @@ fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: Cl
             (own.confirmed, own.owned) = (own.confirmed.max(other.confirmed), own.owned.max(other.owned));
         });
     }
+    super::witness::adopt_verdict(node, &cluster_view);
     node.cluster_view.send_replace(views.complete(cluster_view, &*node.clock));
 }
 
@@ -193,6 +195,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
     let readable =
         has_readable_copy(node) && may_serve_reads(&*node.clock, &seen, &reconciler, &database, since);
     let used_elsewhere = node.claim.as_ref().map(|claim| claim.first_epoch().0.saturating_sub(1));
+    let own = node.proof.record();
     let report = NodeReport {
         promised: node.voter.promised(),
         seen: led,
@@ -218,6 +221,9 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         reaches: node.paths.verdicts().reached,
         short_of_room: node.disks.low_space.borrow().is_some(),
         level: ready_level(node, &state),
+        acknowledged: node.floor.get(&state),
+        proof: node.own_proof(),
+        is_clone: own.clone_of.is_some(),
     };
     let status = status(node, &seen, &reconciler, &report);
     // The only alarms of a standby are about its replay.
@@ -243,6 +249,11 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         autoscaling,
         service,
         site: node.site().map(|_| node.site.report.borrow().clone()),
+        comparisons: Some(ComparisonReport {
+            own,
+            verdicts: node.comparisons.verdicts.borrow().clone(),
+            checked_request: *node.comparisons.checked_request.borrow(),
+        }),
     }
 }
 
@@ -300,7 +311,7 @@ pub(crate) fn is_readable(node: &Node) -> bool {
 
 /// The standbys of a volume run no database, so readers are led to the primary. They get no damaged copy.
 fn has_readable_copy(node: &Node) -> bool {
-    node.config().volume.is_none() && node.engine.damage().is_none()
+    node.config().volume.is_none() && node.damage().is_none()
 }
 
 /// How long ago the database was last seen streaming. `None`: not since the start of the agent or the last
@@ -372,6 +383,8 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         writable: false,
         progress,
         verification: node.comparisons.latest.borrow().clone().filter(|_| role == NodeRole::Primary),
+        // A single copy has nothing to be compared with.
+        proof: (report.data == CopyState::Complete && node.state().members.len() > 1).then_some(report.proof),
         problem: own_problems(node, seen, reconciler).into_iter().next().map(|problem| problem.text),
         agent_version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         sessions: super::sessions::sessions(node),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use trine_protocol::{NodeName, OperatorRequest, differing_copies};
+use trine_protocol::{NodeName, differing_copies};
 
 use super::request::repair;
-use super::verify::{hold_repair, known_problems, leads, verify_when_due};
+use super::verify::{known_problems, leads, verify_when_due};
 use crate::node::{Node, Verifying};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,16 +29,13 @@ async fn check_after_ddl(node: &Arc<Node>, engine: &Verifying) {
         let _ = timeout(CHECK_INTERVAL, requests.changed()).await;
         let (asked, state) = (*requests.borrow_and_update(), node.state());
         let (before, known) = (faults.differing.borrow().clone(), known_problems(node));
-        retry_held_repairs(node).await;
         let found = if leads(node) { engine.check_ddl().await } else { Ok(None) };
         if let Ok(found) = &found {
             let members =
                 found.iter().flat_map(|f| &f.nodes).filter(|(name, _)| state.members.contains_key(*name));
             let text =
                 |table| format!("its copy differs from the primary's since DDL, and is rebuilt: {table}");
-            let (since_ddl, held) =
-                (members.map(|(name, table)| (name.clone(), text(table))), faults.held.borrow().clone());
-            faults.differing.send_replace(since_ddl.chain(held).collect());
+            faults.differing.send_replace(members.map(|(name, table)| (name.clone(), text(table))).collect());
         }
         faults.answered.send_replace(asked);
         let differing: BTreeMap<NodeName, String> = faults.differing.borrow().clone();
@@ -66,23 +63,6 @@ async fn check_after_ddl(node: &Arc<Node>, engine: &Verifying) {
                 spared.insert(next.clone());
                 break;
             }
-        }
-    }
-}
-
-/// Tries the rebuilds again that a comparison has asked for, and forgets those that have begun.
-async fn retry_held_repairs(node: &Node) {
-    let held = &node.comparisons.held;
-    let names: Vec<NodeName> = held.borrow().keys().cloned().collect();
-    for name in names {
-        let state = node.state();
-        let is_requested =
-            matches!(&state.request, Some((_, OperatorRequest::Rebuild { node })) if *node == name);
-        let is_over =
-            is_requested || !state.members.contains_key(&name) || state.primary() != Some(node.me());
-        match if is_over { Ok(()) } else { repair(node, &name).await } {
-            Ok(()) => held.send_modify(|held| drop(held.remove(&name))),
-            Err(why) => hold_repair(node, &name, &why),
         }
     }
 }

@@ -348,10 +348,10 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
         why: "Somebody has written without the binary log (sql_log_bin = 0, as in many dumps), or a copy is \
               damaged. Data that only the primary has is lost at the next failover."
             .to_owned(),
-        remedy: "if a standby differs: `trine node rebuild NODE` copies the primary's data. If the primary \
-                 differs and its data is right: rebuild one standby, wait until commits wait for it again \
-                 (`trine status`), then rebuild the next. If the primary differs and the standbys are right: \
-                 `trine switchover`, then rebuild the former primary. At the end: `trine verify`."
+        remedy: "trine could not tell which copy is right, so check the data at each instance endpoint. If \
+                 the primary is right: `trine node rebuild NODE` for one standby that differs, wait until \
+                 commits wait for it again (`trine status`), then for the next. If a standby is right: \
+                 `trine switchover --force --to NODE`, then rebuild the others. At the end: `trine verify`."
             .to_owned(),
     })
 }

@@ -18,6 +18,7 @@ mod notifications;
 mod outline;
 mod patroni;
 mod preview;
+mod proving;
 mod request;
 mod restraints;
 mod rollout;

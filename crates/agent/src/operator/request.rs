@@ -8,7 +8,7 @@ use trine_api::{Accepted, ApiError, ErrorCode};
 use trine_protocol::{
     Actor, ApplyOutcome, Change, ClusterState, Command, Disruption, DisruptionPermit, ElectionWait,
     EventKind, Evidence, FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Readiness,
-    RestraintChange, admit,
+    RestraintChange, admit, awaits_proof, unproved_text,
 };
 use trine_transport::CallRefused;
 
@@ -73,6 +73,9 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// any case.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a requested failover waits for the comparison of its target.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long a primary may take to tell a long write from short ones.
 const WRITES_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -97,10 +100,26 @@ pub(crate) async fn submit(
             return disrupt(node, actor, permit, state.new_request(request)).await;
         }
         OperatorRequest::Switchover { .. } => {}
-        OperatorRequest::Failover { .. } => check_election(&state)?,
+        OperatorRequest::Failover { to, .. } => {
+            check_election(&state)?;
+            await_proof(node, to.as_ref()).await?;
+        }
         OperatorRequest::Rebuild { node: whose } => return rebuild(node, actor, whose, false).await,
     }
     propose(node, actor, state.new_request(request)).await.map(|number| accepted(Some(number)))
+}
+
+/// Refuses a failover that `to` would not win. Only while clients are served does it wait for the proof.
+async fn await_proof(node: &Node, to: Option<&NodeName>) -> Result<(), ApiError> {
+    let (Some(to), deadline) = (to, Instant::now() + PROOF_TIMEOUT) else { return Ok(()) };
+    let is_unproved = || awaits_proof(&node.state(), to, &node.cluster_view.borrow().node_reports());
+    while is_unproved() && super::status(node).writable {
+        if Instant::now() >= deadline {
+            return Err(ApiError::not_yet(unproved_text(to)));
+        }
+        sleep(REPORT_DELAY / 10).await;
+    }
+    Ok(())
 }
 
 /// Asks the gate for a person.

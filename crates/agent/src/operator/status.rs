@@ -224,6 +224,7 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         store: None,
         backup: None,
         cpu_percent: None,
+        proof: None,
         flow_delay_ms: None,
         speed: None,
         slow: None,

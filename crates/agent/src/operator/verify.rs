@@ -1,18 +1,18 @@
-//! Compares the content of the copies with each other: from time to time, and when an operator asks.
+//! Compares the content of the copies with each other: after a crash or a new copy, from time to time, and
+//! when an operator asks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use trine_api::{Accepted, ApiError, ErrorCode};
-use trine_engine_core::{Difference, Remedy, Verification};
-use trine_protocol::{
-    ClusterState, Epoch, EventKind, Evidence, Moment, NodeName, OperatorRequest, differing_copies,
-};
+use tokio::time::timeout;
+use trine_api::{Accepted, ApiError, VerificationStatus};
+use trine_engine_core::{Difference, OffsetUnit, Remedy, Verification};
+use trine_protocol::{ClusterState, Epoch, EventKind, Evidence, Moment, NodeName, differing_copies};
 
-use super::request::{repair, submit};
+use super::proving::{Attempts, Round, unchecked_rebuild};
 use crate::node::{Node, Verifying};
 
 /// The pause between two checks of whether a comparison is due.
@@ -25,6 +25,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// on one node only, most likely a restored dump. Also how soon after a failover everything is compared, and
 /// how soon again while a known difference exists.
 const QUICK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The pause between two checks of whether a copy waits for its proof.
+const PROOF_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The highest speed of an automatic comparison of such a database, in bytes per second.
 const MAX_BYTES_PER_SECOND: u64 = 16 << 20;
@@ -64,6 +67,8 @@ pub(crate) fn start_verification(node: &Arc<Node>) -> Result<(), String> {
 /// copies itself.
 pub(crate) fn take_over_differences(node: &Node) {
     let known = differing_copies(&node.state());
+    node.comparisons.verdicts.send_replace(BTreeMap::new());
+    node.comparisons.checked_request.send_replace(0);
     node.comparisons.latest.send_modify(|latest| {
         if latest.is_some() || !known.is_empty() {
             latest.get_or_insert_default().problems = known;
@@ -109,36 +114,79 @@ impl VerifySchedule {
     }
 }
 
-pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
-    let mut schedule = VerifySchedule::new(Epoch::ZERO, node.clock.now());
+/// Why a comparison can't wait for its time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Call {
+    Operator,
+    /// The request with this number is about to give up a copy.
+    Rebuild(u64),
+    Proof,
+}
+
+/// Waits for a call. `is_busy` says whether a paced comparison is under way, and whether it proves a copy.
+async fn next_call(node: &Node, attempts: &Attempts, is_busy: impl Fn() -> Option<bool>) -> Call {
     loop {
-        let pause = if known_problems(node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
-        let asked = tokio::select! {
-            () = node.comparisons.start_now.notified() => true,
-            () = sleep(pause) => false,
-        };
+        if timeout(PROOF_CHECK_INTERVAL, node.comparisons.start_now.notified()).await.is_ok() {
+            return Call::Operator;
+        }
         if !leads(node) {
             continue;
         }
-        let epoch = node.state().epoch;
-        if schedule.epoch != epoch {
-            schedule = VerifySchedule::new(epoch, node.clock.now());
-        }
-        // An operator is waiting for the result, so there is no speed limit. An automatic comparison must
-        // leave the disks to the database.
-        let mut pace = match &node.config().volume {
-            _ if asked => None,
-            Some(volume) if engine.is_verification_due_every(volume.verify_every).await => {
-                Some(volume.verify_rate)
+        let (round, busy) = (Round::of(node, true), is_busy());
+        if let Some((number, whose)) = unchecked_rebuild(node) {
+            if round.goes_before_rebuild(node, &whose) {
+                return Call::Rebuild(number);
             }
-            None if is_due(node, engine, &mut schedule).await => Some(MAX_BYTES_PER_SECOND),
-            _ => tokio::select! {
-                () = node.comparisons.start_now.notified() => None,
-                () = recheck(node, engine, &mut schedule.suspects) => continue,
-            },
+            node.comparisons.checked_request.send_replace(number);
+            node.report_now.notify_one();
+        }
+        if busy != Some(true) && attempts.is_due(&round, busy.is_some(), node.clock.now()) {
+            return Call::Proof;
+        }
+    }
+}
+
+pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
+    let (mut schedule, mut attempts) =
+        (VerifySchedule::new(Epoch::ZERO, node.clock.now()), Attempts::default());
+    loop {
+        let pause = if known_problems(node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let mut call = timeout(pause, next_call(node, &attempts, || None)).await.ok();
+        if !leads(node) {
+            continue;
+        }
+        let (epoch, config) = (node.state().epoch, node.config());
+        if schedule.epoch != epoch {
+            (schedule, attempts) = (VerifySchedule::new(epoch, node.clock.now()), Attempts::default());
+        }
+        let is_time = match &config.volume {
+            _ if call.is_some() => true,
+            Some(volume) => engine.is_verification_due_every(volume.verify_every).await,
+            None => is_due(node, engine, &mut schedule).await,
         };
-        while verify(node, engine, pace, &mut schedule.suspects).await == VerifyOutcome::Restart {
-            pace = None;
+        // A whole comparison may take hours, and an alarm should not outlast a rebuild by that long.
+        if !is_time || (call == Some(Call::Proof) && !schedule.suspects.is_empty()) {
+            tokio::select! {
+                other = next_call(node, &attempts, || Some(is_time)) => call = Some(other),
+                () = recheck(node, engine, &mut schedule.suspects) => if !is_time { continue },
+            }
+        }
+        loop {
+            // Unless somebody waits for the result, a comparison must leave the disks to the database.
+            let rate = config.volume.as_ref().map_or(MAX_BYTES_PER_SECOND, |volume| volume.verify_rate);
+            let pace = matches!(call, None | Some(Call::Proof)).then_some(rate);
+            // The engine compares the standbys that the last inspection has found. A standby may have come
+            // back since then.
+            node.inspect().await;
+            let round = Round::of(node, call == Some(Call::Proof));
+            let next = verify(node, engine, &round, pace, &attempts, &mut schedule.suspects).await;
+            attempts.record(&round, node.clock.now());
+            if let Some(Call::Rebuild(number)) = call.filter(|_| next.is_none()) {
+                node.comparisons.checked_request.send_replace(number);
+                node.report_now.notify_one();
+            }
+            let Some(next) = next else { break };
+            call = Some(next);
         }
         schedule.last_comparison = Some(node.clock.now());
     }
@@ -160,14 +208,18 @@ async fn recheck(node: &Arc<Node>, engine: &Verifying, suspects: &mut Vec<String
     if !before.keys().any(|n| n == node.me() || node.inspection.borrow().standbys.contains_key(n)) {
         return;
     }
-    let sender = watch::Sender::new(Verification { only: suspects.clone(), ..Verification::default() });
+    let round = Round::of(node, false);
+    let sender = watch::Sender::new(Verification { only: suspects.clone(), ..round.start.clone() });
     let ended = engine.verify(Some(MAX_BYTES_PER_SECOND), &sender).await;
-    let seen = sender.borrow().clone();
+    let seen = weighed(node, &round, sender.borrow().clone());
     // A table that can't be read now may still differ.
     if ended.is_err() || seen.compared.is_empty() || !(suspects.is_empty() || seen.left_out.is_empty()) {
         return;
     }
-    request_repair(node, &seen).await;
+    let known = node.comparisons.latest.borrow().iter().flat_map(|v| v.differences.clone()).collect();
+    record_differences(node, &seen, &known, &mut 0).await;
+    // A part of the data proves no copy.
+    judge(node, &round, &Verification { comparing: BTreeSet::new(), ..seen.clone() });
     let mut problems = problems(&seen, &before);
     // Two copies can't tell which of them is wrong.
     problems.retain(|n, _| seen.compared.len() > 2 || before.contains_key(n));
@@ -181,6 +233,40 @@ async fn recheck(node: &Arc<Node>, engine: &Verifying, suspects: &mut Vec<String
     }
 }
 
+/// Leaves those differences to a person that are no reason to give a copy up.
+fn weighed(node: &Node, round: &Round, mut seen: Verification) -> Verification {
+    // Clients have seen the primary's result of DDL. And rows beside a table that only the primary has are
+    // most likely those of a dump.
+    let spares_primary = !node.comparisons.differing.borrow().is_empty()
+        || node.engine.has_unchecked_ddl()
+        || seen.differences.iter().any(|d| d.outcome == Remedy::Person && d.nodes.contains(node.me()));
+    for difference in &mut seen.differences {
+        let is_spared = match difference.outcome {
+            Remedy::Primary => spares_primary,
+            // An older version takes no verdict.
+            Remedy::Rebuild => !difference.nodes.iter().all(|name| round.has(name)),
+            _ => false,
+        };
+        if is_spared {
+            difference.outcome = Remedy::Person;
+        }
+    }
+    seen
+}
+
+/// Tells the nodes what `seen` says about their copies. Returns the copies that it has proved.
+fn judge(node: &Node, round: &Round, seen: &Verification) -> Vec<String> {
+    // Only a log of statements and rows can be bypassed.
+    let verdicts = round.verdicts(seen, node.engine.offset_unit() != OffsetUnit::Bytes);
+    let proved = round.newly_proved(&verdicts).into_iter().map(str::to_owned).collect();
+    verdicts.get(node.me()).inspect(|own| node.proof.adopt(own, node.clock.wall_ms()));
+    node.comparisons.verdicts.send_modify(|all| all.extend(verdicts));
+    if !seen.compared.is_empty() || !seen.differences.is_empty() {
+        node.report_now.notify_one();
+    }
+    proved
+}
+
 async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) -> bool {
     let Some(every) = node.config().engine.verify_every else { return false };
     let now = node.clock.now();
@@ -189,52 +275,42 @@ async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) 
         && (schedule.is_comparison_due(now, every, differ) || engine.is_verification_due().await)
 }
 
-/// How a comparison has ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum VerifyOutcome {
-    Finished,
-    /// An operator has asked for a comparison at full speed.
-    Restart,
-}
-
+/// Runs one comparison. Returns the call for which a paced one was given up.
 async fn verify(
     node: &Arc<Node>,
     engine: &Verifying,
+    round: &Round,
     pace: Option<u64>,
+    attempts: &Attempts,
     suspects: &mut Vec<String>,
-) -> VerifyOutcome {
+) -> Option<Call> {
     let before = node.comparisons.latest.borrow().clone().unwrap_or_default();
     let number = before.number + 1;
-    let (sender, mut receiver) = watch::channel(Verification::default());
+    let (sender, mut receiver) = watch::channel(round.start.clone());
     let show = |seen: &Verification, running, problem| {
-        let problems = problems(seen, &before.problems);
-        node.comparisons
-            .latest
-            .send_replace(Some(verification_status(seen, problems, number, running, problem)));
+        let status = verification_status(seen, problems(seen, &before.problems), number, running, problem);
+        node.comparisons.latest.send_replace(Some(VerificationStatus { paced: pace.is_some(), ..status }));
     };
     show(&Verification::default(), true, None);
-    // The engine compares the standbys that the last inspection has found. A standby may have come back since
-    // then.
-    node.inspect().await;
     let mut said = 0;
     let known: BTreeSet<String> = before.differences.iter().cloned().collect();
     let ended = {
-        let mut work = std::pin::pin!(engine.verify(pace, &sender));
+        let mut work = pin!(engine.verify(pace, &sender));
+        let mut call = pin!(next_call(node, attempts, || Some(round.is_proving(&sender.borrow()))));
         loop {
             tokio::select! {
                 ended = &mut work => break ended,
                 Ok(()) = receiver.changed() => {
-                    let seen = receiver.borrow_and_update().clone();
+                    let seen = weighed(node, round, receiver.borrow_and_update().clone());
                     show(&seen, true, None);
                     record_differences(node, &seen, &known, &mut said).await;
+                    judge(node, round, &Verification { compared: BTreeSet::new(), ..seen });
                 }
-                () = node.comparisons.start_now.notified(), if pace.is_some() => {
-                    return VerifyOutcome::Restart;
-                }
+                call = &mut call, if pace.is_some() => return Some(call),
             }
         }
     };
-    let seen = sender.borrow().clone();
+    let seen = weighed(node, round, sender.borrow().clone());
     let problem = ended.err().map(|error| error.chain()).or_else(|| not_compared(node, &seen));
     tracing::info!(
         bytes = seen.done,
@@ -246,20 +322,23 @@ async fn verify(
     if let Some(more) = describe_omitted(&seen) {
         node.record_event(EventKind::Failure, more, Evidence::default()).await;
     }
-    // If another node leads by now, the result does not apply to its copy.
-    if leads(node) {
-        request_repair(node, &seen).await;
-    }
     show(&seen, true, None);
+    let proved = judge(node, round, &seen);
+    if !proved.is_empty() {
+        let text = format!("proved by a comparison with the other copies: {}", proved.join(", "));
+        node.spawn_record_event(EventKind::Recovery, text, Evidence::default());
+    }
     *suspects = all_differences(node, &seen);
     // Elections read the cluster's state. It should have the differences before a person hears of them.
     let (known, mut states) = (known_problems(node), node.consensus.state());
     let recorded = states.wait_for(|state| known.keys().all(|n| differing_copies(state).contains_key(n)));
     let _ = timeout(RESPONSE_TIMEOUT, recorded).await;
-    // Requests that arrived during this comparison are answered by it.
-    let _ = futures::FutureExt::now_or_never(node.comparisons.start_now.notified());
+    if pace.is_none() {
+        // Requests that arrived during this comparison are answered by it.
+        let _ = futures::FutureExt::now_or_never(node.comparisons.start_now.notified());
+    }
     show(&seen, false, problem);
-    VerifyOutcome::Finished
+    None
 }
 
 /// Names the members whose copies were not compared. A standby that has just come back may not receive the
@@ -278,8 +357,8 @@ fn not_compared(node: &Node, seen: &Verification) -> Option<String> {
 async fn record_differences(node: &Node, seen: &Verification, known: &BTreeSet<String>, said: &mut usize) {
     for difference in seen.differences.iter().skip(*said) {
         let text = describe(difference);
-        if difference.outcome != Remedy::Person || !known.contains(&text) {
-            if difference.outcome == Remedy::Person {
+        if !needs_person(difference) || !known.contains(&text) {
+            if needs_person(difference) {
                 tracing::error!(%text, "the database's copies differ");
             }
             node.record_event(EventKind::Failure, text, Evidence::default()).await;
@@ -288,11 +367,15 @@ async fn record_differences(node: &Node, seen: &Verification, known: &BTreeSet<S
     }
 }
 
+fn needs_person(difference: &Difference) -> bool {
+    matches!(difference.outcome, Remedy::Person | Remedy::Undecided)
+}
+
 /// The differences that a person has to resolve, by node. An earlier difference stays until its node is
 /// compared again.
 fn problems(seen: &Verification, before: &BTreeMap<NodeName, String>) -> BTreeMap<NodeName, String> {
     let mut differ: BTreeMap<&NodeName, Vec<&str>> = BTreeMap::new();
-    for difference in seen.differences.iter().filter(|d| d.outcome == Remedy::Person) {
+    for difference in seen.differences.iter().filter(|d| needs_person(d)) {
         difference.nodes.iter().for_each(|node| differ.entry(node).or_default().push(&difference.what));
     }
     let text = |whats: Vec<&str>| {
@@ -307,48 +390,17 @@ fn problems(seen: &Verification, before: &BTreeMap<NodeName, String>) -> BTreeMa
     problems
 }
 
-/// Requests a switchover or a rebuild for differences that the engine can't repair.
-async fn request_repair(node: &Arc<Node>, seen: &Verification) {
-    let whose = |outcome| -> BTreeSet<&NodeName> {
-        seen.differences.iter().filter(|d| d.outcome == outcome).flat_map(|d| &d.nodes).collect()
-    };
-    if whose(Remedy::Primary).contains(node.me()) {
-        // The database of this node may have read the wrong content. Another node has the right content and
-        // has to lead.
-        while leads(node)
-            && let Err(why) = submit(node, None, OperatorRequest::Switchover { to: None }).await
-        {
-            tracing::error!(%why, "the switchover after the comparison of the copies can't begin now");
-            if why.code != ErrorCode::NotYet {
-                break;
-            }
-            sleep(RESPONSE_TIMEOUT).await;
-        }
-        return;
-    }
-    for odd in whose(Remedy::Rebuild).into_iter().filter(|odd| *odd != node.me()) {
-        if let Err(why) = repair(node, odd).await {
-            hold_repair(node, odd, &why);
-        }
-    }
-}
-
-/// Keeps a copy known as different until its rebuild is admitted.
-pub(super) fn hold_repair(node: &Node, odd: &NodeName, why: &str) {
-    let text = format!("its copy differs from the others, and its rebuild waits: {why}");
-    node.comparisons.held.send_modify(|held| drop(held.insert(odd.clone(), text)));
-}
-
 fn verification_status(
     seen: &Verification,
     problems: BTreeMap<NodeName, String>,
     number: u64,
     running: bool,
     problem: Option<String>,
-) -> trine_api::VerificationStatus {
-    trine_api::VerificationStatus {
+) -> VerificationStatus {
+    VerificationStatus {
         number,
         running,
+        paced: false,
         done_bytes: seen.done,
         total_bytes: seen.total,
         copies: seen.copies.unwrap_or(0),
@@ -374,9 +426,11 @@ fn describe(difference: &Difference) -> String {
     match outcome {
         Remedy::Repaired => format!("{what} differed on {nodes}, and was repaired from the others"),
         Remedy::Primary => {
-            format!("{what} differs on {nodes}, the primary among them: another node takes over")
+            format!(
+                "{what} differs on {nodes}, the primary: another node takes over, and its copy is rebuilt"
+            )
         }
-        Remedy::Rebuild => format!("{what} differ on {nodes}: its copy is rebuilt"),
+        Remedy::Rebuild => format!("{what} differs on {nodes}: its copy is rebuilt"),
         Remedy::Undecided => format!("{what} differs between {nodes}, and no majority says which is right"),
         Remedy::Busy => format!("{what} differs on {nodes}, and changes too often to be repaired now"),
         Remedy::Person => {
@@ -387,50 +441,7 @@ fn describe(difference: &Difference) -> String {
 
 #[cfg(test)]
 mod tests {
-    use trine_protocol::{Change, CopyState, DatabaseState, RestraintChange};
-
     use super::*;
-    use crate::node::ClusterView;
-    use crate::testing::{POSITION, TestNode, name};
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pause_and_the_observer_hold_the_rebuild_after_a_comparison() {
-        let t = TestNode::new("n1").await;
-        t.consensus.begin_epoch(5);
-        t.consensus.elect("n1", POSITION);
-        t.consensus.open();
-        let (epoch, names) = (t.node.state().epoch, ["n1", "n2", "n3"].map(name));
-        let reports = names.clone().map(|node| {
-            let mut full = crate::observe::own_report(&t.node);
-            full.report.data = CopyState::Complete;
-            full.report.standbys = names.clone().map(|standby| (standby, POSITION)).into();
-            full.report.database = match node == names[0] {
-                true => DatabaseState::Primary { epoch },
-                false => DatabaseState::Following { epoch, streaming: true },
-            };
-            (node, full)
-        });
-        let view = ClusterView { from: None, reports: reports.into(), at: Some(t.node.clock.now()) };
-        t.node.cluster_view.send_replace(view);
-        let odd = Difference { what: "a".into(), nodes: [name("n3")].into(), outcome: Remedy::Rebuild };
-        let seen = Verification { differences: vec![odd], ..Default::default() };
-        let holds = async |why: &str| {
-            request_repair(&t.node, &seen).await;
-            assert_eq!(t.node.state().request, None);
-            let held = t.node.comparisons.held.borrow()[&name("n3")].clone();
-            assert!(held.contains(why), "{held}");
-        };
-        t.consensus.apply(Change::Pause { reason: "a test".into() });
-        holds("the cluster is paused").await;
-        t.consensus.apply(Change::Resume);
-        let hold = Some("a storm".to_owned());
-        let answer = Change::Restrain(RestraintChange::Answer { id: "rebuild/n3".into(), hold });
-        t.node.propose(answer).await;
-        holds("a storm").await;
-        t.consensus.edit(|state| state.restraints.holds.clear());
-        request_repair(&t.node, &seen).await;
-        assert_eq!(t.node.state().request, Some((1, OperatorRequest::Rebuild { node: name("n3") })));
-    }
 
     #[test]
     fn what_was_repaired_counts_as_repaired() {

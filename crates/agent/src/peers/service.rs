@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use trine_engine_core::EpochHistory;
 use trine_platform::{BoxFuture, BoxStream};
-use trine_protocol::{Epoch, NodeName};
+use trine_protocol::{Epoch, Grant, NodeName};
 use trine_transport::{CallRefused, GREETING, Service, parse, response_body};
 
 use super::engine_streams::EnginePreface;
@@ -76,10 +76,14 @@ impl Service for NodeService {
             }
             _ if method.starts_with("consensus/") => node.consensus.handle_call(from, method, body).await,
             "lease/renew" => {
-                let RenewRequest { epoch, lease, strain } = parse(&body)?;
+                let RenewRequest { epoch, lease, strain, acknowledged } = parse(&body)?;
                 check_renewal(node, from, epoch, lease).await?;
                 node.strain.record_renewal(from, strain);
                 let grant = node.voter.renew(from, epoch, lease).await;
+                // A primary that is refused may be of a consensus group that a person has given up.
+                if matches!(grant, Ok(Grant::Granted)) {
+                    node.floor.raise(&node.state(), acknowledged);
+                }
                 response_body(&grant.map_err(|e| CallRefused::Failed(e.to_string()))?)
             }
             "lease/release" => {

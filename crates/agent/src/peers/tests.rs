@@ -61,10 +61,17 @@ async fn only_the_holder_of_a_lease_can_release_it() {
     t.consensus.begin_epoch(5);
     t.consensus.elect("n2", POSITION);
     let (epoch, lease) = (Epoch(5), Duration::from_secs(50));
-    let grant = call(&t, "n2", "lease/renew", &RenewRequest { epoch, lease, strain: 1 }).await;
+    let grant = call(
+        &t,
+        "n2",
+        "lease/renew",
+        &RenewRequest { epoch, lease, strain: 1, acknowledged: Default::default() },
+    )
+    .await;
     assert_eq!(grant, Ok(Grant::Granted));
     // A longer lease would keep the others from an election for as long.
-    let endless = RenewRequest { epoch, lease: Duration::from_secs(61), strain: 1 };
+    let endless =
+        RenewRequest { epoch, lease: Duration::from_secs(61), strain: 1, acknowledged: Default::default() };
     let refused = call::<Grant>(&t, "n2", "lease/renew", &endless).await;
     assert!(matches!(&refused, Err(CallRefused::NotAllowed(why)) if why.contains("too long")), "{refused:?}");
     // This voter may have granted another lease just before it started. That lease is over now.
@@ -88,7 +95,12 @@ fn a_lease_is_renewed_while_no_other_call_is_answered() {
             let _context = control.enter();
             NodeService::new(t.node.clone())
         };
-        let request = RenewRequest { epoch: Epoch(5), lease: Duration::from_secs(1), strain: 1 };
+        let request = RenewRequest {
+            epoch: Epoch(5),
+            lease: Duration::from_secs(1),
+            strain: 1,
+            acknowledged: Default::default(),
+        };
         let (n2, renewal) = (name("n2"), Bytes::from(serde_json::to_vec(&request).unwrap()));
         let answer = tokio::select! {
             biased;

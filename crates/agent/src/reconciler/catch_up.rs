@@ -74,5 +74,6 @@ pub(super) async fn restore_latest(
     // Nobody may have acknowledged the end of the store's log, so readers must not see it yet.
     node.last_streaming.send_replace(None);
     engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;
+    node.proof.note_new_copy(trine_protocol::Proof::Unproved, Some(node.me().clone()), node.clock.wall_ms());
     Ok((start, end))
 }

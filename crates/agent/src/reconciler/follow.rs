@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, ProcessState, Role, Upstream};
-use trine_protocol::{CopyState, Epoch, EventKind, Evidence, NodeName, Repair};
+use trine_protocol::{
+    AlarmKind, CopyState, Epoch, EventKind, Evidence, NodeName, Repair, is_replay_outvoted,
+};
 use trine_transport::CallError;
 
 use super::rebuild::{rebuild, require_rebuild};
@@ -136,6 +138,9 @@ pub(super) async fn follow(
         }
         FollowOutcome::Diverged(why) => {
             if let Some(error) = crate::store::report_replay_error(node, &node.inspect().await).await {
+                if !is_outvoted(node) {
+                    return Err(ReconcileError::PrimarySuspected);
+                }
                 require_rebuild(node, &error);
                 return Ok(Outcome::Reached(None));
             }
@@ -144,6 +149,20 @@ pub(super) async fn follow(
             Ok(Outcome::Reached(None))
         }
     }
+}
+
+/// Whether the error of this standby's replay is known to be no fault of the primary's copy.
+fn is_outvoted(node: &Node) -> bool {
+    let Some(fault) = node.engine.replay_fault() else { return false };
+    let mut view = node.cluster_view.borrow().clone();
+    view.reports.retain(|_, full| full.problems.iter().all(|p| p.kind != AlarmKind::ReplayStuck));
+    view.is_recent(&*node.clock)
+        && is_replay_outvoted(
+            &node.state(),
+            node.me(),
+            (fault.log.start, fault.rows_differ),
+            &view.node_reports(),
+        )
 }
 
 fn is_streaming(node: &Node, epoch: Epoch) -> bool {
@@ -197,7 +216,7 @@ async fn check_identity(
 /// safe because another node leads. If the new copy does not start either, the copy is not the cause, and a
 /// person has to look.
 async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileError> {
-    match engine.start().await {
+    match node.start_database(engine).await {
         Ok(()) => {
             node.update_reconciler(|r| {
                 r.start_failures = 0;

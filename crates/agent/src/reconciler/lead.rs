@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use trine_engine_core::EngineError;
-use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, SyncRule, SyncSetting};
+use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, Position, SyncRule, SyncSetting};
 
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
@@ -97,6 +97,7 @@ pub(super) async fn promote(
     engine: &Replication,
     epoch: Epoch,
     sync: &SyncSetting,
+    required: Position,
 ) -> bool {
     node.update_reconciler(|r| r.work = Some("being promoted"));
     let members: BTreeSet<NodeName> = node.state().members.keys().cloned().collect();
@@ -139,7 +140,11 @@ pub(super) async fn promote(
     let last_loss = state.guarded_until.map_or(Some(epoch), |_| state.last_loss);
     // The only node that may lead comes back through a caretaker, and never through a request.
     let sealed = sealed.planned(is_asked || !state.has_successor()).after_loss(last_loss);
-    let (mut promotion, began) = (pin!(engine.promote(epoch, &members, sealed)), Instant::now());
+    let promotion = async {
+        engine.promote(epoch, &members, sealed).await?;
+        check_fork(node, epoch, required).await
+    };
+    let (mut promotion, began) = (pin!(promotion), Instant::now());
     let promoted = loop {
         match timeout(PROMOTE_TIMEOUT / 10, &mut promotion).await {
             Err(_) if !node.gives_up(began.elapsed(), PROMOTE_TIMEOUT).await => {}
@@ -158,6 +163,19 @@ pub(super) async fn promote(
     };
     fence(node, epoch, FenceReason::Database, &why);
     false
+}
+
+/// Checks that the new epoch continues all the log that this node was elected with. No other node gets the
+/// history before, so none is rewound to a fork that is too early.
+async fn check_fork(node: &Node, epoch: Epoch, required: Position) -> Result<(), EngineError> {
+    let history = node.engine.history().await?;
+    let Some(fork) = history.forks.last().filter(|fork| fork.end < required.offset) else { return Ok(()) };
+    let fork = Position { epoch: fork.epoch, offset: fork.end };
+    let why = format!("it was elected with data up to {required}, but its promotion has ended at {fork}");
+    // The copy has the newest epoch now, and would win the next election with it.
+    node.proof.note_short_log(&why, node.clock.wall_ms());
+    let _ = node.proof.save().await;
+    Err(EngineError::PromoteFailed { epoch, why })
 }
 
 pub(super) fn give_up(node: &Arc<Node>, epoch: Epoch, why: &str) {
@@ -200,7 +218,8 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
             return step_down_cleanly(node, epoch).await;
         }
         if !node.fencing.is_stop_slow() {
-            return end_epoch(node, epoch, sleep(STOP_TIMEOUT), node.fencing.hand_over()).await;
+            return end_epoch(node, epoch, sleep(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
+                .await;
         }
     }
     tracing::info!(%epoch, "handing over without a checkpoint: clients would wait long for it");
@@ -215,7 +234,8 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
 
 /// Like [`step_down`], with a clean stop however long it takes.
 pub(super) async fn step_down_cleanly(node: &Arc<Node>, epoch: Epoch) {
-    end_epoch(node, epoch, node.fencing.stalled(STOP_TIMEOUT), node.fencing.hand_over()).await;
+    end_epoch(node, epoch, node.fencing.stalled(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
+        .await;
 }
 
 async fn end_epoch(

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trine_engine_core::{EngineError, ProcessState};
 use trine_platform::error_chain;
-use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, leader_step, longest_lease};
+use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, Proof, leader_step, longest_lease};
 use trine_transport::CallError;
 
 use crate::node::{Node, Replication};
@@ -85,6 +85,11 @@ enum ReconcileError {
     NoLaterBackup(String),
     #[error("can't make a copy from the store")]
     NewCopy(#[source] catch_up::CatchUpError),
+    #[error(
+        "no other standby has replayed this transaction, so the primary's copy may be the wrong one, and \
+         this copy is kept: see \"Both standbys stop\" in docs/emergencies.md"
+    )]
+    PrimarySuspected,
     #[error("can't find the address of {node}")]
     Address { node: NodeName, source: CallError },
 }
@@ -160,7 +165,9 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
                     ReconcileError::CostlyStep { costly, .. } => {
                         backoff.record_failure(costly, retry_context.clone())
                     }
-                    ReconcileError::Store(_) | ReconcileError::NoLaterBackup(_) => {
+                    ReconcileError::Store(_)
+                    | ReconcileError::NoLaterBackup(_)
+                    | ReconcileError::PrimarySuspected => {
                         backoff.record_failure(CostlyStep::Start, retry_context.clone())
                     }
                     ReconcileError::NewCopy(_) => {
@@ -200,7 +207,7 @@ async fn stop_for_restart(node: &Node, goal: &Goal, changes: &mut ChangeWatcher)
         }
         node.update_reconciler(|r| (r.following, r.work) = (None, Some("restarting the database")));
         tokio::select! {
-            _ = tokio::time::timeout(STOP_TIMEOUT, node.fencing.stop()) => {}
+            _ = tokio::time::timeout(STOP_TIMEOUT, node.planned_stop(node.fencing.stop())) => {}
             () = changes.wait_other_goal(node, goal) => {}
         }
         node.fencing.kill();
@@ -286,6 +293,7 @@ async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Resul
             crate::observe::require_disks(node).await?;
             node.update_reconciler(|r| r.work = Some("creating the first copy"));
             engine.bootstrap().await.map_err(engine_error("can't create the first copy"))?;
+            node.proof.note_new_copy(Proof::Proved, None, node.clock.wall_ms());
             node.inspect().await;
             Ok(Outcome::RetrySoon)
         }
@@ -302,7 +310,7 @@ async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Resul
                     }
                     Ok(Outcome::Reached(None))
                 }
-                LeaderStep::Promote if !lead::promote(node, engine, *epoch, sync).await => {
+                LeaderStep::Promote if !lead::promote(node, engine, *epoch, sync, *required).await => {
                     Ok(Outcome::RetrySoon)
                 }
                 LeaderStep::Promote | LeaderStep::Lead => {

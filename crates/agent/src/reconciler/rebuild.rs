@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_api::NodeState;
+use trine_engine_core::common::replace_copy::keep_when_replaced;
 use trine_engine_core::{EpochHistory, Upstream};
 use trine_platform::{error_chain, shorten};
 use trine_protocol::{
     Change, ClusterState, CopyState, Disruption, DisruptionPermit, EventKind, Evidence, NodeName,
-    OperatorRequest, Repair, admit,
+    OperatorRequest, Proof, Repair, admit, has_better_source,
 };
 
 use super::held_rebuild::is_held;
@@ -32,7 +33,7 @@ pub(super) fn require_rebuild(node: &Arc<Node>, why: &str) {
 
 /// Gives up a standby's damaged copy once commits can go on without it, on copies without a known fault.
 pub(crate) fn replace_damaged_copy(node: &Arc<Node>) {
-    let Some(damage) = node.engine.damage() else { return };
+    let Some(damage) = node.damage() else { return };
     let state = node.state();
     if let Ok(permit) = admit(&state, &node.readiness(&state), Disruption::Repair(node.me())) {
         give_up_copy(node, &permit, &state, &damage);
@@ -86,6 +87,11 @@ pub(super) async fn rebuild(
         (None, CopyState::Complete, None) => return Ok(Outcome::RetrySoon),
         _ => {}
     }
+    if awaits_comparison(node, &upstream.node) {
+        node.update_reconciler(|r| r.work = Some("waiting until the primary's copy has been compared"));
+        tokio::time::sleep(super::RETRY_DELAY).await;
+        return Ok(Outcome::RetrySoon);
+    }
     if rebuild_request(&node.state(), node.me()).is_none() && is_held(node, data).await {
         return Ok(Outcome::RetrySoon);
     }
@@ -117,6 +123,28 @@ pub(super) async fn rebuild(
     Ok(Outcome::RetrySoon)
 }
 
+/// Whether the primary may still turn out to be the wrong source.
+fn awaits_comparison(node: &Node, primary: &NodeName) -> bool {
+    let (state, view) = (node.state(), node.cluster_view.borrow());
+    // Before the epoch is open, nothing is compared, and commits may wait for this copy.
+    let Some(source) = view.reports.get(primary).filter(|_| state.is_open()) else { return false };
+    let has_better = has_better_source(&state, node.me(), &view.node_reports());
+    let Some(number) = rebuild_request(&state, node.me()) else {
+        // An older primary would never be proved.
+        return has_better && source.comparisons.is_some();
+    };
+    // After one comparison, the person's word counts.
+    source.comparisons.as_ref().is_some_and(|known| known.checked_request != number)
+        || (has_better && source.report.proof == Proof::Damaged)
+}
+
+/// Lets the next new copy set the old one aside under this name, or not.
+pub(super) async fn keep_old_copy(node: &Node, name: Option<String>) -> Result<(), ReconcileError> {
+    let home = node.config().data_home();
+    let noted = node.host.blocking().run(move || keep_when_replaced(&home, name.as_deref())).await;
+    noted.map_err(engine_error("can't set the copy aside"))
+}
+
 async fn copy(
     node: &Arc<Node>,
     engine: &Replication,
@@ -135,10 +163,21 @@ async fn copy(
     // with the old one.
     let cut_off = engine.cut_off().await;
     node.update_reconciler(|r| r.following = None);
-    if engine.check_room().await.is_err() {
+    let has_room = engine.check_room().await.is_ok();
+    if !has_room {
         wait_redundant(node).await;
     }
-    let keeps_old = *node.site.has_foreign_copy.borrow();
+    let (keeps_old, old) = (*node.site.has_foreign_copy.borrow(), node.proof.record());
+    let outvoted =
+        (old.is_worth_keeping && has_room && !keeps_old).then(|| format!("outvoted-{}", old.wrong_ms));
+    if outvoted.is_some() {
+        keep_old_copy(node, outvoted.clone()).await?;
+    }
+    // A new cluster has no other copy that its first one could differ from.
+    let state = node.state();
+    let is_founding =
+        is_first && !state.is_open() && state.rules_in_force().iter().all(|rule| rule.acks == 0);
+    node.proof.note_copying(primary, node.clock.wall_ms());
     if !keeps_old
         && is_redundant(&node.state(), node.me())
         && engine.make_room().await.map_err(engine_error("can't free space for a new copy"))?
@@ -150,7 +189,8 @@ async fn copy(
     // A person who asks for a rebuild doubts the data, and the store may have the same damage.
     let is_requested = rebuild_request(&node.state(), node.me()).is_some();
     let backup = if is_requested { None } else { try_store_copy(node, engine, primary, history).await };
-    let text = if let Some(backup) = backup {
+    let mut text = if let Some(backup) = backup {
+        node.proof.note_new_copy(Proof::Unproved, Some(node.me().clone()), node.clock.wall_ms());
         format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
     } else {
         node.progress.send_replace(trine_engine_core::Progress::default());
@@ -159,8 +199,15 @@ async fn copy(
             .rebuild_from(upstream, cut_off, Some(history.identity), &node.progress)
             .await
             .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
+        let source = node.cluster_view.borrow().reports.get(primary).map(|full| full.report.proof);
+        let proof = source.unwrap_or_default().max(Proof::Unproved);
+        node.proof.note_new_copy(proof, Some(primary.clone()).filter(|_| !is_founding), node.clock.wall_ms());
         format!("{} has a fresh copy of the data of {primary}", node.me())
     };
+    if let Some(name) = outvoted {
+        keep_old_copy(node, None).await?;
+        text += &format!(", and keeps its old one as {name}: delete it when you have checked its rows");
+    }
     if let Some(site) = node.site().filter(|_| keeps_old) {
         super::site_copy::note_checked(node, &site).await?;
     }

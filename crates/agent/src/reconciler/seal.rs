@@ -71,7 +71,7 @@ pub(super) async fn seal(
         wait_stopped(node).await;
     }
     let_others_open(node).await;
-    engine.start().await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
+    node.start_database(engine).await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
     if seen.received > seen.replayed {
         let received = engine.seal_before_replay().await.map_err(engine_error("can't seal the database"))?;
         node.update_reconciler(|r| r.received = received.map(|position| (epoch, position)));
@@ -81,12 +81,13 @@ pub(super) async fn seal(
         crate::store::report_replay_error(node, &node.inspect().await).await;
     }
     let sealed = sealed.map_err(engine_error("can't seal the database"))?;
-    let (position, log_reset) = (sealed.position(), sealed.is_log_reset());
+    let (position, log_reset) = (sealed.position(), sealed.is_log_reset() || node.proof.has_short_log());
+    let received = sealed.received().map(|end| (epoch, end));
     node.set_sealed_copy(Some((epoch, sealed)));
     tracing::info!(%epoch, ?position, log_reset, "sealed");
     node.update_reconciler(|r| {
         r.sealed = Some((epoch, Some(position)));
-        r.log_reset = log_reset;
+        (r.log_reset, r.received) = (log_reset, received);
         r.needs = None;
         r.rebuilds_for = None;
     });

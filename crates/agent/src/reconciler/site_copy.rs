@@ -69,7 +69,7 @@ pub(super) async fn read_position(
         node.fencing.kill();
         wait_stopped(node).await;
     }
-    let started = engine.start().await;
+    let started = node.start_database(engine).await;
     let has_failed = matches!(started, Err(EngineError::StartFailed { .. }));
     node.update_reconciler(|r| r.start_failures = if has_failed { r.start_failures + 1 } else { 0 });
     if node.reconciler.borrow().start_failures == MAX_START_FAILURES {

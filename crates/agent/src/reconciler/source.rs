@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_engine_core::EngineError;
-use trine_engine_core::common::replace_copy::keep_when_replaced;
 use trine_protocol::{
     CopyState, EpochState, Goal, Record, Repair, Site, SiteSource, SiteStage, SiteStanding,
 };
@@ -18,9 +17,9 @@ use trine_store::LogHistory;
 
 use super::feed::{self, Feed};
 use super::lead::{give_up, step_down_cleanly};
-use super::rebuild::require_rebuild;
+use super::rebuild::{keep_old_copy, require_rebuild};
 use super::site_copy::{aside_folder, checked, note_checked, read_position};
-use super::{Outcome, ReconcileError, engine_error};
+use super::{Outcome, ReconcileError};
 use crate::node::{Node, Replication};
 use crate::observe::require_disks;
 
@@ -210,15 +209,10 @@ async fn check_copy(
     let Goal::Follow { epoch, primary, repair: repair @ Some(Repair::Rebuild) } = goal else {
         return Ok(Outcome::RetrySoon);
     };
-    let keep = async |name: Option<String>| {
-        let home = node.config().data_home();
-        let noted = node.host.blocking().run(move || keep_when_replaced(&home, name.as_deref())).await;
-        noted.map_err(engine_error("can't set the copy aside"))
-    };
-    keep(aside_folder(node).file_name().map(|name| name.display().to_string())).await?;
+    keep_old_copy(node, aside_folder(node).file_name().map(|name| name.display().to_string())).await?;
     let outcome = super::follow::follow(node, engine, *epoch, primary, *repair).await?;
     if !*node.site.has_foreign_copy.borrow() {
-        keep(None).await?;
+        keep_old_copy(node, None).await?;
     }
     Ok(outcome)
 }

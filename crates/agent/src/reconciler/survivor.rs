@@ -174,7 +174,7 @@ async fn start_and_seal(node: &Node, engine: &Replication) -> Result<Sealed, Eng
             node.fencing.kill();
             wait_stopped(node).await;
         }
-        let sealed = match engine.start().await {
+        let sealed = match node.start_database(engine).await {
             Ok(()) => engine.seal().await,
             Err(error) => Err(error),
         };

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use trine_api::BackupRequest;
 use trine_engine_core::EngineError;
 use trine_platform::error_chain;
-use trine_protocol::{EventKind, Evidence, Position, differing_copies};
+use trine_protocol::{EventKind, Evidence, Position, Proof, best_proof, differing_copies};
 use trine_store::{BaseWriter, Manifest, NewBackup, Store, StoreError};
 
 use super::Context;
@@ -18,6 +18,8 @@ use crate::node::{Core, ShipOrder};
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a checkpoint on the primary may take.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a backup waits for the comparison of its copy.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the primary is asked, with this pause. The work of hours should not fail for one lost call.
 const SAMPLE_ATTEMPTS: (u32, Duration) = (10, Duration::from_secs(1));
 /// How often a backup that waits for its log asks for an order. Each order causes the next request, so
@@ -41,8 +43,10 @@ pub(super) enum BackupError {
     PrimaryChanged,
     #[error("the new backup can't be restored either: {0}")]
     Lost(String),
-    #[error("this node's copy differs from the others: choose another node with --node")]
+    #[error("this node's copy is damaged or differs from the others: choose another node with --node")]
     CopyDiffers,
+    #[error("this node's copy is unproved since its crash: wait, or choose another node with --node")]
+    CopyUnproved,
 }
 
 /// Returns when the store has the backup and the log that it needs. The backup contains each commit that was
@@ -65,18 +69,15 @@ pub(super) async fn make_backup(
     let parent = earlier.into_iter().rfind(|backup| backup.name.is_none());
     // A person may want to save what only this copy has. Any other backup would pass for the cluster's state.
     let is_named = request.name.is_some();
-    let check_copy = || {
-        let state = node.state();
-        let differs = state.primary() != Some(node.me()) && differing_copies(&state).contains_key(node.me());
-        if differs && !is_named { Err(BackupError::CopyDiffers) } else { Ok(()) }
-    };
-    check_copy()?;
+    let check_copy = async || if is_named { Ok(()) } else { wait_sound_copy(node).await };
+    check_copy().await?;
     let new = NewBackup { name: request.name, node: node.me().to_string(), started_ms, parent };
     let mut writer = BaseWriter::begin(&store, new).await?;
-    let made = match store_with_resume(cx, store, &mut writer, progress)
-        .await
-        .and_then(|stored| check_copy().map(|()| stored))
-    {
+    let stored = async {
+        let stored = store_with_resume(cx, store, &mut writer, progress).await?;
+        check_copy().await.map(|()| stored)
+    };
+    let made = match stored.await {
         Ok((start, end, finished_ms)) => writer.finish(start, end, finished_ms).await?,
         Err(error) => {
             if let Err(error) = writer.abort().await {
@@ -100,6 +101,24 @@ pub(super) async fn make_backup(
         node.spawn_record_event(EventKind::Failure, text, Evidence::new());
     }
     Ok(made)
+}
+
+/// Refuses a copy that differs. One that is trusted less than another has some time to be proved.
+async fn wait_sound_copy(node: &Core) -> Result<(), BackupError> {
+    let (mut views, began) = (node.cluster_view.subscribe(), node.clock.now());
+    loop {
+        let (state, own) = (node.state(), node.own_proof());
+        let is_worse = Some(own) < best_proof(&state, &views.borrow_and_update().node_reports());
+        let differs = state.primary() != Some(node.me()) && differing_copies(&state).contains_key(node.me());
+        match own {
+            _ if !differs && !is_worse => return Ok(()),
+            Proof::Unproved if !differs && node.clock.now().since(began) < PROOF_TIMEOUT => {
+                let _ = timeout(PROOF_TIMEOUT, views.changed()).await;
+            }
+            Proof::Unproved if !differs => return Err(BackupError::CopyUnproved),
+            _ => return Err(BackupError::CopyDiffers),
+        }
+    }
 }
 
 fn present_store(node: &Core) -> Result<Store, BackupError> {
@@ -138,7 +157,8 @@ async fn store_with_resume(
             BackupError::NoStore(_)
             | BackupError::NoLog
             | BackupError::Lost(_)
-            | BackupError::CopyDiffers => false,
+            | BackupError::CopyDiffers
+            | BackupError::CopyUnproved => false,
         };
         if !may_pass {
             return Err(error);

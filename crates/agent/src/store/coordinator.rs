@@ -349,7 +349,12 @@ async fn evaluate(cx: &Context, takeover: &mut Takeover, order: &ShipOrder, answ
         let has_store =
             |name: &NodeName| answered().any(|(n, a)| n == name && a.instance == order.log.instance);
         let differing = trine_protocol::differing_copies(&node.state());
-        let is_fit = |name: &NodeName| node.state().handicap(name).is_none() && !differing.contains_key(name);
+        let view = node.cluster_view.borrow();
+        let best = trine_protocol::best_proof(&node.state(), &view.node_reports());
+        let is_fit = |name: &NodeName| {
+            let is_trusted = view.reports.get(name).is_none_or(|full| Some(full.report.proof) >= best);
+            is_trusted && node.state().handicap(name).is_none() && !differing.contains_key(name)
+        };
         let is_ready = |name: &NodeName| streams(name) && has_store(name) && is_fit(name);
         let survey =
             answered().find(|(name, _)| *name == takeover.shipper()).and_then(|(_, a)| a.survey.as_ref());

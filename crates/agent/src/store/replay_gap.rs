@@ -55,7 +55,7 @@ pub(crate) async fn report_replay_gap(node: &Arc<Core>, epoch: Epoch, log: Range
     let _ = timeout(node.clock.patient(STEP_TIMEOUT), report).await;
 }
 
-/// On the primary, whose copy is the only one that is sure to be right.
+/// On the primary, whose copy is the only one that is past the gap.
 pub(crate) fn back_up_after_gap(node: &Arc<Core>) {
     change_order(node, |order| order.audit_round += 1);
     node.store.ship_now.notify_one();

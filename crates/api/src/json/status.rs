@@ -239,6 +239,9 @@ pub struct NodeStatus {
     /// The latest comparison of the copies' content. Set only on the primary that has run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerificationStatus>,
+    /// How far the node's copy is trusted. `None`: the node has no copy, or the only one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<trine_protocol::Proof>,
     /// The node's present problem, in one sentence.
     #[serde(default)]
     pub problem: Option<String>,
@@ -306,6 +309,9 @@ pub struct VerificationStatus {
     pub number: u64,
     /// Whether the comparison is still running.
     pub running: bool,
+    /// Whether the comparison is paced, because nobody waits for it. It may have resumed an earlier one.
+    #[serde(default)]
+    pub paced: bool,
     /// How many bytes of content were compared.
     pub done_bytes: u64,
     /// How many bytes of content there are to compare.

@@ -371,6 +371,7 @@ fn refusals_are_reported_with_their_exit_code() {
 #[test]
 fn what_a_comparison_has_found() {
     let seen = VerificationStatus {
+        paced: false,
         number: 1,
         done_bytes: 2_600_000,
         total_bytes: 2_600_000,

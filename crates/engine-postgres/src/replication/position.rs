@@ -8,8 +8,8 @@ use std::time::Duration;
 use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use trine_engine_core::guard::{blocking, process_tree};
-use trine_engine_core::{CopyId, EngineError, EpochHistory, Role};
-use trine_protocol::{Epoch, Moment, Position};
+use trine_engine_core::{CopyId, EngineError, EpochHistory, Role, Sealed};
+use trine_protocol::{Epoch, Moment, Position, SMALLEST_PAGE};
 
 use super::early_receiver::MIN_BACKLOG;
 use crate::Postgres;
@@ -192,11 +192,21 @@ impl Postgres {
         Ok(Some(Position { epoch: Epoch(self.timeline_history(None).await?.timeline_at(offset)), offset }))
     }
 
-    /// The position of a standby that receives no log.
-    pub(crate) async fn sealed_position(&self, session: &PgSession) -> Result<Position, EngineError> {
-        let offset = self.replay_all(session).await?;
-        let startup = self.replay_state(session).await?.pid;
-        Ok(Position { epoch: Epoch(self.timeline_history(startup).await?.timeline_at(offset)), offset })
+    /// The position of a standby that receives no log. Only what it can replay counts.
+    pub(crate) async fn sealed_position(&self, session: &PgSession) -> Result<Sealed, EngineError> {
+        let end = self.replay_all(session).await?;
+        let now = self.replay_state(session).await?;
+        let history = self.timeline_history(now.pid).await?;
+        let at = |offset| Position { epoch: Epoch(history.timeline_at(offset)), offset };
+        if end <= now.replayed {
+            return Ok(Sealed::at(at(now.replayed)));
+        }
+        // A primary sends its WAL up to the end of a record, or of a page.
+        if end.is_multiple_of(SMALLEST_PAGE) {
+            return Ok(Sealed::at(at(now.replayed)).with_unfinished_record(at(end)));
+        }
+        tracing::error!(now.replayed, end, "the WAL is damaged: its replay stops before its last record");
+        Ok(Sealed::with_reset_log(at(now.replayed)))
     }
 
     /// The end of a sealed standby's log, and its history up to the last whole record. Two copies diverge

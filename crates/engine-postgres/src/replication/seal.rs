@@ -20,12 +20,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Postgres {
-    pub(crate) async fn seal(&self) -> Result<Position, EngineError> {
+    pub(crate) async fn seal(&self) -> Result<trine_engine_core::Sealed, EngineError> {
         let _lock = self.operation_lock.lock().await;
         let session = self.session_unless_closed().await?;
         self.cut_replication().await?;
         let Some(session) = session else {
-            return self.closed_log().await.map(|log| Position { epoch: log.epoch, offset: log.end });
+            let log = self.closed_log().await?;
+            return Ok(trine_engine_core::Sealed::at(Position { epoch: log.epoch, offset: log.end }));
         };
         let position = self.sealed_position(&session).await?;
         self.return_session(session);

@@ -88,7 +88,7 @@ pub(super) fn epoch_begun(epoch: Epoch, because: &str) -> NewEvent {
 
 /// The epoch has a primary.
 pub(super) fn elected(primary: &NodeName, epoch: Epoch, caretaker: bool) -> NewEvent {
-    let what = if caretaker { "only hands over its data (priority 0)" } else { "is primary" };
+    let what = if caretaker { "only hands over its data" } else { "is primary" };
     NewEvent::new(EventKind::Failover, format!("{primary} {what} in epoch {epoch}"))
 }
 

@@ -329,6 +329,7 @@ impl Engine for SimEngine {
                 return Err(EngineError::OtherCluster { what: "the primary".to_owned(), found, expected });
             }
             let log = source.log.get(..source.flushed).unwrap_or_default().to_vec();
+            w.note_rebuild(i, up);
             let db = &mut w.machine(i).db;
             db.kill();
             db.replace(log);
@@ -373,6 +374,14 @@ impl Engine for SimEngine {
             .wait(run_id, passed)
             .await
             .map_err(|e| EngineError::BarrierFailed { epoch, why: e.to_string() })
+    }
+
+    async fn verify(
+        &self,
+        _: Option<u64>,
+        progress: &watch::Sender<trine_engine_core::Verification>,
+    ) -> Result<(), EngineError> {
+        self.handle.verify(progress).await
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {

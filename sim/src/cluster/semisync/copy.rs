@@ -128,6 +128,7 @@ pub(super) async fn rebuild_from(
     }
     let log = committed(handle, upstream).await?;
     handle.with(|w, i| {
+        w.note_rebuild(i, up);
         let db = &mut w.machine(i).db;
         db.kill();
         db.replace(log);

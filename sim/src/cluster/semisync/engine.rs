@@ -338,6 +338,18 @@ impl Engine for SemiSyncEngine {
         self.handle.wait(run_id, over).await.map_err(|e| failed(e.to_string()))?
     }
 
+    async fn verify(
+        &self,
+        _: Option<u64>,
+        progress: &watch::Sender<trine_engine_core::Verification>,
+    ) -> Result<(), EngineError> {
+        self.handle.verify(progress).await
+    }
+
+    fn replay_fault(&self) -> Option<trine_engine_core::ReplayFault> {
+        self.handle.with(World::replay_fault)
+    }
+
     async fn prepare_stop(&self) -> Result<(), EngineError> {
         self.handle.with(World::note_switchover);
         self.handle.disk_delay(1, 50).await;

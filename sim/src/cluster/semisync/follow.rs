@@ -26,6 +26,10 @@ impl SemiSyncEngine {
         let run_id = self.handle.require_role(Role::Standby, "follow")?;
         let up = self.handle.with(|w, _| w.index(&upstream.node)).ok_or(EngineError::NotRunning)?;
         let epoch = history.epoch.0;
+        if self.handle.with(|w, i| w.replay_fault(i)).is_some() {
+            self.cut_replication();
+            return Ok(FollowOutcome::Diverged("its replay has failed".to_owned()));
+        }
         if self.handle.with(|w, i| w.machine(i).db.semi.upstream()) != Some((up, epoch)) {
             self.complete_log(run_id, Some(history)).await?;
             self.handle.with(|w, i| w.machine(i).db.semi.receiver = None);

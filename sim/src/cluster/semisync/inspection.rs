@@ -64,6 +64,7 @@ pub(super) fn inspect_database(w: &mut World, i: usize) -> Inspection {
     // The lag is in whole seconds, so a standby that is only a little behind reports zero.
     seen.lag = seen.streaming.then_some(Duration::ZERO);
     let upstream = db.semi.upstream();
+    seen.streaming &= w.replay_fault(i).is_none();
     seen.following = upstream.and_then(|(up, _)| w.machines.get(up)).map(|m| m.name.clone());
     seen
 }

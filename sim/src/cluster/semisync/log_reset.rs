@@ -22,7 +22,7 @@ const COMMIT_DELAY: u64 = 1000 * MS;
 impl Database {
     /// Returns the number of the log's end after the first `length` records. A log that was reset ends before
     /// all epochs.
-    pub(super) fn log_number(&self, product: Product, length: usize) -> u64 {
+    pub(in crate::cluster) fn log_number(&self, product: Product, length: usize) -> u64 {
         match self.semi.log_reset_at {
             Some(_) => 0,
             None => log_end::number(product, self.log.get(..length).unwrap_or_default()),

@@ -41,6 +41,7 @@ impl World {
             true => (db.replayed + 1, SLOW_APPLY),
             false => (db.log.len(), self.rng.random_range(0..=slowest) * MS),
         };
+        let upto = upto.min(self.replay_stop(i).unwrap_or(upto));
         let db = &mut self.machine(i).db;
         (db.replayed, db.next_replay) = (upto, now + takes);
         // Applied transactions are committed on the standby, and on disk.

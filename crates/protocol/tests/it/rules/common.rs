@@ -122,6 +122,9 @@ pub(crate) fn report(state: &ClusterState, database: DatabaseState) -> NodeRepor
         standbys,
         reaches: BTreeSet::new(),
         short_of_room: false,
+        acknowledged: Position::default(),
+        proof: trine_protocol::Proof::Proved,
+        is_clone: false,
         level: FeatureLevel::default(),
     }
 }

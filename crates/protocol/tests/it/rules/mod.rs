@@ -11,6 +11,7 @@ mod members;
 mod operations;
 mod patience;
 mod problems;
+mod proofs;
 mod replacements;
 mod rollout;
 mod service;

@@ -112,6 +112,9 @@ impl World {
             standbys: self.streaming_standbys(i),
             reaches: self.reaches(i),
             short_of_room: false,
+            acknowledged: trine_protocol::Position::default(),
+            proof: trine_protocol::Proof::Proved,
+            is_clone: false,
             level: FeatureLevel::default(),
         })
     }
