@@ -177,6 +177,10 @@ impl Disk for SimDisk {
             path: PathBuf::from(from),
             source: io::Error::from(io::ErrorKind::NotFound),
         };
+        if let Some(log) = inner.logs.remove(from) {
+            inner.logs.insert(to.to_owned(), log);
+            return Ok(());
+        }
         let content = inner.files.remove(from).ok_or_else(missing)?;
         inner.files.insert(to.to_owned(), content);
         if let Some(synced) = inner.synced.remove(from) {
