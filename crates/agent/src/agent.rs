@@ -26,8 +26,8 @@ use trine_transport::{Identity, Peers};
 use crate::alarms::{run_restraints, run_trouble_monitor};
 use crate::applications::run_extension_list;
 use crate::controller::{
-    announce_new_vote, awaits_new_vote, complete_reform, give_up_vote, pending_reform, prepare_restart,
-    run_controller, run_file_comparison, run_peer_checks,
+    announce_new_vote, awaits_new_vote, complete_reform, give_up_vote, leave_damaged_log, pending_reform,
+    prepare_restart, run_controller, run_file_comparison, run_peer_checks,
 };
 use crate::disks::DiskProblem;
 use crate::dns::Dns;
@@ -263,7 +263,8 @@ async fn start_on(
         let peers = Peers::new(identity.clone(), network.clone(), addresses.collect::<BTreeMap<_, _>>());
         let peers = Arc::new(peers.with_clock(clock.clone()));
         crate::rollout::set_peers(&peers, &specification, config.ports.peer);
-        let raft = consensus(&config, start_mode, &disk, &peers).await?;
+        let raft = consensus(&config, start_mode, &disk, &peers).await;
+        let raft = raft.map_err(|e| leave_damaged_log(e, (&config, start_mode), &*disk, clock.wall_ms()))?;
         Ok::<_, AgentError>((peers, raft))
     };
     // The connections to the other nodes carry the renewals. Like consensus, they run on the runtime in whose

@@ -92,6 +92,12 @@ pub enum AgentError {
     /// Consensus can't start.
     #[error("consensus can't start")]
     Consensus(#[source] trine_consensus::ConsensusError),
+    /// The consensus log is damaged, and no other voter can give the state back.
+    #[error(
+        "{0}, and this node has no group that it could join again. Its data is not affected: see \"The \
+         consensus log is damaged\" in docs/emergencies.md, which begins a new group with this data"
+    )]
+    NoGroupToJoin(trine_consensus::RaftLogError),
     /// The engine can't be opened, or can't take over the database.
     #[error("{}", match .0 {
         EngineError::Config(_) => "trine.toml can't be used",

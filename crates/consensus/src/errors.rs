@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trine_platform::DiskError;
-use trine_protocol::{FeatureLevel, NodeName};
+use trine_protocol::FeatureLevel;
 
 /// The log on this node's disk can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -27,18 +27,24 @@ pub enum RaftLogError {
     },
     /// The content of the log is not what was written. This node must not vote, because it may have forgotten
     /// a promise.
-    #[error(
-        "the consensus log {file} is damaged, or another version of trine has written it ({reason}). This \
-         node must not vote with this log. If the log is damaged, run `trine node replace {node}` on a \
-         healthy node: this gives {node} a new identity and copies the state back"
-    )]
+    #[error("the consensus log {file} is damaged ({reason})")]
     Damaged {
         /// The path of the log file.
         file: String,
         /// What is wrong with the file.
         reason: String,
-        /// This node.
-        node: NodeName,
+    },
+    /// The checksums are right, but this version does not understand the content. The other voters are likely
+    /// to have the same log.
+    #[error(
+        "another version of trine has written the consensus log {file} ({reason}): start the agent with the \
+         version that ran here before"
+    )]
+    Unreadable {
+        /// The path of the log file.
+        file: String,
+        /// What can't be read.
+        reason: String,
     },
     /// The cluster uses a feature level that this version does not know. Nothing was changed.
     #[error("the consensus log {file} was written by a newer trine: {}", crate::levels::explain(*level))]

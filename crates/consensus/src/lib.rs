@@ -9,6 +9,7 @@
 //! nodes. A voter that lost its disk comes back under a new id. So no voter can forget a vote that it gave.
 
 mod backend;
+mod change_count;
 mod config;
 mod consensus;
 mod election_gate;
@@ -37,6 +38,6 @@ pub use errors::{ConsensusError, RaftLogError};
 pub use raft::RaftConsensus;
 pub use types::{ConsensusStatus, Membership};
 
-/// The files of a [`Disk`](trine_platform::Disk) that hold a voter's log and id. A node without both files
+/// The files of a [`Disk`](trine_platform::Disk) that hold a voter's log and id. A node without these files
 /// comes back as a new voter.
-pub const CONSENSUS_FILES: [&str; 2] = [store::LOG_FILE, store::ID_FILE];
+pub const CONSENSUS_FILES: [&str; 3] = [store::LOG_FILE, store::ID_FILE, change_count::COUNT_FILE];

@@ -112,16 +112,13 @@ impl RaftConsensus {
         let settings = Arc::new(config.for_openraft()?);
         let (cluster, me) = (config.cluster_id.clone(), config.me.clone());
         let place = disk.display_path(LOG_FILE);
-        let (store, mut loaded) = disk.blocking().run(move || RaftStore::open(&*disk, &cluster, &me)).await?;
+        let (store, mut loaded) = disk.blocking().run(move || RaftStore::open(disk, &cluster, &me)).await?;
         let (store, id, was_voter) = (Arc::new(store), loaded.id, watch::Sender::new(loaded.was_voter));
 
         let log = Log::new(store.clone(), &mut loaded);
-        let (machine, view) =
-            StateMachine::new(store.clone(), loaded.snapshot).map_err(|e| RaftLogError::Damaged {
-                file: place,
-                reason: format!("its snapshot can't be read: {e}"),
-                node: config.me.clone(),
-            })?;
+        let (machine, view) = StateMachine::new(store.clone(), loaded.snapshot).map_err(|e| {
+            RaftLogError::Unreadable { file: place, reason: format!("its snapshot can't be read: {e}") }
+        })?;
         let network = PeerNetwork { peers: peers.clone(), own_id: id, held: store.held.clone() };
         let raft = Raft::new(id, settings, network, log, machine).await;
         let raft = raft.map_err(|e| ConsensusError::Start(e.to_string()))?;

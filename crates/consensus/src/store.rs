@@ -11,6 +11,7 @@ use trine_platform::{Blocking, Disk, catch_panic};
 use trine_protocol::{FeatureLevel, NodeName};
 
 use crate::backend::BoxedBackend;
+use crate::change_count;
 use crate::errors::RaftLogError;
 use crate::held_entries::{EntryCounts, HeldEntries};
 use crate::levels;
@@ -33,6 +34,7 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const WAS_VOTER: &str = "was_voter";
+const CHANGES: &str = "changes";
 const HELD: &str = "held";
 const SNAPSHOT_META: &str = "snapshot_meta";
 const SNAPSHOT: &str = "snapshot";
@@ -77,6 +79,8 @@ pub(crate) struct RaftStore {
     /// `None` once it is closed.
     db: RwLock<Option<Database>>,
     blocking: Blocking,
+    /// The disk for the [`change_count`], and the voter's id. `None`: the log is not checked yet.
+    witness: Option<(Arc<dyn Disk>, u64)>,
     /// Its counts go to disk with the next entries.
     pub(crate) held: Arc<HeldEntries>,
 }
@@ -108,8 +112,8 @@ impl DbError {
         }
     }
 
-    fn into_store_error(self, file: String, node: &NodeName) -> RaftLogError {
-        let damaged = |file, reason| RaftLogError::Damaged { file, reason, node: node.clone() };
+    fn into_store_error(self, file: String) -> RaftLogError {
+        let damaged = |file, reason| RaftLogError::Damaged { file, reason };
         match self {
             Self::Redb(redb::Error::DatabaseAlreadyOpen) => RaftLogError::Busy { file },
             Self::Redb(redb::Error::Io(e)) => match e.kind() {
@@ -118,7 +122,7 @@ impl DbError {
                 _ => RaftLogError::Io { file, reason: e.to_string() },
             },
             Self::Redb(e) => damaged(file, e.to_string()),
-            Self::Json(what, e) => damaged(file, format!("{what} can't be read: {e}")),
+            Self::Json(what, e) => RaftLogError::Unreadable { file, reason: format!("{what}: {e}") },
             Self::Newer(level) => RaftLogError::Newer { file, level },
             Self::Closed => RaftLogError::Io { file, reason: "it is closed".to_owned() },
         }
@@ -128,19 +132,13 @@ impl DbError {
 impl RaftStore {
     /// Opens the log. If this node has never had a log, creates one under a new random id.
     pub(crate) fn open(
-        disk: &dyn Disk,
+        disk: Arc<dyn Disk>,
         cluster: &str,
         node: &NodeName,
     ) -> Result<(Self, LoadedState), RaftLogError> {
         let file = || disk.display_path(LOG_FILE);
-        let damaged = |reason: String| RaftLogError::Damaged { file: file(), reason, node: node.clone() };
-        let mark = match disk.read(ID_FILE)? {
-            None => None,
-            Some(text) => Some(serde_json::from_slice::<Owner>(&text).map_err(|e| {
-                let reason = format!("{e}");
-                RaftLogError::Damaged { file: disk.display_path(ID_FILE), reason, node: node.clone() }
-            })?),
-        };
+        let damaged = |reason: String| RaftLogError::Damaged { file: file(), reason };
+        let mark = disk.read(ID_FILE)?.map(|text| serde_json::from_slice::<Owner>(&text).ok());
         let backend = disk.open_log(LOG_FILE)?;
         let fresh = backend.len().map_err(|e| RaftLogError::Io { file: file(), reason: e.to_string() })? == 0;
         if fresh && mark.is_some() {
@@ -148,22 +146,29 @@ impl RaftStore {
         }
         // redb verifies the checksum of every page here. A damaged file can still make redb panic.
         let opened = catch_panic(|| Self::open_database(backend, disk.blocking(), fresh, cluster, node));
-        let (store, owner, mut loaded) = opened
+        let (mut store, owner, mut loaded) = opened
             .map_err(|_| damaged("its structure is broken".to_owned()))?
-            .map_err(|error| error.into_store_error(file(), node))?;
+            .map_err(|error| error.into_store_error(file()))?;
         if owner.cluster != cluster || owner.node != node.as_str() {
             return Err(RaftLogError::Foreign { file: file(), node: owner.node, cluster: owner.cluster });
         }
-        match mark {
-            None => disk.write(ID_FILE, &serde_json::to_vec(&owner).unwrap_or_default())?,
-            Some(mark) if mark != owner => {
+        let counted = change_count::last(&*disk)?.filter(|(id, _)| *id == owner.id).map(|(_, count)| count);
+        let changes = store.read(|meta, _| get(meta, CHANGES)).map_err(|e| e.into_store_error(file()))?;
+        if counted > changes {
+            return Err(damaged("it has lost its last changes".to_owned()));
+        }
+        match mark.flatten() {
+            Some(mark) if mark == owner => {}
+            Some(mark) if mark.id != owner.id && counted.is_none() => {
                 return Err(damaged(format!(
                     "it belongs to voter {}, but the file {ID_FILE} names voter {}",
                     owner.id, mark.id
                 )));
             }
-            Some(_) => {}
+            // The log has the same, with a checksum.
+            _ => disk.write(ID_FILE, &serde_json::to_vec(&owner).unwrap_or_default())?,
         }
+        store.witness = Some((disk.clone(), owner.id));
         store.migrate(&mut loaded).map_err(|e| RaftLogError::Io { file: file(), reason: e.to_string() })?;
         Ok((store, loaded))
     }
@@ -202,7 +207,7 @@ impl RaftStore {
         builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(!fresh);
         let waits = Arc::new(std::sync::atomic::AtomicBool::new(false));
         let db = builder.create_with_backend(BoxedBackend(backend, Arc::clone(&waits)))?;
-        let store = Self { db: RwLock::new(Some(db)), blocking, held: Arc::default() };
+        let store = Self { db: RwLock::new(Some(db)), blocking, witness: None, held: Arc::default() };
         let mut owner: Option<Owner> = None;
         if !fresh {
             owner = store.read(|meta, _| get(meta, OWNER))?;
@@ -322,11 +327,18 @@ impl RaftStore {
         let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
         // `Durability::Immediate` is redb's default: `commit()` returns after the fsync.
         let txn = db.as_ref().ok_or(DbError::Closed)?.begin_write()?;
-        {
+        let count = {
             let (mut meta, mut log) = (txn.open_table(META)?, txn.open_table(LOG)?);
             f(&mut meta, &mut log)?;
+            let count = get::<u64>(&meta, CHANGES)?.unwrap_or(0).saturating_add(1);
+            put(&mut meta, CHANGES, &count)?;
+            count
+        };
+        txn.commit()?;
+        if let Some((disk, id)) = &self.witness {
+            change_count::record(&**disk, *id, count);
         }
-        Ok(txn.commit()?)
+        Ok(())
     }
 
     fn read<T>(
@@ -355,7 +367,7 @@ fn put<T: Serialize>(
 }
 
 fn get<T: DeserializeOwned>(
-    meta: &redb::ReadOnlyTable<&'static str, &'static [u8]>,
+    meta: &impl ReadableTable<&'static str, &'static [u8]>,
     key: &'static str,
 ) -> Result<Option<T>, DbError> {
     match meta.get(key)? {

@@ -12,7 +12,7 @@ mod votes;
 
 pub(crate) use files::{config_findings, run_file_comparison, shared_values, swap_member_lists};
 pub(crate) use incarnations::{Greeting, own_greeting, wait_for_majority};
-pub(crate) use new_vote::{announce_new_vote, awaits_new_vote, give_up_vote};
+pub(crate) use new_vote::{announce_new_vote, awaits_new_vote, give_up_vote, leave_damaged_log};
 pub use reform::prepare_restart;
 pub(crate) use reform::{complete_reform, pending_reform, run_peer_checks};
 pub(crate) use runner::run_controller;

@@ -43,6 +43,29 @@ async fn a_reform_is_completed_after_the_restart() {
     assert!(pending_reform(&*t.disk).unwrap().is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_damaged_log_is_set_aside_only_by_a_node_that_can_join_others() {
+    use trine_consensus::{ConsensusError, RaftLogError, StartMode};
+
+    use crate::errors::AgentError;
+    let t = TestNode::new("n1").await;
+    t.node.voter.promise(Epoch(3)).await.unwrap();
+    t.disk.write("consensus.redb", b"old").unwrap();
+    let leave = |config: &trine_config::Config, mode| {
+        let damage = RaftLogError::Damaged { file: String::new(), reason: String::new() };
+        leave_damaged_log(AgentError::Consensus(ConsensusError::Store(damage)), (config, mode), &*t.disk, 7)
+    };
+    let (config, mut alone) = (t.node.config(), (*t.node.config()).clone());
+    alone.members.truncate(1);
+    for (config, mode) in [(&alone, StartMode::Join), (&config, StartMode::CreateOrJoin)] {
+        assert!(matches!(leave(config, mode), AgentError::NoGroupToJoin(_)));
+        assert_eq!(t.disk.list().unwrap(), ["consensus.redb", "promise.json"]);
+    }
+    let AgentError::Restart(restart) = leave(&config, StartMode::Join) else { panic!("no restart") };
+    prepare_restart(&*t.disk, &restart).unwrap();
+    assert_eq!(t.disk.list().unwrap(), ["damaged-7-consensus.redb", "gone-back"]);
+}
+
 /// Starts the checks of n2, and waits until they are done with n1 for the first time.
 async fn check_n1(t: &TestNode) {
     tokio::spawn(run_peer_checks(t.node.clone()));

@@ -28,7 +28,8 @@ fn state_of(release: &str) -> TempDir {
 fn open(dir: &TempDir) -> (RaftStore, LoadedState) {
     let owner: Owner = serde_json::from_slice(&fs::read(dir.path().join(ID_FILE)).unwrap()).unwrap();
     let disk = FileDisk::open(dir.path()).unwrap();
-    let (store, loaded) = RaftStore::open(&disk, &owner.cluster, &owner.node.parse().unwrap()).unwrap();
+    let (store, loaded) =
+        RaftStore::open(Arc::new(disk), &owner.cluster, &owner.node.parse().unwrap()).unwrap();
     assert_eq!(loaded.id, owner.id);
     assert!(loaded.was_voter && loaded.vote.is_some() && loaded.committed.is_some());
     (store, loaded)

@@ -21,7 +21,7 @@ fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Vec<u8>)> {
 }
 
 fn open(dir: &std::path::Path) -> Result<(RaftStore, LoadedState), RaftLogError> {
-    RaftStore::open(&FileDisk::open(dir).unwrap(), "c1", &node())
+    RaftStore::open(Arc::new(FileDisk::open(dir).unwrap()), "c1", &node())
 }
 
 #[test]
@@ -77,10 +77,7 @@ fn a_lost_file_is_no_fresh_start() {
         let e = open(dir.path()).unwrap_err();
         assert!(matches!(e, RaftLogError::Damaged { .. }), "{e}");
         let said = e.to_string();
-        assert!(
-            said.contains(&path.display().to_string()) && said.contains("trine node replace n1"),
-            "{said}"
-        );
+        assert!(said.contains(&path.display().to_string()), "{said}");
     }
     // Without both files the node counts as wiped, and comes back as another voter.
     fs::remove_file(dir.path().join(ID_FILE)).unwrap();
@@ -112,6 +109,49 @@ fn a_damaged_file_is_reported_and_left_alone() {
         }
     }
     assert!(found > 0);
+}
+
+/// After a crash, redb itself gives up a last transaction that is damaged.
+#[test]
+fn no_fault_of_one_page_or_file_makes_a_crashed_voter_forget_its_vote() {
+    let (dir, vote) = (tempfile::tempdir().unwrap(), Vote::new(6, 9));
+    let read = || crate::CONSENSUS_FILES.map(|file| fs::read(dir.path().join(file)).unwrap());
+    let (store, first) = open(dir.path()).unwrap();
+    store.append(&entries(0..50), None).unwrap();
+    let older = read();
+    store.save_vote(&vote).unwrap();
+    let whole = read();
+    store.close();
+    for (number, (whole_file, older)) in whole.iter().zip(&older).enumerate() {
+        let mut faults = vec![older.clone(), whole_file[..whole_file.len() - 2].to_vec(), Vec::new()];
+        let step = if number == 0 { 4096 } else { 1 };
+        for at in (0..whole_file.len()).step_by(step).filter(|at| whole_file[*at] != 0) {
+            let [mut flipped, mut zeroed, mut lost] = [(); 3].map(|()| whole_file.clone());
+            flipped[at + step / 40] ^= 1;
+            zeroed[at..at + step].fill(0);
+            lost[at..at + step].copy_from_slice(older.get(at..at + step).unwrap_or(&zeroed[at..at + step]));
+            faults.extend([flipped, zeroed, lost].into_iter().filter(|spoiled| spoiled != whole_file));
+        }
+        for spoiled in &faults {
+            for (file, content) in crate::CONSENSUS_FILES.iter().zip(&whole) {
+                let content = if content == whole_file { spoiled } else { content };
+                fs::write(dir.path().join(file), content).unwrap();
+            }
+            match open(dir.path()) {
+                Ok((_, found)) => {
+                    assert_eq!((found.id, found.vote, found.log.len()), (first.id, Some(vote), 50))
+                }
+                Err(e) => assert!(number == 0 && matches!(e, RaftLogError::Damaged { .. }), "{number}: {e}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn an_entry_with_a_right_checksum_is_no_damage() {
+    let dir = filled();
+    open(dir.path()).unwrap().0.append(&[(500, br#"{"of":"tomorrow"}"#.to_vec())], None).unwrap();
+    assert!(matches!(open(dir.path()), Err(RaftLogError::Unreadable { .. })));
 }
 
 /// A disk whose log makes redb panic, as some damaged files do.
@@ -188,7 +228,7 @@ fn a_panic_about_a_damaged_file_does_not_end_the_agent() {
             usual(info);
         }
     }));
-    let opened = RaftStore::open(&disk, "c1", &node());
+    let opened = RaftStore::open(Arc::new(disk), "c1", &node());
     drop(panic::take_hook());
     assert!(matches!(opened, Err(RaftLogError::Damaged { .. })), "{opened:?}");
     assert_eq!(*seen.lock().unwrap(), [true]);
@@ -229,7 +269,7 @@ fn a_log_of_another_node_or_cluster_is_refused() {
     let dir = filled();
     let disk = FileDisk::open(dir.path()).unwrap();
     for (cluster, node) in [("c2", "n1"), ("c1", "n2")] {
-        let e = RaftStore::open(&disk, cluster, &node.parse().unwrap()).unwrap_err();
+        let e = RaftStore::open(Arc::new(disk.clone()), cluster, &node.parse().unwrap()).unwrap_err();
         assert!(matches!(e, RaftLogError::Foreign { .. }), "{e}");
     }
     let other = filled();

@@ -319,8 +319,8 @@ async fn a_voter_that_has_gone_back_stops_even_after_a_restart_of_all() {
     let group = Group::new(3).await;
     let mut nodes = group.start_all().await;
     nodes.remove(2).stop().await;
-    let log = group.dirs[&name("n3")].path().join(CONSENSUS_FILES[0]);
-    let old = std::fs::read(&log).unwrap();
+    let files = CONSENSUS_FILES.map(|file| group.dirs[&name("n3")].path().join(file));
+    let old = files.each_ref().map(|file| std::fs::read(file).unwrap());
     nodes.push(group.start("n3", StartMode::Join).await);
     for i in 0..10 {
         nodes[0].propose(i).await;
@@ -331,7 +331,7 @@ async fn a_voter_that_has_gone_back_stops_even_after_a_restart_of_all() {
     for node in nodes.drain(..) {
         node.stop().await;
     }
-    std::fs::write(&log, old).unwrap();
+    files.iter().zip(old).for_each(|(file, old)| std::fs::write(file, old).unwrap());
     for n in ["n1", "n2", "n3"] {
         nodes.push(group.start(n, StartMode::Join).await);
     }
@@ -372,7 +372,7 @@ async fn a_voter_of_one_group_is_not_put_out_by_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_log_stops_the_start_with_what_to_do() {
+async fn a_damaged_log_stops_the_start_and_stays() {
     let group = Group::new(3).await;
     let mut nodes = group.start_all().await;
     nodes.remove(2).stop().await;
@@ -380,7 +380,7 @@ async fn a_damaged_log_stops_the_start_with_what_to_do() {
     std::fs::write(&path, b"not what it was").unwrap();
     let e = group.try_start("n3", StartMode::Join).await.err().unwrap();
     assert!(matches!(e, ConsensusError::Store(RaftLogError::Damaged { .. })), "{e}");
-    assert!(e.to_string().contains("consensus.redb") && e.to_string().contains("node replace n3"), "{e}");
+    assert!(e.to_string().contains("consensus.redb"), "{e}");
     assert_eq!(std::fs::read(&path).unwrap(), b"not what it was");
     for node in nodes {
         node.stop().await;
