@@ -57,7 +57,7 @@ pub use file_only::is_settable;
 pub use keys::{PARAMETERS, SettingKey};
 pub use maintenance_window::MaintenanceWindow;
 pub use notify::{NotifyConfig, NotifyReceiver};
-pub use overlay::{ConfigSource, SPECIFICATION_FILE};
+pub use overlay::{ConfigSource, SPECIFICATION_FILE, decode_specification, encode_specification};
 pub use ports::Ports;
 pub use replace::ReplaceConfig;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};

@@ -19,6 +19,30 @@ use crate::{Config, ConfigError, SettingKey, file_only};
 /// it can ask consensus.
 pub const SPECIFICATION_FILE: &str = "specification.json";
 
+/// The field of this file with the checksum of the others. Earlier versions neither write nor read it.
+const CHECKSUM: &str = "checksum";
+
+/// The content of [`SPECIFICATION_FILE`].
+#[must_use]
+pub fn encode_specification(specification: &NodeSpecification) -> String {
+    let mut json = serde_json::json!(specification);
+    let sum = checksum(&json);
+    json.as_object_mut().map(|fields| fields.insert(CHECKSUM.to_owned(), sum));
+    json.to_string()
+}
+
+/// Reads the content of [`SPECIFICATION_FILE`]. `None`: it is damaged.
+#[must_use]
+pub fn decode_specification(content: &[u8]) -> Option<NodeSpecification> {
+    let mut json: serde_json::Value = serde_json::from_slice(content).ok()?;
+    let is_intact = json.as_object_mut()?.remove(CHECKSUM).is_none_or(|sum| sum == checksum(&json));
+    serde_json::from_value(json).ok().filter(|_| is_intact)
+}
+
+fn checksum(json: &serde_json::Value) -> serde_json::Value {
+    format!("{:016x}", xxhash_rust::xxh3::xxh3_64(json.to_string().as_bytes())).into()
+}
+
 /// What a [`Config`] was made from.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConfigSource {
@@ -79,10 +103,11 @@ impl Config {
         Ok(self.machine().cloned().into_iter().fold(config, Self::with_machine))
     }
 
-    /// The same with the specification that the node has last loaded, if there is one.
+    /// The same with the specification that the node has last loaded, if there is one. A node does without a
+    /// damaged one until consensus gives it back.
     ///
     /// # Errors
-    /// [`ConfigError`]: the specification is damaged, or does not fit the file.
+    /// [`ConfigError`]: the specification can't be read, or does not fit the file.
     pub fn with_stored_specification(self) -> Result<Self, ConfigError> {
         let path = self.state_dir().join(SPECIFICATION_FILE);
         let bytes = match fs::read(&path) {
@@ -96,8 +121,16 @@ impl Config {
             },
         };
         let unusable = |message| ConfigError::Syntax { path: path.clone(), line: 1, message };
-        let stored = serde_json::from_slice(&bytes)
-            .map_err(|e| unusable(format!("is damaged ({e}): copy this file from another node")))?;
+        let stored = match decode_specification(&bytes) {
+            Some(stored) => stored,
+            // A new consensus group gets the specification from this file.
+            None if self.seed_marker().exists() => {
+                return Err(unusable(
+                    "is damaged: copy this file from another node, or delete it".to_owned(),
+                ));
+            }
+            None => return Ok(self),
+        };
         self.with_specification(&stored).map_err(|e| {
             unusable(format!("what `trine set` has set does not fit {}: {e}", self.file.display()))
         })

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use trine_config::{Config, SPECIFICATION_FILE};
+use trine_config::{Config, SPECIFICATION_FILE, decode_specification, encode_specification};
 use trine_platform::{Disk, FileDisk, error_chain, if_found};
 use trine_protocol::{Machines, NodeSpecification, Record, Site, Values};
 
@@ -17,7 +17,8 @@ use super::SwitchError;
 /// The file exists, and can't be read.
 pub fn loaded_specification(node_dir: &Path) -> Result<Option<NodeSpecification>, SwitchError> {
     let path = node_dir.join("state").join(SPECIFICATION_FILE);
-    let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let read =
+        fs::read(&path).and_then(|text| decode_specification(&text).ok_or(io::Error::other("it is damaged")));
     if_found(read).map_err(SwitchError::io("read", &path))
 }
 
@@ -32,7 +33,7 @@ pub fn hand_down(node_dir: &Path, specification: &NodeSpecification) -> Result<(
     first.machines = Machines { revoked, ..Machines::default() };
     // An order for an upgrade is about the data that the earlier group had.
     first.records.retain(|key, _| !key.starts_with("upgrade"));
-    let (state, text) = (node_dir.join("state"), serde_json::json!(first).to_string());
+    let (state, text) = (node_dir.join("state"), encode_specification(&first));
     if first == NodeSpecification::default() && !state.join(SPECIFICATION_FILE).exists() {
         return Ok(());
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_config::{Config, SPECIFICATION_FILE, without_credentials};
+use trine_config::{
+    Config, SPECIFICATION_FILE, decode_specification, encode_specification, without_credentials,
+};
 use trine_engine_core::{DatabaseSettings, EngineError};
 use trine_platform::{Disk, error_chain};
 use trine_protocol::{
@@ -37,8 +39,12 @@ pub(crate) fn with_stored_specification(
     let Some(text) = disk.read(SPECIFICATION_FILE)? else {
         return Ok((config, NodeSpecification::default()));
     };
-    let stored = serde_json::from_slice(&text)
-        .map_err(|e| AgentError::Corrupt { name: SPECIFICATION_FILE, why: e.to_string() })?;
+    let Some(stored) = decode_specification(&text) else {
+        let aside = format!("damaged-{SPECIFICATION_FILE}");
+        tracing::warn!(aside, "the stored specification is damaged: this node gets it from consensus again");
+        disk.rename(SPECIFICATION_FILE, &aside)?;
+        return Ok((config, NodeSpecification::default()));
+    };
     Ok((config.with_specification(&stored)?, stored))
 }
 
@@ -176,7 +182,7 @@ impl Loader {
             if let Err(rejected @ LoadError::Rejected(_)) = self.reconfigure(&config).await {
                 return Err(rejected);
             }
-            let (disk, text) = (self.disk.clone(), serde_json::json!(wanted).to_string());
+            let (disk, text) = (self.disk.clone(), encode_specification(&wanted));
             let write = move || disk.write(SPECIFICATION_FILE, text.as_bytes());
             self.disk.blocking().run(write).await.map_err(|e| LoadError::Failed(error_chain(&e)))?;
             self.node.configs.send_replace(Arc::new(config));
@@ -256,5 +262,32 @@ impl Loader {
     fn start_failure(&self, state: &ClusterState) -> Option<LoadError> {
         let is_untried = state.specification.ahead.contains_key(self.node.me());
         self.node.reconciler.borrow().start_failure().filter(|_| is_untried).map(LoadError::Rejected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestNode;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_starts_with_its_true_specification_or_with_none() {
+        let t = TestNode::new("n1").await;
+        let values = [("timing.lease_ms".to_owned(), "10000".to_owned())].into();
+        let whole = NodeSpecification { version: (0, 4), values, ..Default::default() };
+        let start = |content: &[u8]| {
+            std::fs::write(t.node.config().state_dir().join(SPECIFICATION_FILE), content).unwrap();
+            let config = (*t.node.config()).clone().with_stored_specification().unwrap();
+            with_stored_specification(config, &*t.disk).unwrap().1
+        };
+        let text = encode_specification(&whole).into_bytes();
+        assert_eq!(start(&text), whole);
+        assert_eq!(start(&serde_json::to_vec(&whole).unwrap()), whole, "a file of an earlier version");
+        assert_eq!(serde_json::from_slice::<NodeSpecification>(&text).unwrap(), whole, "as that reads it");
+        for at in 0..text.len() {
+            let mut flipped = text.clone();
+            flipped[at] ^= 1;
+            assert!([whole.clone(), NodeSpecification::default()].contains(&start(&flipped)), "{at}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use trine_config::SPECIFICATION_FILE;
+use trine_config::{SPECIFICATION_FILE, encode_specification};
 use trine_platform::{Disk, DiskError, error_chain};
 use trine_protocol::{ClusterState, NodeName, NodeSpecification};
 
@@ -70,7 +70,7 @@ pub(crate) fn fall_back(disk: &dyn Disk, error: AgentError) -> AgentError {
     let why = format!("the agent does not start: {}", error_chain(&error));
     tracing::warn!(why, revision = trial.revision, "going back to the settled values");
     trial.failure = Some(why);
-    let written = disk.write(SPECIFICATION_FILE, json!(trial.settled).to_string().as_bytes());
+    let written = disk.write(SPECIFICATION_FILE, encode_specification(&trial.settled).as_bytes());
     let written = written.and_then(|()| disk.write(FILE, json!(trial).to_string().as_bytes()));
     written.map_or(error, |()| AgentError::Restart(RestartReason::Ordered))
 }
