@@ -102,6 +102,8 @@ pub(super) mod own {
     pub(crate) const LOGS: &str = ".trine-log";
     /// The identity of the data.
     pub(crate) const IDENTITY: &str = "trine.id";
+    /// The same once more, from the first start on.
+    pub(crate) const SPARE_IDENTITY: &str = "trine.id.spare";
     /// How far a new copy reaches, while the database does not know this yet.
     pub(crate) const COPIED_TO: &str = "trine.gtid";
     /// Relay logs that an earlier run of the database had not applied. They stay with the logs.

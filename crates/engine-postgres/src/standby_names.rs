@@ -33,7 +33,7 @@ impl StandbyNameSuffix {
     /// Reads the suffix from its file, or creates a new suffix when there is none.
     pub(super) fn load(conf: &Path) -> Result<Self, EngineError> {
         let path = conf.join("standby-names");
-        match fs::read_to_string(&path) {
+        match fs::read(&path).map(|text| String::from_utf8_lossy(&text).into_owned()) {
             Ok(text) if is_suffix(text.trim()) => return Ok(Self(text.trim().to_owned())),
             Ok(_) => tracing::warn!(file = %path.display(), "the file is damaged: writing a new one"),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}

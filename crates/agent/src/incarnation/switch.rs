@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use trine_config::Config;
+use trine_engine_core::common::identity_file::SPARE_IDENTITY_FILE;
 use trine_platform::DiskRole;
 use trine_protocol::Position;
 
@@ -29,7 +30,7 @@ const IDENTITY_FILE: &str = "copy.id";
 /// What belongs to one incarnation in a node's folder, for any engine. An engine takes an old or a new copy
 /// for its own if the copy in use is missing. `conf` has the epochs of the copy, and the names under which
 /// standbys count.
-const ENTRIES: [&str; 17] = [
+const ENTRIES: [&str; 18] = [
     "seed",
     "state",
     "data",
@@ -40,6 +41,7 @@ const ENTRIES: [&str; 17] = [
     "volume.new",
     "volume.old",
     IDENTITY_FILE,
+    SPARE_IDENTITY_FILE,
     "conf",
     "kept",
     "rewind.incomplete",
@@ -187,6 +189,8 @@ pub fn install_copy(config: &Config, from: &Path) -> Result<(), SwitchError> {
     // An earlier cluster may have left its epochs and its identity in the node's folder.
     let (conf, identity) = (config.dir.join("conf"), from.join(IDENTITY_FILE));
     unless_missing(fs::remove_dir_all(&conf)).map_err(SwitchError::io("remove", &conf))?;
+    let spare = config.dir.join(SPARE_IDENTITY_FILE);
+    unless_missing(fs::remove_file(&spare)).map_err(SwitchError::io("remove", &spare))?;
     // The node's folder may be on another disk.
     match fs::read_to_string(&identity) {
         Ok(text) => write(&config.dir.join(IDENTITY_FILE), &text)?,

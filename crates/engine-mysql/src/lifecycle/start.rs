@@ -115,9 +115,17 @@ impl Mysql {
 
     /// Returns the identity of the copy's data.
     pub(crate) fn identity(&self) -> Result<Option<CopyId>, EngineError> {
-        let path = self.own_file(own::IDENTITY);
-        let text = if_found(safe_fs::read_to_string(&path)).map_err(EngineError::io("read", path))?;
-        Ok(text.and_then(|text| text.trim().parse().ok()).map(CopyId))
+        // The spare may be left from the cluster that the data was restored from.
+        match self.identity_in(own::SPARE_IDENTITY) {
+            Ok(Some(spare)) if spare == self.config.identity => Ok(Some(spare)),
+            _ => self.identity_in(own::IDENTITY),
+        }
+    }
+
+    fn identity_in(&self, name: &str) -> Result<Option<CopyId>, EngineError> {
+        let path = self.own_file(name);
+        let text = if_found(safe_fs::read(&path)).map_err(EngineError::io("read", path))?;
+        Ok(text.and_then(|text| String::from_utf8_lossy(&text).trim().parse().ok()).map(CopyId))
     }
 
     /// Returns whether there is a copy that can be used. Reads only a few small files.
@@ -233,6 +241,11 @@ impl Mysql {
         // Nothing in the directory may be written before this check.
         if let Some(found) = self.identity()? {
             self.paths.identity.check(&self.paths.data, found)?;
+            for name in [own::IDENTITY, own::SPARE_IDENTITY] {
+                if self.identity_in(name)? != Some(found) {
+                    self.account.write(&self.own_file(name), format!("{found}\n").as_bytes())?;
+                }
+            }
         }
         self.settle_logs()?;
         let more = match self.config.dialect {
@@ -408,6 +421,24 @@ mod tests {
         let refused = engine.prepare().err();
         assert!(matches!(refused, Some(EngineError::OtherCluster { .. })), "{refused:?}");
         assert_eq!(fs::read_dir(&engine.paths.data).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_copy_that_has_run_here_gets_its_identity_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = engine_in_old_folder(dir.path());
+        let (identity, file) = (engine.config.identity, engine.own_file(own::IDENTITY));
+        engine.paths.identity.remember(identity);
+        fs::create_dir(&engine.paths.data).unwrap();
+        fs::write(&file, format!("{identity}\n")).unwrap();
+        for damaged in [Some(&b"99\n"[..]), Some(&[0xA5; 8]), None] {
+            // The folder has no database, which the preparation finds out only later.
+            let _ = engine.prepare();
+            assert_eq!(fs::read_to_string(&file).unwrap(), format!("{identity}\n"));
+            damaged.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text)).unwrap();
+            assert_eq!(engine.identity().unwrap(), Some(identity));
+            engine.refuse_foreign_data().unwrap();
+        }
     }
 
     #[test]

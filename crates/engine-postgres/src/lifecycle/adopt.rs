@@ -18,7 +18,7 @@ use crate::session::PgSession;
 use crate::{Postgres, roles, tablespaces};
 
 /// The file with the arguments of the last start, each in double quotes.
-const LAST_START: &str = "postmaster.opts";
+pub(super) const LAST_START: &str = "postmaster.opts";
 
 impl Postgres {
     /// `has_clients`: see `Engine::move_in`.

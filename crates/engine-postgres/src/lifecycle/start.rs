@@ -1,6 +1,7 @@
 //! Starts and stops the database.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,8 +14,9 @@ use trine_engine_core::common::work_watch::while_working;
 use trine_engine_core::common::{safe_fs, temp_folder};
 use trine_engine_core::guard::messages::LaunchSpec;
 use trine_engine_core::guard::{blocking, process_tree};
-use trine_engine_core::{CopyState, EngineError, ProcessState, copy_state_after};
+use trine_engine_core::{CopyId, CopyState, EngineError, ProcessState, copy_state_after};
 
+use super::adopt::LAST_START;
 use super::start_errors::{RECOVERY_MARKER, StartFailure, classify_failure};
 use crate::binaries::data_major;
 use crate::config::LiveSettings;
@@ -24,6 +26,9 @@ use crate::{Postgres, timeline};
 
 /// How long a clean stop may make no progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The offset of the system identifier in a WAL file (`xlp_sysid`).
+const WAL_IDENTITY_AT: u64 = 24;
 
 impl Postgres {
     pub(crate) async fn attach(&self) -> Result<ProcessState, EngineError> {
@@ -71,6 +76,10 @@ impl Postgres {
         if data_major(data).is_none() {
             return incomplete("its PG_VERSION can't be read".into());
         }
+        let of_template = data_major(&data.join("base/1"));
+        if of_template.is_some() && of_template != data_major(data) && self.binaries().is_err() {
+            return incomplete("its PG_VERSION is not that of its databases".into());
+        }
         let is_linked = || self.paths.fresh.exists() && data.join(crate::upgrade::SET_ASIDE_CONTROL).exists();
         if !data.join("global/pg_control").exists() && !is_linked() {
             return incomplete("it has no global/pg_control".into());
@@ -82,14 +91,30 @@ impl Postgres {
     }
 
     /// Refuses to replace files that trine has not made. trine itself leaves an unusable copy only after an
-    /// interrupted rewind, and marks this copy.
+    /// interrupted rewind, and marks this copy. A disk may spoil a copy that has run here.
     pub(crate) fn refuse_foreign_data(&self) -> Result<(), EngineError> {
         match self.check_data_directory() {
-            Err(EngineError::IncompleteCopy { path, why }) if self.rewind_mark().is_none() => {
+            Err(EngineError::IncompleteCopy { path, why })
+                if self.rewind_mark().is_none() && !self.has_run_here() =>
+            {
                 Err(EngineError::ForeignData { path, why })
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the data directory was last started by this node, and has WAL of this cluster. A backup that
+    /// somebody is restoring has no `postmaster.opts`, or another identity.
+    fn has_run_here(&self) -> bool {
+        let identity_of = |segment: fs::DirEntry| {
+            let mut identity = [0; 8];
+            safe_fs::open(&segment.path()).ok()?.read_exact_at(&mut identity, WAL_IDENTITY_AT).ok()?;
+            Some(CopyId(u64::from_ne_bytes(identity)))
+        };
+        let last_start = safe_fs::read_to_string(&self.paths.data.join(LAST_START)).unwrap_or_default();
+        let segments = fs::read_dir(self.paths.wal()).into_iter().flatten().flatten();
+        last_start.contains(&format!("config_file={}/", self.paths.conf.display()))
+            && segments.filter_map(identity_of).any(|found| self.paths.identity.is_own(found))
     }
 
     /// Starts the database as a standby with the settings `live`, or waits for a database that already runs.

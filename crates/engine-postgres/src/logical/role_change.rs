@@ -37,8 +37,8 @@ impl Postgres {
     /// The slots of this standby that stand for slots of the primary.
     pub(crate) fn copied_slots(&self) -> Result<BTreeSet<String>, EngineError> {
         let path = self.paths.conf.join(COPIES_FILE);
-        let text = if_found(fs::read_to_string(&path)).map_err(EngineError::io("read", path))?;
-        Ok(text.unwrap_or_default().lines().map(str::to_owned).collect())
+        let text = if_found(fs::read(&path)).map_err(EngineError::io("read", path))?;
+        Ok(String::from_utf8_lossy(&text.unwrap_or_default()).lines().map(str::to_owned).collect())
     }
 
     pub(super) fn record_copied_slots(&self, names: &BTreeSet<String>) -> Result<(), EngineError> {

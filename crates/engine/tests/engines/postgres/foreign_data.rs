@@ -51,3 +51,31 @@ async fn a_restored_backup_is_not_replaced() {
     fs::rename(&data, n2.dir.join("aside")).unwrap();
     n2.clone_of(&n1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_own_copy_is_replaced_without_the_files_that_name_it() {
+    let cluster = Cluster::new();
+    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    n2.clone_of(&n1).await;
+    let rebuild = async || {
+        let stopped = ReplicationStopped::of(&*n2.engine).await;
+        n2.engine.rebuild_from(&n1.upstream(), stopped, None, &progress()).await
+    };
+    for (file, content) in [("global/pg_control", None), ("PG_VERSION", Some("95\n"))] {
+        n2.engine.start().await.unwrap();
+        n2.engine.stop().await.unwrap();
+        let path = n2.dir.join("data").join(file);
+        content.map_or_else(|| fs::remove_file(&path), |content| fs::write(&path, content)).unwrap();
+        let found = n2.engine.start().await;
+        assert!(matches!(found, Err(EngineError::IncompleteCopy { .. })), "{found:?}");
+        // The same files as a part of a base backup, and on a node of another cluster.
+        for proof in ["data/postmaster.opts", "copy.id"].map(|name| n2.dir.join(name)) {
+            fs::rename(&proof, n2.dir.join("aside")).unwrap();
+            let refused = rebuild().await;
+            assert!(matches!(refused, Err(EngineError::ForeignData { .. })), "{refused:?}");
+            fs::rename(n2.dir.join("aside"), &proof).unwrap();
+        }
+        rebuild().await.unwrap();
+    }
+    n2.engine.start().await.unwrap();
+}
