@@ -11,7 +11,7 @@ use crate::Lines;
 
 /// Postcard writes no names, so the order and the number of fields count. In a crate that depends on
 /// postcard, this is assumed for all types except these.
-const ONLY_JSON: &str = "AccessRules BackupVerification Boundary CloneSource Descriptor Hold \
+const ONLY_JSON: &str = "AccessRules BackupVerification Boundary CloneSource Descriptor FileReading Hold \
     HydrationProgress IndexParts LogHistory Manifest Pin RecoveryWindow ReplayTime RestorePoint SourceUse \
     PrimarySettings SiteAccess SiteVisit Sources StoredClaim StoreReport Verified";
 

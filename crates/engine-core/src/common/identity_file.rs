@@ -59,7 +59,7 @@ impl IdentityFile {
         // The spare comes first, because it counts as soon as the other file exists.
         for (path, _) in self.0.iter().zip(known).rev().filter(|(_, known)| *known != Some(proven)) {
             if let Err(error) = safe_fs::write(path, format!("{proven}\n").as_bytes(), 0o644, None, true) {
-                tracing::warn!(file = %path.display(), %error, "can't write the identity of this node's data");
+                tracing::warn!(file = %path.display(), %error, "can't write the identity of the data");
             }
         }
     }
