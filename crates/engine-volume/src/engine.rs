@@ -18,7 +18,7 @@ use trine_engine_core::{
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{DrillRows, DrillRowsRequest, Epoch, Moment, NodeName};
-use trine_volume::{detach_stale_mounts, replication};
+use trine_volume::{VolumeDamage, detach_stale_mounts, replication};
 
 use super::backup::VolumeBackups;
 use super::config::VolumeConfig;
@@ -54,6 +54,7 @@ impl VolumeEngine {
             replication: None,
             hung_since: None,
             problem: None,
+            damage: VolumeDamage::default(),
             end_reason: None,
             written_files: trine_description::WrittenFiles::default(),
             sync_watch: super::sync_watch::SyncWatch::default(),
@@ -306,6 +307,11 @@ impl Engine for VolumeEngine {
 
     fn exit_reason(&self) -> Option<String> {
         self.inner.open_state().end_reason.clone()
+    }
+
+    fn damage(&self) -> Option<String> {
+        let open = self.inner.open_state();
+        open.volume.as_ref().map_or_else(|| open.damage.describe(), |volume| volume.damage().describe())
     }
 
     async fn is_verification_due(&self) -> bool {

@@ -13,7 +13,7 @@ use trine_engine_core::{
     CopyId, CopyState, EngineError, EpochHistory, FollowOutcome, Fork, PeerRequest, Progress, Upstream,
 };
 use trine_protocol::NodeName;
-use trine_volume::{Storage, Volume, VolumeError, replication};
+use trine_volume::{Storage, Volume, VolumeDamage, VolumeError, replication};
 
 use super::log_receiver::{DISK_FULL, LogReceiver, ReplicationState};
 use super::opening::{FolderLock, Opened};
@@ -193,7 +193,7 @@ impl EngineState {
         });
         {
             let mut open = self.open_state();
-            (open.copy, open.diverged_log) = (CopyState::Missing, None);
+            (open.copy, open.diverged_log, open.damage) = (CopyState::Missing, None, VolumeDamage::default());
         }
         removed.await.map(|()| true)
     }
@@ -292,6 +292,7 @@ impl EngineState {
         }
         self.paths.identity.replace(identity, || self.paths.swap())?;
         self.open_state().copy = CopyState::Complete;
+        self.open_state().damage = VolumeDamage::default();
         keep_old_copy(&self.paths.home, &self.paths.fresh, &self.paths.old)?;
         self.open_state().diverged_log.take_if(|_| !self.paths.old.exists());
         Ok(())

@@ -15,7 +15,9 @@ use trine_engine_core::{
 };
 use trine_platform::Clock;
 use trine_protocol::{Epoch, Moment, NodeName, Position};
-use trine_volume::{DirectoryStorage, FileTime, Storage, Tree, Volume, VolumeError, detach_stale_mounts};
+use trine_volume::{
+    DirectoryStorage, FileTime, Storage, Tree, Volume, VolumeDamage, VolumeError, detach_stale_mounts,
+};
 
 use super::config::VolumeConfig;
 use super::log_receiver::{LogReceiver, ReplicationState};
@@ -67,6 +69,8 @@ pub(super) struct OpenState {
     /// Where the database wrote at the last look.
     pub(super) written_files: trine_description::WrittenFiles,
     pub(super) sync_watch: SyncWatch,
+    /// The damage that was known in the copy when its volume was closed.
+    pub(super) damage: VolumeDamage,
     /// Why the last database ended.
     pub(super) end_reason: Option<String>,
 }
@@ -192,7 +196,10 @@ impl EngineState {
         let disk: Arc<dyn Storage> = Arc::new(self.open_storage(&self.paths.copy)?);
         match Opened::new(disk, self.config.settings, &lock).await {
             Ok(opened) => {
-                self.open_state().volume = Some(opened.keep());
+                let (volume, mut open) = (opened.keep(), self.open_state());
+                volume.set_damage(std::mem::take(&mut open.damage));
+                open.volume = Some(volume);
+                drop(open);
                 self.process.send_replace(ProcessState::Running);
                 Ok(())
             }
@@ -248,6 +255,7 @@ impl EngineState {
         let mut open = self.open_state();
         open.database = None;
         open.volume = None;
+        open.damage = volume.damage();
         open.hung_since = None;
         open.problem = None;
         drop(open);

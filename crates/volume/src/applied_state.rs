@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::entry::LogMark;
+use crate::sums::{Merges, PendingChange};
 use crate::{Ino, Lineage, Tree};
 
 /// The state of the files.
@@ -14,4 +15,8 @@ pub(crate) struct AppliedState {
     pub(crate) lineage: Lineage,
     /// Files whose content has changed since the last checkpoint.
     pub(crate) dirty: BTreeSet<Ino>,
+    /// `None` until the first log is applied: the opening of a copy needs no free space.
+    pub(crate) merges: Option<Merges>,
+    /// What the log of the opening has yet to change. `None` until a reader needs this.
+    pub(crate) pending: Option<Vec<PendingChange>>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, PoisonError, atomic::Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use trine_platform::{BootClock, Clock};
 use crate::applied_state::AppliedState;
 use crate::checkpoint::Checkpoint;
 use crate::entry::{Entries, HEADER, Header, LogMark, decode};
-use crate::op::changed_file;
+use crate::op::overwritten;
 use crate::primary::BULK_WRITE;
 use crate::shared::Shared;
 use crate::state::{LogProgress, State};
 use crate::storage::{CopyFile, Folder, Storage};
+use crate::sums::{Merges, replaced_sectors};
 use crate::{Ino, Op, Tree, VolumeError};
 
 /// Log that nobody waits for is made durable after this time at the latest.
@@ -71,9 +72,8 @@ pub(crate) fn redo(
     Ok(())
 }
 
-/// Applies an operation to the files' content. `tree` has the operation already. Returns false if the
-/// operation changes no content.
-pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> io::Result<bool> {
+/// Applies an operation to the files' content. `tree` has the operation already.
+pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> io::Result<()> {
     match op {
         Op::Write { ino, offset, data, .. } => storage.write(CopyFile::Object(*ino), *offset, data)?,
         Op::Resize { ino, size, .. } => storage.shorten(CopyFile::Object(*ino), *size)?,
@@ -86,11 +86,10 @@ pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> 
             if storage.disk_space().is_ok_and(|space| space.fits_reserve(len.div_ceil(2), true)) {
                 let _ = storage.reserve(CopyFile::Object(*ino), *offset, *len, *growth);
             }
-            return Ok(false);
         }
-        _ => return Ok(false),
+        _ => {}
     }
-    Ok(true)
+    Ok(())
 }
 
 impl Shared {
@@ -101,6 +100,7 @@ impl Shared {
     /// Starts the threads of an open volume. The threads end when the volume is closed.
     pub(crate) fn start(shared: &Arc<Self>) -> io::Result<Vec<JoinHandle<()>>> {
         let (ready, checkpoints) = sync_channel(1);
+        let also_ready = ready.clone();
         let thread = |name: &str, run: ThreadBody| {
             let shared = shared.clone();
             std::thread::Builder::new().name(name.to_owned()).spawn(move || {
@@ -113,6 +113,7 @@ impl Shared {
             thread("volume-flush", Box::new(Self::flush_loop))?,
             thread("volume-house", Box::new(Self::maintenance_loop))?,
             thread("volume-apply", Box::new(move |s| s.apply_loop(&ready)))?,
+            thread("volume-sums", Box::new(move |s| s.backfill_loop(&also_ready)))?,
             thread("volume-point", Box::new(move |s| s.checkpoint_loop(&checkpoints)))?,
         ])
     }
@@ -191,13 +192,20 @@ impl Shared {
         let upto = self.batch_end(files.at, commit)?;
         self.journal.save_applied(upto)?;
         let mut found = Vec::new();
+        let merges = match &mut files.merges {
+            Some(merges) => merges,
+            none => {
+                let opened = Merges::open(&*self.storage, self.opened_at());
+                none.insert(opened.map_err(self.failed("open the checksums in"))?)
+            }
+        };
+        merges.checkpoint = self.checkpoint_lsn.load(Ordering::Acquire);
         let (tree, dirty, lineage, at) =
             (&mut files.tree, &mut files.dirty, &mut files.lineage, &mut files.at);
         redo(self, *at, upto, |op, mark| {
             let gone = tree.apply(op).map_err(|errno| self.differs(mark, errno))?;
-            if change_object(&*self.storage, op, tree).map_err(self.failed("write a file's content in"))? {
-                dirty.extend(changed_file(op));
-            }
+            self.change_sums(op, mark, tree, dirty, merges).map_err(self.failed("write checksums in"))?;
+            change_object(&*self.storage, op, tree).map_err(self.failed("write a file's content in"))?;
             // Otherwise the next checkpoint would give the disk all bulk data at once, and the syncs of the
             // log would wait behind it.
             if let Op::Write { ino, offset, data, .. } = op
@@ -207,9 +215,9 @@ impl Shared {
             }
             for ino in gone {
                 dirty.remove(&ino);
-                self.storage
-                    .remove(CopyFile::Object(ino))
-                    .map_err(self.failed("remove a file's content in"))?;
+                self.damage().clear(ino, &(0..u64::MAX));
+                let removed = self.storage.remove(CopyFile::Object(ino)).and_then(|()| self.sums.remove(ino));
+                removed.map_err(self.failed("remove a file's content in"))?;
             }
             if let Op::Epoch { epoch } = op {
                 lineage.begin(*epoch, at.lsn);
@@ -221,6 +229,7 @@ impl Shared {
             Ok(())
         })?;
         let applied = files.at.lsn;
+        files.pending.take_if(|_| applied >= self.opened_at());
         let mut state = self.state();
         state.progress.applied = applied;
         if let Some(primary) = state.primary.as_mut() {
@@ -231,6 +240,32 @@ impl Shared {
         self.applied.notify_all();
         self.report_digests(found);
         Ok(applied)
+    }
+
+    /// Prepares the checksums for an operation, and notes its file for the next checkpoint. `tree` has the
+    /// operation already, and the object does not.
+    fn change_sums(
+        &self,
+        op: &Op<'_>,
+        mark: LogMark,
+        tree: &Tree,
+        dirty: &mut BTreeSet<Ino>,
+        merges: &mut Merges,
+    ) -> io::Result<()> {
+        let Some((ino, range)) = overwritten(op).filter(|(_, range)| !range.is_empty()) else {
+            return Ok(());
+        };
+        let Some(size) = tree.size(ino) else { return Ok(()) };
+        if dirty.insert(ino) || size == 0 {
+            self.sums.raise_version(ino, size)?;
+        }
+        let wrong = self.sums.change((op, mark), (ino, &range), size, merges)?;
+        self.damage().clear(ino, &replaced_sectors(&range, size));
+        // Before that, a later operation may have changed these sectors.
+        if mark.lsn > self.opened_at() {
+            self.note_damaged_sectors(ino, &wrong);
+        }
+        Ok(())
     }
 
     /// Returns the end of the entries for one step: about [`Tuning::apply_batch`](crate::Tuning::apply_batch)
@@ -246,7 +281,7 @@ impl Shared {
         Ok(end)
     }
 
-    fn failed(&self, action: &'static str) -> impl Fn(io::Error) -> VolumeError + '_ {
+    pub(crate) fn failed(&self, action: &'static str) -> impl Fn(io::Error) -> VolumeError + '_ {
         move |source| VolumeError::Io { action, place: self.storage.place(), source }
     }
 
@@ -259,19 +294,32 @@ impl Shared {
         if files.at.lsn < last + self.tuning.checkpoint_interval && !(is_low && frees_log) {
             return Ok(());
         }
-        let pending = self.prepare_checkpoint(&files)?;
-        match ready.try_send(pending) {
-            Ok(()) => files.dirty.clear(),
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
+        self.hand_over_checkpoint(&mut files, ready).map(drop)
+    }
+
+    /// Returns false if the previous checkpoint still waits to be written.
+    pub(crate) fn hand_over_checkpoint(
+        &self,
+        files: &mut AppliedState,
+        ready: &SyncSender<CheckpointData>,
+    ) -> Result<bool, VolumeError> {
+        let is_taken = ready.try_send(self.prepare_checkpoint(files)?).is_ok();
+        if is_taken {
+            files.dirty.clear();
         }
-        Ok(())
+        Ok(is_taken)
     }
 
     pub(crate) fn prepare_checkpoint(&self, files: &AppliedState) -> Result<CheckpointData, VolumeError> {
         let marks = self.journal.marks();
         let checkpoint =
             Checkpoint::new(self.identity, files.at, files.lineage.clone(), marks, files.tree.clone());
-        Ok(CheckpointData { bytes: checkpoint.to_bytes()?, at: files.at.lsn, dirty: files.dirty.clone() })
+        let sums = self.sums.state().clone();
+        Ok(CheckpointData {
+            bytes: checkpoint.to_bytes_with(&sums)?,
+            at: files.at.lsn,
+            dirty: files.dirty.clone(),
+        })
     }
 
     fn checkpoint_loop(&self, checkpoints: &Receiver<CheckpointData>) -> Result<(), VolumeError> {
@@ -282,10 +330,12 @@ impl Shared {
     }
 
     pub(crate) fn write_checkpoint(&self, pending: &CheckpointData) -> Result<(), VolumeError> {
-        for ino in &pending.dirty {
-            self.storage.sync(CopyFile::Object(*ino)).map_err(self.failed("sync a file's content in"))?;
+        for part in pending.dirty.iter().flat_map(|ino| [CopyFile::Object(*ino), CopyFile::Sums(*ino)]) {
+            self.storage.sync(part).map_err(self.failed("sync a file's content in"))?;
         }
-        self.storage.sync_names(Folder::Objects).map_err(self.failed("sync the files' content in"))?;
+        for folder in [Folder::Sums, Folder::Objects] {
+            self.storage.sync_names(folder).map_err(self.failed("sync the files' content in"))?;
+        }
         Checkpoint::write(&pending.bytes, &*self.storage)?;
         self.checkpoint_lsn.store(pending.at, Ordering::Release);
         Ok(())
@@ -306,7 +356,7 @@ impl Shared {
             self.apply_batch(upto)?;
         }
         let pending = self.prepare_checkpoint(&self.applied_state())?;
-        if pending.at == self.checkpoint_lsn.load(Ordering::Acquire) {
+        if pending.at == self.checkpoint_lsn.load(Ordering::Acquire) && pending.dirty.is_empty() {
             return Ok(());
         }
         self.write_checkpoint(&pending)

@@ -27,7 +27,7 @@ pub trait MountBackend: Send + Sync + 'static {
     /// out. Parts that were never written are zeros.
     ///
     /// # Errors
-    /// `EIO`: the disk fails, or the volume is closed.
+    /// `EIO`: the disk fails, a checksum is wrong, or the volume is closed.
     fn read(&self, ino: Ino, offset: u64, len: usize) -> Result<Vec<u8>, Errno>;
 
     /// Calls `done` once every change up to now is acknowledged, or with `EIO` once the volume is closed.

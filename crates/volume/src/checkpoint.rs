@@ -6,7 +6,8 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::storage::{CHECKPOINT, NEW_CHECKPOINT, Storage, read_control_file, write_control_file};
+use crate::storage::{CHECKPOINT, CopyFile, NEW_CHECKPOINT, Storage, read_file, write_control_file};
+use crate::sums::SumsState;
 use crate::{Lineage, LogMark, Tree, VolumeError};
 
 /// The version of the file format. Files of another version are refused.
@@ -40,9 +41,13 @@ impl Checkpoint {
     }
 
     pub(crate) fn to_bytes(&self) -> Result<Vec<u8>, VolumeError> {
-        let mut bytes = postcard::to_stdvec(self).map_err(|_| VolumeError::TooLarge)?;
-        bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        Ok(bytes)
+        encode(self)
+    }
+
+    /// Like [`Checkpoint::to_bytes`], for a copy with checksums. A version without checksums ignores their
+    /// state, and leaves it out of its own checkpoints.
+    pub(crate) fn to_bytes_with(&self, sums: &SumsState) -> Result<Vec<u8>, VolumeError> {
+        encode(&(self, sums))
     }
 
     /// Reads a checkpoint that was found at `place`.
@@ -51,6 +56,10 @@ impl Checkpoint {
     /// [`VolumeError::Damaged`]: the bytes are not a valid checkpoint. [`VolumeError::Version`]: the
     /// checkpoint is valid, but has another version.
     pub(crate) fn parse(bytes: &[u8], place: &str) -> Result<Self, VolumeError> {
+        Self::parse_with_sums(bytes, place).map(|(this, _)| this)
+    }
+
+    fn parse_with_sums(bytes: &[u8], place: &str) -> Result<(Self, Option<SumsState>), VolumeError> {
         let damaged =
             || VolumeError::Damaged { place: place.to_owned(), lsn: 0, what: "its checkpoint can't be read" };
         let (body, check) = bytes.split_last_chunk::<8>().ok_or_else(damaged)?;
@@ -63,7 +72,8 @@ impl Checkpoint {
         if found != VERSION {
             return Err(VolumeError::Version { place: place.to_owned(), found, known: VERSION });
         }
-        postcard::from_bytes(body).map_err(|_| damaged())
+        let (this, rest) = postcard::take_from_bytes(body).map_err(|_| damaged())?;
+        Ok((this, postcard::from_bytes(rest).ok()))
     }
 
     /// Reads the checkpoint. Returns `None` if there is no volume.
@@ -71,9 +81,16 @@ impl Checkpoint {
     /// # Errors
     /// The errors of [`Checkpoint::parse`] and of the disk.
     pub(crate) fn read(storage: &dyn Storage) -> Result<Option<Self>, VolumeError> {
+        Ok(Self::read_with_sums(storage)?.map(|(this, _)| this))
+    }
+
+    /// Like [`Checkpoint::read`], with the state of the checksums if the checkpoint has one.
+    pub(crate) fn read_with_sums(
+        storage: &dyn Storage,
+    ) -> Result<Option<(Self, Option<SumsState>)>, VolumeError> {
         let failed = |source: io::Error| VolumeError::Io { action: "read", place: storage.place(), source };
-        let Some(bytes) = read_control_file(storage, CHECKPOINT).map_err(failed)? else { return Ok(None) };
-        Self::parse(&bytes, &storage.place()).map(Some)
+        let bytes = read_file(storage, CopyFile::Control(CHECKPOINT)).map_err(failed)?;
+        bytes.map(|bytes| Self::parse_with_sums(&bytes, &storage.place())).transpose()
     }
 
     pub(crate) fn write(bytes: &[u8], storage: &dyn Storage) -> Result<(), VolumeError> {
@@ -83,6 +100,12 @@ impl Checkpoint {
             source,
         })
     }
+}
+
+fn encode(content: &impl Serialize) -> Result<Vec<u8>, VolumeError> {
+    let mut bytes = postcard::to_stdvec(content).map_err(|_| VolumeError::TooLarge)?;
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    Ok(bytes)
 }
 
 #[cfg(test)]

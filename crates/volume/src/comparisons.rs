@@ -16,9 +16,10 @@ const MAX_DIFFERING: usize = 64;
 pub enum CopyDigest {
     /// A hash of the region.
     Hash(u64),
-    /// The copy's disk can't read the region.
+    /// The copy's disk can't read the region, or a checksum is wrong.
     Unreadable,
-    /// The result does not count. Later operations may have been applied already, before the copy was opened.
+    /// The result does not count. For example, the copy may have applied later operations before it was
+    /// opened.
     Unsure,
 }
 

@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 
 use crate::apply::redo;
 use crate::storage::CopyFile;
-use crate::{FileKind, Ino, Inode, InodeKind, LogMark, Op, Tree, Volume, VolumeError};
+use crate::{
+    FileKind, Ino, Inode, InodeKind, LogMark, MAX_NAME_LENGTH, MAX_REGION_SIZE, Op, Region, Tree, Volume,
+    VolumeError,
+};
 
 /// Files with a longer path are treated as files without a name. The operating system accepts no path of more
 /// than 4095 bytes, and the path of the folder that gets the files comes first.
@@ -56,7 +59,8 @@ impl Volume {
     ///
     /// This applies the whole log, also the part that is not acknowledged. After that, this copy can't be
     /// rewound any more. So this is for a copy that is about to be replaced. Owners and permissions are not
-    /// exported, nor are sockets, pipes and devices.
+    /// exported, nor are sockets, pipes and devices. The name of a file with a wrong checksum gets the ending
+    /// `.damaged`, so that a person can still save its rest, but no database takes it for sound.
     ///
     /// # Errors
     /// [`VolumeError::Invalid`]: this copy writes the log. The log can't be applied, or a file can't be
@@ -82,6 +86,7 @@ impl Volume {
             let made = match tree.get(ino).map(|inode| &inode.what) {
                 Some(InodeKind::Directory(_)) => DirBuilder::new().mode(0o700).create(&path),
                 Some(InodeKind::File { size }) => {
+                    let path = if self.is_sound(ino, *size) { path.clone() } else { damaged_path(&path) };
                     link_content(shared.storage.path(CopyFile::Object(ino)), *size, &path)
                 }
                 Some(InodeKind::Symlink(target)) => symlink(OsStr::from_bytes(target), &path),
@@ -91,6 +96,21 @@ impl Volume {
         }
         Ok(())
     }
+
+    fn is_sound(&self, ino: Ino, size: u64) -> bool {
+        let mut content = Vec::new();
+        self.regions(ino, 0, size).all(|region| {
+            let Region::Content { offset, len, .. } = region else { return true };
+            self.shared.read_content(ino, &(offset..offset + len.min(MAX_REGION_SIZE)), &mut content).is_ok()
+        })
+    }
+}
+
+fn damaged_path(path: &Path) -> PathBuf {
+    const ENDING: &[u8] = b".damaged";
+    let name = path.file_name().unwrap_or_default().as_bytes();
+    let name = [name.get(..MAX_NAME_LENGTH - ENDING.len()).unwrap_or(name), ENDING].concat();
+    path.with_file_name(OsStr::from_bytes(&name))
 }
 
 fn io_failed(path: &Path) -> impl FnOnce(io::Error) -> VolumeError + '_ {

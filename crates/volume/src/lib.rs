@@ -29,6 +29,7 @@ mod state;
 #[doc(hidden)]
 pub mod steps;
 mod storage;
+mod sums;
 mod sync_timer;
 mod tree;
 mod tuning;
@@ -49,6 +50,7 @@ pub use op::{FileKind, FileTime, Growth, Ino, Name, Op, Region, RenameMode};
 pub use settings::VolumeSettings;
 pub use state::{Grade, LogProgress, StandbyAck, VolumeStandby};
 pub use storage::{CopyFile, DirectoryStorage, Folder, Storage};
+pub use sums::VolumeDamage;
 pub use sync_timer::SyncTimes;
 pub use tree::{
     DamagedTree, Directory, Inode, InodeKind, MAX_FILE_SIZE, MAX_LINKS, MAX_NAME_LENGTH, MAX_TARGET_LENGTH,

@@ -4,6 +4,7 @@
 //! applies the same operations reaches the same state.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use trine_protocol::Epoch;
@@ -303,6 +304,18 @@ pub(crate) fn changed_file(op: &Op<'_>) -> Option<Ino> {
         Op::Write { ino, .. } | Op::Resize { ino, .. } | Op::Clear { ino, .. } | Op::Repair { ino, .. } => {
             Some(*ino)
         }
+        _ => None,
+    }
+}
+
+/// Returns the file and the bytes whose old content an operation destroys.
+pub(crate) fn overwritten(op: &Op<'_>) -> Option<(Ino, Range<u64>)> {
+    match op {
+        Op::Write { ino, offset, data, .. } | Op::Repair { ino, offset, data } => {
+            Some((*ino, *offset..offset.saturating_add(data.len() as u64)))
+        }
+        Op::Clear { ino, offset, len, .. } => Some((*ino, *offset..offset.saturating_add(*len))),
+        Op::Resize { ino, size, .. } => Some((*ino, *size..u64::MAX)),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ use trine_platform::{BootClock, Clock as _};
 
 use crate::state::State;
 use crate::storage::CopyFile;
+use crate::sums::whole_sectors;
 use crate::{DiskSpace, FileTime, Growth, Ino, MountBackend, Op, Tree, Volume, VolumeError};
 
 /// Log that nobody waits for is sent to the standbys once there are this many bytes of it. To wake their
@@ -149,7 +150,8 @@ impl MountBackend for Volume {
         let primary = state.primary.as_ref().ok_or(Errno::IO)?;
         let size = primary.tree.size(ino).ok_or(Errno::NOENT)?;
         let len = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
-        let last = primary.unapplied.last_change(ino, &(offset..offset.saturating_add(len as u64)));
+        let range = offset.min(size)..offset.min(size) + len as u64;
+        let last = primary.unapplied.last_change(ino, &whole_sectors(&range));
         if last > state.progress.applied {
             shared.apply_soon(&mut state, last);
             let early = |s: &mut State| !s.progress.closed && s.progress.applied < last;
@@ -159,9 +161,11 @@ impl MountBackend for Volume {
             return Err(Errno::IO);
         }
         drop(state);
-        let mut content = vec![0; len];
-        // Parts that were never written are zeros.
-        shared.storage.read(CopyFile::Object(ino), offset, &mut content).map_err(|error| {
+        let mut content = Vec::new();
+        if range.is_empty() {
+            return Ok(content);
+        }
+        shared.read_content(ino, &range, &mut content).map_err(|error| {
             tracing::error!(%error, place = shared.storage.place(), ?ino, "can't read a file's content");
             Errno::IO
         })?;

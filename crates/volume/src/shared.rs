@@ -12,6 +12,7 @@ use crate::entry::LogMark;
 use crate::journal::Journal;
 use crate::state::{LogProgress, State, SyncCallback};
 use crate::storage::Storage;
+use crate::sums::{Checksums, VolumeDamage};
 use crate::tuning::Tuning;
 use crate::waiting_writes::WaitingWrites;
 use crate::{VolumeError, VolumeSettings};
@@ -20,12 +21,14 @@ use crate::{VolumeError, VolumeSettings};
 pub(crate) struct Shared {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) journal: Journal,
+    pub(crate) sums: Checksums,
+    pub(crate) damage: Mutex<VolumeDamage>,
     pub(crate) identity: u64,
     pub(crate) settings: VolumeSettings,
     pub(crate) tuning: Tuning,
-    /// The end of the log when the volume was opened. Log before this LSN may have been applied already,
-    /// before the volume was opened.
-    pub(crate) opened_at: u64,
+    /// The end of the log when the volume was opened, or where it was truncated since. Log before this LSN
+    /// may have been applied already, before the volume was opened.
+    pub(crate) opened_at: AtomicU64,
     /// Held while this node writes an entry to the log. Locked before all other locks.
     pub(crate) write_lock: Mutex<()>,
     /// Held only for a moment, and never while a thread waits for a disk.
@@ -64,6 +67,10 @@ impl Shared {
 
     pub(crate) fn applied_state(&self) -> MutexGuard<'_, AppliedState> {
         self.applied_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn opened_at(&self) -> u64 {
+        self.opened_at.load(Ordering::Acquire)
     }
 
     /// Publishes the progress to threads and tasks.

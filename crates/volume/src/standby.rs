@@ -1,5 +1,7 @@
 //! The copy of a standby, which takes the log from the primary.
 
+use std::sync::atomic::Ordering;
+
 use crate::entry::LogMark;
 use crate::state::StandbyAck;
 use crate::volume::{Volume, track_epoch};
@@ -82,6 +84,7 @@ impl Volume {
         let check =
             shared.journal.checksum_at(to)?.ok_or(VolumeError::Invalid("an LSN where no entry ends"))?;
         shared.journal.truncate(LogMark { lsn: to, check }).inspect_err(|e| shared.close_after_error(e))?;
+        shared.opened_at.fetch_min(to, Ordering::AcqRel);
         let mut state = shared.state();
         state.lineage.cut(to);
         state.progress.end = to;

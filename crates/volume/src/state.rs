@@ -290,9 +290,9 @@ impl State {
     }
 
     /// The space on this node's disk, without the files that operations may still create when they are
-    /// applied.
+    /// applied: an object and its checksums.
     fn own_disk_space(&self) -> DiskSpace {
-        let new_files = self.primary.as_ref().map_or(0, |l| l.unapplied.files());
+        let new_files = self.primary.as_ref().map_or(0, |l| 2 * l.unapplied.files());
         DiskSpace { files: self.disk_space.files.saturating_sub(new_files), ..self.disk_space }
     }
 

@@ -79,6 +79,14 @@ impl SteppedVolume {
         self.check(self.volume.shared.write_checkpoint(&checkpoint.0))
     }
 
+    /// Computes the checksums of a part of the content that has none. Returns false if nothing was done.
+    ///
+    /// # Errors
+    /// The errors of the thread that does this work. They close the volume.
+    pub fn backfill(&self) -> Result<bool, VolumeError> {
+        self.check(self.volume.shared.backfill_step()).map(|done| done > 0)
+    }
+
     /// Writes the log's control files, and prepares and removes its files.
     ///
     /// # Errors

@@ -28,6 +28,10 @@ pub enum CopyFile {
     Segment(u64),
     /// A file's content.
     Object(Ino),
+    /// The checksums of a file's content.
+    Sums(Ino),
+    /// The checksums of sectors that have changed in part. It is in the folder of the objects.
+    Merges,
     /// A small file, by its name. One example is the checkpoint.
     Control(&'static str),
 }
@@ -39,6 +43,8 @@ impl CopyFile {
         match self {
             Self::Segment(number) => format!("journal/{number:012x}"),
             Self::Object(ino) => format!("objects/{:012x}", ino.0),
+            Self::Sums(ino) => format!("objects/sums/{:012x}", ino.0),
+            Self::Merges => Self::Object(Ino(0)).relative_path(),
             Self::Control(name) => name.to_owned(),
         }
     }
@@ -51,6 +57,8 @@ pub enum Folder {
     Segments,
     /// The folder of the files' content.
     Objects,
+    /// The folder of the checksums. It is in the folder of the objects, where older versions ignore it.
+    Sums,
     /// The folder of the small files.
     Control,
 }
@@ -150,7 +158,7 @@ pub trait Storage: Send + Sync + fmt::Debug + 'static {
     /// The error of the operating system.
     fn remove(&self, part: CopyFile) -> io::Result<()>;
 
-    /// Returns the numbers of the files in a folder of segments or of objects.
+    /// Returns the numbers of the files in a folder of segments, of objects or of checksums.
     ///
     /// # Errors
     /// The error of the operating system.
@@ -217,6 +225,7 @@ impl DirectoryStorage {
         match folder {
             Folder::Segments => self.folder.join("journal"),
             Folder::Objects => self.folder.join("objects"),
+            Folder::Sums => self.folder.join("objects/sums"),
             Folder::Control => self.folder.clone(),
         }
     }
@@ -231,8 +240,14 @@ impl DirectoryStorage {
     }
 
     fn open_or_create(&self, part: CopyFile) -> io::Result<Arc<File>> {
-        let made =
-            self.open_file(part, OpenOptions::new().read(true).write(true).create(true).truncate(false))?;
+        let create =
+            || self.open_file(part, OpenOptions::new().read(true).write(true).create(true).truncate(false));
+        let mut made = create()?;
+        // This folder is made late, so that a copy without it can be opened on a full disk.
+        if made.is_none() && matches!(part, CopyFile::Sums(_)) {
+            fs::create_dir(self.folder_path(Folder::Sums))?;
+            made = create()?;
+        }
         made.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -346,7 +361,10 @@ impl Storage for DirectoryStorage {
     }
 
     fn sync_names(&self, folder: Folder) -> io::Result<()> {
-        File::open(self.folder_path(folder))?.sync_all()
+        match File::open(self.folder_path(folder)) {
+            Err(e) if folder == Folder::Sums && e.kind() == io::ErrorKind::NotFound => Ok(()),
+            opened => opened?.sync_all(),
+        }
     }
 
     fn rename(&self, from: CopyFile, to: CopyFile) -> io::Result<()> {
@@ -367,12 +385,18 @@ impl Storage for DirectoryStorage {
 
     fn list(&self, folder: Folder) -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
-        for entry in fs::read_dir(self.folder_path(folder))? {
+        let entries = match fs::read_dir(self.folder_path(folder)) {
+            Err(e) if folder == Folder::Sums && e.kind() == io::ErrorKind::NotFound => return Ok(numbers),
+            entries => entries?,
+        };
+        for entry in entries {
             let name = entry?.file_name();
             let number = name.to_str().and_then(|n| u64::from_str_radix(n, 16).ok());
             // A name in another format is not a file of the volume, even if the name is a valid number.
             numbers.extend(number.filter(|number| name == *format!("{number:012x}")));
         }
+        // That is `CopyFile::Merges`.
+        numbers.retain(|number| (folder, *number) != (Folder::Objects, 0));
         Ok(numbers)
     }
 
@@ -412,8 +436,7 @@ fn write_zeros(file: &File, offset: u64, end: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// The error of the storage.
-pub(crate) fn read_control_file(storage: &dyn Storage, name: &'static str) -> io::Result<Option<Vec<u8>>> {
-    let part = CopyFile::Control(name);
+pub(crate) fn read_file(storage: &dyn Storage, part: CopyFile) -> io::Result<Option<Vec<u8>>> {
     let Some(length) = storage.length(part)? else { return Ok(None) };
     let mut content = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
     let read = storage.read(part, 0, &mut content)?;

@@ -4,8 +4,10 @@
 //! applied the same operations, so a difference can only be damage. The log itself needs no comparison,
 //! because each entry's checksum covers the previous entry's checksum.
 
+use std::io;
 use std::ops::Range;
 
+use rustix::io::Errno;
 use trine_protocol::NodeName;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -14,6 +16,7 @@ use crate::entry::LogMark;
 use crate::op::Region;
 use crate::shared::Shared;
 use crate::storage::CopyFile;
+use crate::sums::whole_sectors;
 use crate::{Ino, MountBackend as _, Op, Tree, Volume, VolumeError};
 
 /// The largest part of a file that is compared in one step, in bytes. No log is applied during this step.
@@ -28,7 +31,7 @@ const MAX_PENDING_DIGESTS: usize = 1024;
 impl Shared {
     /// Hashes a region, as it is after the operation that ends at `at`.
     pub(crate) fn hash_region(&self, region: Region, at: LogMark, tree: &Tree) -> CopyDigest {
-        if at.lsn <= self.opened_at {
+        if at.lsn <= self.opened_at() {
             return CopyDigest::Unsure;
         }
         match region {
@@ -38,17 +41,23 @@ impl Shared {
             },
             Region::Content { ino, offset, len } => {
                 let there = tree.size(ino).unwrap_or(0).saturating_sub(offset).min(len).min(MAX_REGION_SIZE);
-                let mut content = vec![0; usize::try_from(there).unwrap_or(0)];
-                let part = CopyFile::Object(ino);
+                let (part, range) = (CopyFile::Object(ino), offset..offset + there);
+                let mut content = Vec::new();
                 // The data must come from the disk. Cached data in memory would hide damage.
-                self.storage.forget(part, offset, there);
-                match self.storage.read(part, offset, &mut content) {
-                    // Parts that were never written are zeros.
+                self.sums.forget(ino, &range);
+                let read = self.sums.read(ino, &range, &mut content);
+                // The primary repairs a standby's copy, which is much cheaper than a new one.
+                if self.state().primary.is_some() {
+                    self.note_read(ino, &range, &read);
+                }
+                match read.and_then(|read| read.checked(ino)) {
                     Ok(_) => {
                         let end = tree.size(ino).unwrap_or(0).min(offset.saturating_add(len));
                         let stray = self.first_content(part, offset.saturating_add(there)..end);
                         CopyDigest::Hash(xxh3_64(&content) ^ stray.unwrap_or(0))
                     }
+                    // That is no fault of the copy.
+                    Err(error) if is_shortage(&error) => CopyDigest::Unsure,
                     Err(error) => {
                         tracing::warn!(
                             %error,
@@ -106,18 +115,24 @@ impl Shared {
     }
 }
 
+/// Whether the machine has too little memory or too many open files.
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOMEM | Errno::MFILE | Errno::NFILE))
+}
+
 impl Volume {
-    /// Divides a file of this size into regions. Only a hole is longer than [`MAX_REGION_SIZE`]. Blocks.
-    #[must_use]
-    pub fn regions(&self, ino: Ino, size: u64) -> Vec<Region> {
-        let (mut regions, mut offset) = (Vec::new(), 0);
-        while offset < size {
-            let data = self.storage().next_data(CopyFile::Object(ino), offset).unwrap_or(size);
-            let end = (data - data % MAX_REGION_SIZE).max(offset + MAX_REGION_SIZE).min(size);
-            regions.push(Region::Content { ino, offset, len: end - offset });
-            offset = end;
-        }
-        regions
+    /// Divides a file of this size into regions, from the one with the byte `from` on. Only a hole is longer
+    /// than [`MAX_REGION_SIZE`]. Each step blocks.
+    pub fn regions(&self, ino: Ino, from: u64, size: u64) -> impl Iterator<Item = Region> + use<> {
+        let (shared, mut next) = (self.shared.clone(), from - from % MAX_REGION_SIZE);
+        // The file may grow, and only a whole sector can be repaired.
+        let size = whole_sectors(&(0..size)).end;
+        std::iter::from_fn(move || {
+            let offset = Some(next).filter(|next| *next < size)?;
+            let data = shared.sums.next_content(ino, offset).unwrap_or(size);
+            next = (data - data % MAX_REGION_SIZE).max(offset + MAX_REGION_SIZE).min(size);
+            Some(Region::Content { ino, offset, len: next - offset })
+        })
     }
 
     /// Asks every copy, through the log, to hash a region. Calls `callback` with the results. If the volume
@@ -165,8 +180,8 @@ impl Volume {
         };
         let size = self.with_tree(|tree| tree.size(ino)).unwrap_or(0);
         let there = size.saturating_sub(offset).min(len).min(MAX_REGION_SIZE);
-        let mut content = vec![0; usize::try_from(there).unwrap_or(0)];
-        if shared.storage.read(CopyFile::Object(ino), offset, &mut content).is_err()
+        let mut content = Vec::new();
+        if shared.read_content(ino, &(offset..offset + there), &mut content).is_err()
             || xxh3_64(&content) != majority_hash
         {
             return Ok(false);

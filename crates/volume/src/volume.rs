@@ -18,6 +18,7 @@ use crate::journal::Journal;
 use crate::shared::{Shared, run_callbacks};
 use crate::state::{LogProgress, PrimaryState, StandbyAck, State, SyncCallback, VolumeStandby};
 use crate::storage::{CHECKPOINT, CopyFile, Folder, NEW_CHECKPOINT, Storage};
+use crate::sums::Checksums;
 use crate::sync_timer::SyncTimer;
 use crate::tuning::Tuning;
 use crate::unapplied::Unapplied;
@@ -62,10 +63,10 @@ impl Volume {
         for number in storage.list(Folder::Segments).map_err(failed)? {
             storage.remove(CopyFile::Segment(number)).map_err(failed)?;
         }
-        for note in crate::journal::CONTROL_FILES {
+        for note in crate::journal::CONTROL_FILES.into_iter().chain([CopyFile::Merges]) {
             storage.remove(note).map_err(failed)?;
         }
-        for folder in [Folder::Segments, Folder::Control] {
+        for folder in [Folder::Segments, Folder::Objects, Folder::Control] {
             storage.sync_names(folder).map_err(failed)?;
         }
         let at = LogMark { lsn: 0, check: identity };
@@ -120,12 +121,15 @@ impl Volume {
         settings: VolumeSettings,
         tuning: Tuning,
     ) -> Result<Self, VolumeError> {
-        let checkpoint = Checkpoint::read(&*storage)?.ok_or_else(|| VolumeError::Missing(storage.place()))?;
+        let (checkpoint, sums) =
+            Checkpoint::read_with_sums(&*storage)?.ok_or_else(|| VolumeError::Missing(storage.place()))?;
         let mut lineage = checkpoint.lineage.clone();
         let journal = Journal::open(storage.clone(), tuning, checkpoint.at, checkpoint.marks, |op, span| {
             track_epoch(&mut lineage, op, span)
         })?;
         remove_unknown_objects(&*storage, &checkpoint.tree)?;
+        let sums = Checksums::open(storage.clone(), &checkpoint.tree, sums);
+        let sums = sums.map_err(crate::backup::failed("clean up", &*storage))?;
         let at = checkpoint.at;
         let end = journal.end().lsn;
         let progress =
@@ -151,15 +155,23 @@ impl Volume {
             corrupt: false,
             failed: false,
         };
-        let files =
-            AppliedState { tree: checkpoint.tree, at, lineage: checkpoint.lineage, dirty: BTreeSet::new() };
+        let files = AppliedState {
+            tree: checkpoint.tree,
+            at,
+            lineage: checkpoint.lineage,
+            dirty: BTreeSet::new(),
+            merges: None,
+            pending: None,
+        };
         let shared = Arc::new(Shared {
             storage,
             journal,
+            sums,
+            damage: Mutex::default(),
             identity: checkpoint.identity,
             settings,
             tuning,
-            opened_at: end,
+            opened_at: AtomicU64::new(end),
             write_lock: Mutex::new(()),
             state: Mutex::new(state),
             flusher: Condvar::new(),

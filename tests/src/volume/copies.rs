@@ -110,6 +110,10 @@ fn objects(folder: &Path) -> Result<BTreeMap<OsString, u64>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).with_context(|| format!("looking into {}", folder.display()))? {
         let entry = entry?;
+        // These have checksums, and each copy writes them in its own way.
+        if entry.file_name() == "sums" || entry.file_name() == "000000000000" {
+            continue;
+        }
         let mut content = fs::read(entry.path())?;
         content.truncate(content.iter().rposition(|b| *b != 0).map_or(0, |last| last + 1));
         if !content.is_empty() {

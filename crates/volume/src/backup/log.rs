@@ -13,6 +13,10 @@ impl Volume {
     /// # Errors
     /// [`VolumeError::Damaged`], [`VolumeError::Closed`], or an error of the disk.
     pub fn read_committed(&self, from: u64, to: u64) -> Result<Option<Vec<u8>>, VolumeError> {
+        self.read_and_check(from, to).inspect_err(|error| self.shared.note_damage(error))
+    }
+
+    fn read_and_check(&self, from: u64, to: u64) -> Result<Option<Vec<u8>>, VolumeError> {
         let shared = &self.shared;
         let progress = shared.state().progress;
         if progress.closed {

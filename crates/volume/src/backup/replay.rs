@@ -10,7 +10,7 @@ use super::{END_FILE, NEW_FILE, START_FILE, to_index};
 use crate::apply::change_object;
 use crate::checkpoint::Checkpoint;
 use crate::entry::{Entries, HEADER, LogMark, decode};
-use crate::storage::{CopyFile, Folder, Storage, read_control_file, write_control_file};
+use crate::storage::{CopyFile, Folder, Storage, read_file, write_control_file};
 use crate::{Ino, Inode, Op, Tree, VolumeError};
 
 const OWNER_REFUSED: &str = "the owner of a file can't be changed";
@@ -62,7 +62,7 @@ impl LogReplay {
     /// [`VolumeError::Damaged`], [`VolumeError::Version`], or an error of the disk.
     pub fn open(storage: Arc<dyn Storage>) -> Result<Self, VolumeError> {
         let missing = || VolumeError::Missing(storage.place());
-        let read = |name| read_control_file(&*storage, name).map_err(failed("read", &*storage));
+        let read = |name| read_file(&*storage, CopyFile::Control(name)).map_err(failed("read", &*storage));
         let state = Checkpoint::parse(&read(START_FILE)?.ok_or_else(missing)?, &storage.place())?;
         let end = read(END_FILE)?.and_then(|bytes| bytes.try_into().ok()).ok_or_else(missing)?;
         let this = Self { storage, state, consistent_at: u64::from_le_bytes(end), incomplete: Vec::new() };

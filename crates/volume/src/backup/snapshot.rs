@@ -104,7 +104,7 @@ impl VolumeSnapshot {
     /// Reads the next chunk. The chunks are sorted by path and offset. `None`: the snapshot is complete.
     ///
     /// # Errors
-    /// [`VolumeError::Closed`], or an error of the disk. The snapshot is useless then.
+    /// [`VolumeError::Closed`], a wrong checksum, or an error of the disk. The snapshot is useless then.
     pub fn next_chunk(&mut self) -> Result<Option<SnapshotChunk>, VolumeError> {
         if let Some(&(ino, size)) = self.objects.front() {
             return self.read_object(ino, size).map(Some);
@@ -132,22 +132,24 @@ impl VolumeSnapshot {
     }
 
     fn read_object(&mut self, ino: Ino, size: u64) -> Result<SnapshotChunk, VolumeError> {
-        let (storage, file, offset) = (self.volume.storage(), CopyFile::Object(ino), self.offset);
+        let (shared, file, offset) = (&self.volume.shared, CopyFile::Object(ino), self.offset);
+        let range = offset..size.min(offset + self.chunk_size as u64);
         let mut bytes = std::mem::take(&mut self.buffer);
         bytes.clear();
         bytes.reserve_exact(self.chunk_size);
-        bytes.resize(to_index(size - offset).min(self.chunk_size), 0);
-        let read = storage.read(file, offset, &mut bytes).map_err(|source| VolumeError::Io {
-            action: "read a file's content in",
-            place: storage.place(),
-            source,
-        })?;
+        let read = shared.read_content(ino, &range, &mut bytes).and_then(|read| {
+            if read < bytes.len() {
+                shared.check_end(ino, offset + read as u64)?;
+            }
+            Ok(read)
+        });
         // The folder of a closed copy may be removed or replaced, and a missing object reads as zeros.
         self.volume.check_open()?;
+        let read = read.map_err(shared.failed("read a file's content in"))?;
         self.offset += read as u64;
         let is_zeros = bytes.iter().all(|byte| *byte == 0);
         if is_zeros {
-            let data = storage.next_data(file, self.offset).unwrap_or(u64::MAX);
+            let data = shared.sums.next_content(ino, self.offset).unwrap_or(u64::MAX);
             self.offset = self.offset.max(data - data % self.chunk_size as u64);
         }
         // The rest of a short object was zeros at the start, or an operation in the log has removed it.

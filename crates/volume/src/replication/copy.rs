@@ -16,7 +16,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::message;
 use crate::checkpoint::Checkpoint;
 use crate::storage::{CopyFile, Folder, Storage};
-use crate::{Ino, Volume, VolumeError};
+use crate::sums::{SumsState, write_sums};
+use crate::{Ino, MAX_FILE_SIZE, Volume, VolumeError};
 
 /// The unit of comparison and transfer, in bytes. This is the size of a page, because databases change pages.
 pub const BLOCK: usize = 4096;
@@ -107,7 +108,7 @@ where
             CopyRequest::Begin if version != message::VERSION => CopyResponse::OtherVersion(message::VERSION),
             CopyRequest::Begin if volume.primary_epoch().is_none() => CopyResponse::Refused,
             CopyRequest::Begin => {
-                let (kept, checkpoint) = Pin::new(volume)?;
+                let (kept, checkpoint) = Pin::new(volume).inspect_err(|e| volume.shared.note_damage(e))?;
                 pin = Some(kept);
                 for piece in checkpoint.chunks(1 << 20) {
                     message::write(&mut write, &CopyResponse::Piece(piece.into())).await.map_err(link)?;
@@ -118,22 +119,36 @@ where
                 let length = length(volume, ino)?;
                 let end = length.div_ceil(BLOCK as u64).min(first.saturating_add(BATCH));
                 let mut hashes = Vec::new();
-                for block in first..end {
-                    read_block(volume.storage(), ino, block, &mut content)?;
-                    hashes.extend(xxh3_128(&content).to_le_bytes());
+                for from in (first..end).step_by(FETCH) {
+                    read_blocks(volume, ino, from, (end - from).min(FETCH as u64), &mut content)?;
+                    hashes.extend(content.chunks(BLOCK).flat_map(|block| xxh3_128(block).to_le_bytes()));
+                }
+                if end < first.saturating_add(BATCH) {
+                    volume.shared.check_end(ino, length).map_err(io_failed(volume.storage(), "read"))?;
                 }
                 CopyResponse::Hashes { hashes: hashes.into(), length }
             }
             CopyRequest::Blocks { ino, blocks } => {
                 let mut all = Vec::with_capacity(blocks.len().min(FETCH) * BLOCK);
-                for block in blocks.into_iter().take(FETCH) {
-                    read_block(volume.storage(), ino, block, &mut content)?;
+                for run in
+                    blocks.get(..FETCH).unwrap_or(&blocks).chunk_by(|a, b| a.checked_add(1) == Some(*b))
+                {
+                    read_blocks(
+                        volume,
+                        ino,
+                        run.first().copied().unwrap_or(0),
+                        run.len() as u64,
+                        &mut content,
+                    )?;
                     all.extend_from_slice(&content);
                 }
                 CopyResponse::Blocks(all.into())
             }
             CopyRequest::Finish => match volume.primary_epoch() {
-                Some(epoch) => CopyResponse::Finished { upto: volume.progress().borrow().applied, epoch },
+                Some(epoch) => {
+                    let noted = volume.shared.journal.applied();
+                    CopyResponse::Finished { upto: noted.max(volume.shared.opened_at()), epoch }
+                }
                 None => CopyResponse::Refused,
             },
         };
@@ -180,13 +195,17 @@ fn length(volume: &Volume, ino: Ino) -> Result<u64, VolumeError> {
     Ok(storage.length(CopyFile::Object(ino)).map_err(io_failed(storage, "read"))?.unwrap_or(0))
 }
 
-/// Reads one block. Data beyond the end of the file is zeros.
-fn read_block(storage: &dyn Storage, ino: Ino, block: u64, content: &mut Vec<u8>) -> Result<(), VolumeError> {
-    content.clear();
-    content.resize(BLOCK, 0);
-    let offset = block.saturating_mul(BLOCK as u64);
-    storage.read(CopyFile::Object(ino), offset, content).map_err(io_failed(storage, "read"))?;
-    Ok(())
+/// Reads and checks `count` blocks. Data beyond the end of the file is zeros.
+fn read_blocks(
+    volume: &Volume,
+    ino: Ino,
+    first: u64,
+    count: u64,
+    content: &mut Vec<u8>,
+) -> Result<(), VolumeError> {
+    let offset = first.saturating_mul(BLOCK as u64).min(MAX_FILE_SIZE);
+    let read = volume.shared.read_content(ino, &(offset..offset + count * BLOCK as u64), content);
+    read.map(drop).map_err(io_failed(volume.storage(), "read"))
 }
 
 /// Makes a copy of the volume at the other end of `stream`. `new` must be empty. Data that is the same in
@@ -229,13 +248,16 @@ where
     let files: Vec<(Ino, u64)> =
         found.tree.iter().filter_map(|(ino, _)| Some((ino, found.tree.size(ino)?))).collect();
     let mut copied = CopyProgress { done: 0, total: files.iter().map(|(_, size)| size).sum() };
-    let mut sent = 0;
+    let (mut sent, mut sums) = (0, SumsState::complete(&found.tree));
     for (ino, size) in files {
         if size > 0 {
             sent += copy_file(&mut client, new, old, ino, size, &mut copied, &mut progress).await?;
+            sums.finish_file(new, ino).map_err(io_failed(new, "sync"))?;
         }
     }
-    new.sync_names(Folder::Objects).map_err(io_failed(new, "sync"))?;
+    for folder in [Folder::Sums, Folder::Objects] {
+        new.sync_names(folder).map_err(io_failed(new, "sync"))?;
+    }
     client.send(&CopyRequest::Finish).await?;
     let (upto, epoch) = match client.receive().await? {
         CopyResponse::Finished { upto, epoch } => (upto, epoch),
@@ -243,7 +265,7 @@ where
         _ => return Err(VolumeError::Invalid("an answer to another request")),
     };
     // The checkpoint is written last, because a folder without a checkpoint does not count as a copy.
-    Checkpoint::write(&found.to_bytes()?, new)?;
+    Checkpoint::write(&found.to_bytes_with(&sums)?, new)?;
     Ok((ReceivedCopy { identity: found.identity, upto, epoch, sent }, client.stream))
 }
 
@@ -257,9 +279,8 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
     copied: &mut CopyProgress,
     progress: &mut impl FnMut(CopyProgress),
 ) -> Result<u64, VolumeError> {
-    let part = CopyFile::Object(ino);
     let (mut first, mut sent) = (0, 0);
-    let mut block = Vec::new();
+    let mut block = [0; BLOCK];
     // Copies up to the file's size at the checkpoint. Later growth is in the log.
     while first * (BLOCK as u64) < size {
         client.send(&CopyRequest::Hashes { ino, first }).await?;
@@ -268,17 +289,16 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
         };
         let mut differ = Vec::new();
         for (number, hash) in (first..size.div_ceil(BLOCK as u64)).zip(hashes.chunks_exact(16)) {
-            let same = match old {
-                Some(old) => {
-                    read_block(old, ino, number, &mut block)?;
-                    xxh3_128(&block).to_le_bytes() == hash
-                }
-                None => false,
-            };
+            // The old copy may be damaged in any way: only the hash says that a block is right.
+            let same = old.is_some_and(|old| {
+                block.fill(0);
+                old.read(CopyFile::Object(ino), number * BLOCK as u64, &mut block).is_ok()
+                    && xxh3_128(&block).to_le_bytes() == hash
+            });
             if same {
                 // A block of zeros is not written, and stays a hole.
                 if block.iter().any(|b| *b != 0) {
-                    write_block(new, part, number, size, &block)?;
+                    write_block(new, ino, number, size, &block)?;
                 }
             } else {
                 differ.push(number);
@@ -294,7 +314,7 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
             }
             for (number, block) in some.iter().zip(blocks.chunks_exact(BLOCK)) {
                 if block.iter().any(|b| *b != 0) {
-                    write_block(new, part, *number, size, block)?;
+                    write_block(new, ino, *number, size, block)?;
                 }
             }
             sent += blocks.len() as u64;
@@ -303,22 +323,18 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
         copied.done += (size.saturating_sub((first - BATCH) * BLOCK as u64)).min(BATCH * BLOCK as u64);
         progress(*copied);
     }
-    new.sync(part).map_err(io_failed(new, "sync"))?;
     Ok(sent)
 }
 
 /// Writes the part of a block that is within a file of this size.
-fn write_block(
-    new: &dyn Storage,
-    part: CopyFile,
-    number: u64,
-    size: u64,
-    block: &[u8],
-) -> Result<(), VolumeError> {
+fn write_block(new: &dyn Storage, ino: Ino, number: u64, size: u64, block: &[u8]) -> Result<(), VolumeError> {
     let offset = number.saturating_mul(BLOCK as u64);
     let length = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX).min(block.len());
     let block = block.get(..length).unwrap_or_default();
-    new.write(part, offset, block).map_err(io_failed(new, "write a file's content in"))
+    let written = new.write(CopyFile::Object(ino), offset, block);
+    written
+        .and_then(|()| write_sums(new, ino, offset, block))
+        .map_err(io_failed(new, "write a file's content in"))
 }
 
 struct CopyClient<S> {

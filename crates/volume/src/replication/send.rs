@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use trine_protocol::{Epoch, NodeName};
 
 use super::message::{self, LogRequest, PrimaryMessage, Refusal, StandbyMessage};
+use crate::entry::MAX_BODY;
 use crate::{StandbyAck, Volume, VolumeError};
 
 /// The number of bytes of log that are sent at once.
@@ -85,6 +86,13 @@ fn refusal(volume: &Volume, hello: &LogRequest) -> Result<Option<Refusal>, Volum
     if hello.from.lsn < first {
         return Ok(Some(Refusal::TooFar(first)));
     }
+    // Damage in this log must not pass for a fault of the standby. A standby that has refused a damaged entry
+    // asks again for the log shortly before it.
+    let from = hello.from.lsn;
+    volume.read_committed(
+        from.saturating_sub(1).max(first),
+        from.saturating_add((MAX_BODY + 2 * CHUNK) as u64),
+    )?;
     // The same checksum at the same LSN means that everything before it is the same.
     let same = volume.checksum_at(hello.from.lsn)? == Some(hello.from.check);
     Ok((!same).then_some(Refusal::Parted))

@@ -118,6 +118,14 @@ impl Tree {
         }
     }
 
+    /// Returns the regular file with the next higher number.
+    pub(crate) fn file_after(&self, ino: Ino) -> Option<Ino> {
+        self.inodes
+            .range(Ino(ino.0.saturating_add(1))..)
+            .find(|(_, inode)| inode.is_file())
+            .map(|(ino, _)| *ino)
+    }
+
     /// Whether the file has no name and stays only until it is closed.
     #[must_use]
     pub fn is_orphan(&self, ino: Ino) -> bool {

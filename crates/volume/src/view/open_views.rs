@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::overlay::{Overlay, overwritten};
+use super::overlay::Overlay;
+use crate::op::overwritten;
 use crate::storage::{CopyFile, Storage};
 use crate::{Ino, Op, VolumeError};
 

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::frozen_file::FrozenFile;
 use crate::backup::to_index;
+use crate::op::overwritten;
 use crate::storage::{CopyFile, Storage};
 use crate::{Ino, Op, Tree};
 
@@ -136,17 +137,5 @@ impl Overlay {
 
     fn files_mut(&self) -> RwLockWriteGuard<'_, HashMap<Ino, FrozenFile>> {
         self.files.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Returns the file and the bytes whose old content an operation destroys.
-pub(super) fn overwritten(op: &Op<'_>) -> Option<(Ino, Range<u64>)> {
-    match op {
-        Op::Write { ino, offset, data, .. } | Op::Repair { ino, offset, data } => {
-            Some((*ino, *offset..offset.saturating_add(data.len() as u64)))
-        }
-        Op::Clear { ino, offset, len, .. } => Some((*ino, *offset..offset.saturating_add(*len))),
-        Op::Resize { ino, size, .. } => Some((*ino, *size..u64::MAX)),
-        _ => None,
     }
 }

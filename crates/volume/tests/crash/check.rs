@@ -41,6 +41,10 @@ pub(crate) fn check_equal(steps: &SteppedVolume, sim: &Sim, model: &Model) {
         let found = steps.volume.read(*ino, 0, usize::MAX).unwrap();
         assert!(found == *content, "the content of {ino:?} is another: {}", differ(&found, content));
     }
+    assert_eq!(steps.volume.damage().describe(), None);
+    for number in sim.list(Folder::Sums).unwrap() {
+        assert!(model.tree.size(Ino(number)).is_some(), "the checksums of {number} are strays");
+    }
     for number in sim.list(Folder::Objects).unwrap() {
         let size = model.tree.size(Ino(number));
         let length = sim.length(trine_volume::CopyFile::Object(Ino(number))).unwrap();

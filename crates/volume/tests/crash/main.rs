@@ -5,6 +5,7 @@
 mod backup;
 mod check;
 mod copying;
+mod damage;
 mod full_disk;
 mod model;
 mod power_loss;

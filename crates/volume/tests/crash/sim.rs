@@ -59,7 +59,8 @@ pub(crate) struct Disk {
 fn folder(part: CopyFile) -> Folder {
     match part {
         CopyFile::Segment(_) => Folder::Segments,
-        CopyFile::Object(_) => Folder::Objects,
+        CopyFile::Object(_) | CopyFile::Merges => Folder::Objects,
+        CopyFile::Sums(_) => Folder::Sums,
         CopyFile::Control(_) => Folder::Control,
     }
 }
@@ -463,6 +464,7 @@ impl Storage for Sim {
         let number = |part: &CopyFile| match part {
             CopyFile::Segment(number) if of == Folder::Segments => Some(*number),
             CopyFile::Object(Ino(number)) if of == Folder::Objects => Some(*number),
+            CopyFile::Sums(Ino(number)) if of == Folder::Sums => Some(*number),
             _ => None,
         };
         Ok(self.inner().disk.shown.names.keys().filter_map(number).collect())

@@ -3,7 +3,7 @@
 use std::fs;
 
 use trine_protocol::{Epoch, SyncSetting};
-use trine_volume::VolumeError;
+use trine_volume::{CopyFile, DirectoryStorage, Storage as _, VolumeError};
 
 use crate::node::Node;
 
@@ -43,4 +43,24 @@ async fn what_only_one_copy_has_can_be_read_as_files() {
     assert!(fs::read(data.join("file")).unwrap() == expected, "the content differs");
     assert_eq!(fs::read(data.join("unchanged")).unwrap(), b"all have this, too");
     assert_eq!(fs::read(data.join("empty")).unwrap(), b"");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_file_is_not_exported_under_its_name() {
+    let a = Node::new("a");
+    a.volume.promote(Epoch(2)).unwrap();
+    a.volume.set_sync(&SyncSetting::Alone);
+    let files = ["sound", "short"].map(|name| a.make(name).unwrap());
+    for file in files {
+        a.write(file, 0, b"before a hole").unwrap();
+        a.write(file, 9 << 20, b"after it").unwrap();
+    }
+    a.sync().await.unwrap();
+    a.volume.close_cleanly();
+    DirectoryStorage::open(a.folder.path()).unwrap().shorten(CopyFile::Object(files[1]), 4096).unwrap();
+    let (a, to) = (a.restart(), tempfile::tempdir().unwrap());
+    let data = to.path().join("data");
+    a.volume.export_files(&data).unwrap();
+    let is_there = ["sound", "short", "short.damaged"].map(|name| data.join(name).exists());
+    assert_eq!(is_there, [true, false, true]);
 }

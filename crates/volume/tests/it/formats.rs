@@ -14,7 +14,8 @@ use trine_protocol::{Epoch, Position, SyncSetting};
 use trine_volume::replication::{receive_copy, receive_log, send_copy};
 use trine_volume::steps::SteppedVolume;
 use trine_volume::{
-    DirectoryStorage, FileTime, LogReplay, Region, Storage, Tree, Tuning, Volume, VolumeSettings, identity_of,
+    CopyFile, DirectoryStorage, FileTime, Ino, LogReplay, MountBackend as _, Region, Storage, Tree, Tuning,
+    Volume, VolumeSettings, identity_of,
 };
 
 use crate::node::Node;
@@ -33,8 +34,8 @@ fn open(folder: &TempDir) -> SteppedVolume {
 }
 
 fn pack(sample: &mut Sample, prefix: &str, folder: &TempDir) {
-    for part in ["", "journal/", "objects/"] {
-        let entries = fs::read_dir(folder.path().join(part)).unwrap().map(Result::unwrap);
+    for part in ["", "journal/", "objects/", "objects/sums/"] {
+        let entries = fs::read_dir(folder.path().join(part)).into_iter().flatten().map(Result::unwrap);
         for file in entries.filter(|entry| entry.path().is_file()) {
             let name = format!("{prefix}{part}{}", file.file_name().display());
             sample.insert(name, fs::read(file.path()).unwrap());
@@ -56,6 +57,17 @@ fn content(folder: &TempDir) -> String {
     let to = tempfile::tempdir().unwrap();
     open(folder).volume.export_files(&to.path().join("data")).unwrap();
     fs::read_to_string(to.path().join("data/file")).unwrap()
+}
+
+fn check_gets_checksums(folder: &TempDir) {
+    let steps = open(folder);
+    steps.volume.promote(Epoch(3)).unwrap();
+    steps.volume.set_sync(&SyncSetting::Alone);
+    while steps.apply().unwrap() {}
+    while steps.backfill().unwrap() {}
+    assert_eq!(steps.volume.read(Ino(2), 0, 99).unwrap(), b"applied and logged");
+    storage(folder).write(CopyFile::Object(Ino(2)), 0, b"A").unwrap();
+    assert_eq!(steps.volume.read(Ino(2), 0, 99), Err(rustix::io::Errno::IO));
 }
 
 /// Writes one file. Its first word is in the checkpoint and the snapshot, the rest only in the log.
@@ -110,6 +122,7 @@ async fn released_volumes_are_read_and_the_same_bytes_are_written() {
     }
     for sample in &recorded {
         assert_eq!(content(&unpack(sample, "copy/")), "applied and logged");
+        check_gets_checksums(&unpack(sample, "copy/"));
 
         let restored = unpack(sample, "snapshot/");
         let mut replay = LogReplay::open(storage(&restored)).unwrap();

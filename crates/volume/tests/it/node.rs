@@ -137,6 +137,7 @@ impl Node {
         let mut all: Vec<_> = std::fs::read_dir(self.folder.path().join("objects"))
             .unwrap()
             .map(|e| e.unwrap())
+            .filter(|e| e.file_name() != "sums" && e.file_name() != "000000000000")
             .map(|e| (e.file_name().into_string().unwrap(), std::fs::read(e.path()).unwrap()))
             .map(|(name, content)| (name, content.len(), xxhash_rust::xxh3::xxh3_64(&content)))
             .collect();

@@ -7,7 +7,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use trine_protocol::{Epoch, SyncSetting};
-use trine_volume::{CopyDigest, Ino, MountBackend as _, Region, RegionComparison, RegionVerdict, Volume};
+use trine_volume::{
+    CopyDigest, CopyFile, DirectoryStorage, Ino, MountBackend as _, Region, RegionComparison, RegionVerdict,
+    Storage as _, Volume,
+};
 
 use crate::node::{Link, Node, TIMEOUT, any};
 
@@ -153,7 +156,10 @@ async fn one_that_has_left_is_not_waited_for() {
     t.a.volume.set_sync(&any(1, &[&t.b]));
     let findings = compare(&t.a.volume, part(t.file, 1)).await;
     assert!(findings.others.contains_key(&t.b.name), "{findings:?}");
-    flip(&t.b, t.file);
+    // Zeros with the checksum of zeros: this copy can't know of its damage.
+    let disk = DirectoryStorage::open(t.b.folder.path()).unwrap();
+    disk.write(CopyFile::Object(t.file), MIB, &[0; 512]).unwrap();
+    disk.write(CopyFile::Sums(t.file), 8 + MIB / 512 * 4, &[0; 4]).unwrap();
     assert_eq!(
         compare(&t.a.volume, part(t.file, 1)).await.verdict(),
         RegionVerdict::Undecided,
@@ -199,7 +205,7 @@ async fn a_hole_is_one_region_in_which_stray_content_is_found() {
     let Three { a, b, file, .. } = &three().await;
     a.write(*file, 100_000 * MIB, b"x").unwrap();
     compare(&a.volume, part(*file, 0)).await;
-    let regions = a.volume.regions(*file, 100_000 * MIB + 1);
+    let regions = a.volume.regions(*file, 0, 100_000 * MIB + 1).collect::<Vec<_>>();
     assert_eq!(regions.len(), 5);
     assert_eq!(compare(&a.volume, regions[3]).await.verdict(), RegionVerdict::Equal);
     let object = b.folder.path().join(format!("objects/{:012x}", file.0));

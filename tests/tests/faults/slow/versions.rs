@@ -30,7 +30,7 @@ const THIRD: &str = "27dc21af";
 /// The last release without strong reads.
 const FOURTH: &str = "761889ee";
 
-const LATEST: &str = "bc26509f";
+pub(super) const LATEST: &str = "bc26509f";
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -38,7 +38,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// The program of a release.
-fn release(name: &str) -> Result<PathBuf> {
+pub(super) fn release(name: &str) -> Result<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/previous-version.sh");
     Ok(run(Command::new("bash").arg(script).arg(name))?.trim().into())
 }
@@ -54,7 +54,7 @@ fn local(cluster: &Cluster, program: &Path, arguments: &[&str]) -> Result<String
     run(command.args(arguments).arg("--dir").arg(cluster.dir()))
 }
 
-fn start(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
+pub(super) fn start(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
     local(cluster, program, &["local", "start-node", node]).map(drop)
 }
 
