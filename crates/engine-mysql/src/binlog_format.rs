@@ -4,6 +4,8 @@
 pub(super) const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
 /// The length of an event's header, in bytes: time, kind, server, length, position of the next event, flags.
 pub(super) const HEADER: usize = 19;
+/// The place of the flags in a header. The lowest flag of a format event says that the file is in use.
+pub(super) const FLAGS: usize = 17;
 /// The CRC32 of any data that ends with its own CRC32.
 pub(super) const CRC_RESIDUE: u32 = 0x2144_df1c;
 

@@ -1,43 +1,163 @@
-//! Reads the events of a binary log or relay log, and tells what a crash has left unfinished from damage.
+//! The one reader of binary logs and relay logs. It tells what a crash has left unfinished from damage.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crc32fast::Hasher;
 use trine_engine_core::common::safe_fs;
 
-use crate::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, kind};
+use crate::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, has_checksums, kind};
 
-/// How many bytes of an event's body are looked at, at most: enough for a GTID, and for the statement that
-/// ends a transaction.
-pub(crate) const MAX_BODY: usize = 64 << 10;
+/// How many bytes of an event's body are looked at, at most: enough for a list of GTIDs, and for a statement.
+pub(crate) const MAX_BODY: usize = 1 << 20;
 /// The least that a disk writes or loses at once, in bytes.
 const SECTOR: u64 = 512;
 
-/// Cuts a file off at a hole, durably. A power loss can leave later blocks on the disk without earlier ones.
-/// No flush has ended after the hole was written, so nothing from there on was acknowledged.
-///
-/// Only for the last file of a log: the database flushes a file when it closes it, so a hole in an earlier
-/// file is damage.
+/// The events whose checksums are checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Checked {
+    All,
+    /// A relay log mixes the events of two servers' files, and not all of them have a checksum.
+    Transactions,
+    Nothing,
+}
+
+/// Reads a file event by event.
+#[derive(Debug)]
+pub(crate) struct EventFile<R = BufReader<File>> {
+    input: R,
+    pub(crate) checked: Checked,
+    has_checksums: bool,
+    /// The header of the next event, if it is read already.
+    next_header: Option<[u8; HEADER]>,
+    /// The offset of the next event.
+    pub(crate) at: u64,
+    /// The beginning of the last event's body.
+    pub(crate) body: Vec<u8>,
+    /// Whether the events have ended because only zeros follow. A power loss leaves such space.
+    pub(crate) ends_with_zeros: bool,
+}
+
+impl EventFile {
+    pub(crate) fn open(path: &Path, checked: Checked) -> io::Result<Self> {
+        Self::new(BufReader::with_capacity(1 << 16, safe_fs::open(path)?), checked)
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        self.input.get_ref()
+    }
+
+    /// Goes on with the event at the offset `at`. The format event must have been read.
+    pub(crate) fn seek(&mut self, at: u64) -> io::Result<()> {
+        (self.at, self.next_header) = (self.input.seek(SeekFrom::Start(at))?, None);
+        Ok(())
+    }
+}
+
+impl<R: BufRead> EventFile<R> {
+    fn new(mut input: R, checked: Checked) -> io::Result<Self> {
+        let mut magic = [0; MAGIC.len()];
+        let there = fill(&mut input, &mut magic)?;
+        let ends_with_zeros = !MAGIC.starts_with(magic.get(..there).unwrap_or_default());
+        if ends_with_zeros {
+            only_zeros(&magic, &mut input, "it is encrypted, or not a binary log")?;
+        }
+        let (at, body) = (MAGIC.len() as u64, Vec::new());
+        Ok(Self { input, checked, has_checksums: false, next_header: None, at, body, ends_with_zeros })
+    }
+
+    /// Returns the kind of the next event, which need not be complete. `None`: no whole header follows.
+    pub(crate) fn next_kind(&mut self) -> io::Result<Option<u8>> {
+        let mut header = [0; HEADER];
+        if self.next_header.is_none() && fill(&mut self.input, &mut header)? == HEADER {
+            self.next_header = Some(header);
+        }
+        Ok(self.next_header.map(|header| header[4]))
+    }
+
+    /// Reads the next event. `None`: there is none, or it is unfinished. The file can't be read any further
+    /// then.
+    ///
+    /// # Errors
+    /// The file can't be read. [`io::ErrorKind::InvalidData`]: it is damaged or encrypted.
+    pub(crate) fn next_event(&mut self) -> io::Result<Option<Event>> {
+        self.next_kind()?;
+        let (Some(header), at) = (self.next_header.take(), self.at) else { return Ok(None) };
+        let Some(event) = Event::parse(&header) else {
+            // The zeros may begin anywhere before the length.
+            return self.end_at_zeros(&header[9..], &format!("there is no event at byte {at}"));
+        };
+        let is_checked = match self.checked {
+            _ if !self.has_checksums || event.kind == kind::FORMAT => false,
+            Checked::All => true,
+            Checked::Transactions => !kind::OF_NO_TRANSACTION.contains(&event.kind),
+            Checked::Nothing => false,
+        };
+        let (mut sum, mut rest, mut tail) = (Hasher::new(), event.length, Vec::new());
+        sum.update(&header);
+        self.body.clear();
+        while rest > 0 {
+            let piece = self.input.fill_buf()?;
+            let piece = piece.get(..rest).unwrap_or(piece);
+            if piece.is_empty() {
+                return cut_off(&[&header[..], &self.body, &tail].concat(), at).map(|()| None);
+            }
+            if is_checked {
+                sum.update(piece);
+            }
+            let (begin, end) = piece.split_at(piece.len().min(MAX_BODY - self.body.len()));
+            self.body.extend_from_slice(begin);
+            if tail.len() > 2 * MAX_BODY {
+                tail.drain(..MAX_BODY);
+            }
+            tail.extend_from_slice(end);
+            let length = piece.len();
+            self.input.consume(length);
+            rest -= length;
+        }
+        if is_checked && sum.finalize() != CRC_RESIDUE {
+            let last_byte = tail.last().or(self.body.last()).copied();
+            let damaged = format!("the event at byte {at} is damaged: its checksum is wrong");
+            return self.end_at_zeros(last_byte.as_slice(), &damaged);
+        }
+        match event.kind {
+            kind::MARIADB_ENCRYPTION => return Err(invalid("it is encrypted")),
+            kind::FORMAT => self.has_checksums = has_checksums(&self.body),
+            _ => {}
+        }
+        self.at += (HEADER + event.length) as u64;
+        Ok(Some(event))
+    }
+
+    /// Reads the first event, and returns all its bytes if it is a format event.
+    pub(crate) fn format_event(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let event = self.next_event()?.filter(|event| event.kind == kind::FORMAT);
+        Ok(event.map(|event| [&event.header[..], &self.body].concat()))
+    }
+
+    fn end_at_zeros(&mut self, begun: &[u8], otherwise: &str) -> io::Result<Option<Event>> {
+        only_zeros(begun, &mut self.input, otherwise)?;
+        self.ends_with_zeros = true;
+        Ok(None)
+    }
+}
+
+/// Returns where the events of a log's last file end: at the end of the file, at an unfinished event, or at a
+/// hole. A power loss can leave later blocks on the disk without earlier ones. The database flushes a file
+/// when it closes it, so a hole in an earlier file is damage.
 ///
 /// # Errors
-/// The file can't be read or written.
-pub(crate) fn cut_at_hole(file: &Path) -> io::Result<()> {
-    let mut end = MAGIC.len() as u64;
-    if each_event(file, |event, _| end += (HEADER + event.length) as u64).is_ok() {
-        return Ok(());
+/// The file can't be read or understood.
+pub(crate) fn end_of_events(file: &Path) -> io::Result<u64> {
+    let (input, mut end) = (safe_fs::open(file)?, MAGIC.len() as u64);
+    match each_event(file, |event, _| end += (HEADER + event.length) as u64) {
+        Err(error) if error.kind() != io::ErrorKind::InvalidData || !has_hole_after(&input, end) => {
+            Err(error)
+        }
+        _ => Ok(end),
     }
-    let input = safe_fs::open(file)?;
-    if !has_hole_after(&input, end) {
-        // The next reader reports the damage.
-        return Ok(());
-    }
-    tracing::warn!(file = %file.display(), at = end, "the log ends at a hole, as a power loss leaves it");
-    let output = safe_fs::open_for_update(file)?;
-    output.set_len(end)?;
-    output.sync_all()
 }
 
 /// Whether a hole explains that the event at `end` can't be read.
@@ -59,28 +179,6 @@ fn has_hole_after(input: &File, end: u64) -> bool {
     [end, event_end - 4].into_iter().chain(sectors).any(is_hole)
 }
 
-/// Returns the format event of a log's last file, and where its events end: at the end of the file, at an
-/// event that is cut off, or at a hole (see [`cut_at_hole`]).
-///
-/// # Errors
-/// The file can't be read or understood.
-pub(crate) fn format_and_end(file: &Path) -> io::Result<(Vec<u8>, u64)> {
-    let (input, mut format, mut end) = (safe_fs::open(file)?, Vec::new(), MAGIC.len() as u64);
-    let read = each_event(file, |event, _| {
-        if end == MAGIC.len() as u64 && event.kind == kind::FORMAT {
-            format.resize(HEADER + event.length, 0);
-        }
-        end += (HEADER + event.length) as u64;
-    });
-    match read {
-        Err(error) if error.kind() != io::ErrorKind::InvalidData || !has_hole_after(&input, end) => {
-            Err(error)
-        }
-        _ if format.is_empty() => Err(invalid(&format!("{}: it has no format event", file.display()))),
-        _ => input.read_exact_at(&mut format, MAGIC.len() as u64).map(|()| (format, end)),
-    }
-}
-
 /// Calls `visit` for each event of a file, up to the first event that is cut off.
 ///
 /// # Errors
@@ -94,67 +192,19 @@ pub(crate) fn each_event(file: &Path, visit: impl FnMut(&Event, &[u8])) -> io::R
 }
 
 /// Like [`each_event`], for the bytes of a file.
-pub(crate) fn events_in(mut input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> io::Result<()> {
-    let mut magic = [0; MAGIC.len()];
-    let there = fill(&mut input, &mut magic)?;
-    if !MAGIC.starts_with(magic.get(..there).unwrap_or_default()) {
-        return only_zeros(&magic, &mut input, "it is not a binary log");
+pub(crate) fn events_in(input: impl BufRead, mut visit: impl FnMut(&Event, &[u8])) -> io::Result<()> {
+    let mut file = EventFile::new(input, Checked::Transactions)?;
+    while let Some(event) = file.next_event()? {
+        visit(&event, &file.body);
     }
-    let (mut at, mut summed, mut body) = (MAGIC.len(), false, Vec::new());
-    loop {
-        let mut header = [0; HEADER];
-        if fill(&mut input, &mut header)? < HEADER {
-            return Ok(());
-        }
-        let Some(event) = Event::parse(&header) else {
-            // The zeros may begin anywhere before the length.
-            return only_zeros(&header[9..], &mut input, &format!("there is no event at byte {at}"));
-        };
-        body.resize(event.length.min(MAX_BODY), 0);
-        let there = fill(&mut input, &mut body)?;
-        if there < body.len() {
-            return cut_off(&[&header[..], body.get(..there).unwrap_or_default()].concat(), at);
-        }
-        let mut sum = Hasher::new();
-        sum.update(&header);
-        sum.update(&body);
-        let (mut rest, mut tail) = (event.length - body.len(), Vec::new());
-        while rest > 0 {
-            let piece = input.fill_buf()?;
-            let piece = piece.get(..rest.min(piece.len())).unwrap_or_default();
-            if piece.is_empty() {
-                return cut_off(&[&header[..], &body, &tail].concat(), at);
-            }
-            sum.update(piece);
-            tail.drain(..tail.len().saturating_sub(MAX_BODY));
-            tail.extend_from_slice(piece);
-            let length = piece.len();
-            input.consume(length);
-            rest -= length;
-        }
-        match event.kind {
-            kind::MARIADB_ENCRYPTION => return Err(invalid("it is encrypted")),
-            // The event ends with a byte that says whether the other events have checksums, and with its own
-            // checksum.
-            kind::FORMAT => summed = body.len().checked_sub(5).and_then(|n| body.get(n)) == Some(&1),
-            kind if kind::OF_NO_TRANSACTION.contains(&kind) => {}
-            _ if summed && sum.finalize() != CRC_RESIDUE => {
-                let damaged = format!("the event at byte {at} is damaged: its checksum is wrong");
-                let last_byte = tail.last().or(body.last()).copied();
-                return only_zeros(last_byte.as_slice(), &mut input, &damaged);
-            }
-            _ => {}
-        }
-        visit(&event, &body);
-        at += HEADER + event.length;
-    }
+    Ok(())
 }
 
 /// Succeeds if a crash can have cut off the event at byte `at`, which is longer than the rest of its file.
 /// `rest` has the beginning and the end of that rest.
 ///
 /// If the file ends with a whole event, this one or a later one, the length is damaged instead.
-fn cut_off(rest: &[u8], at: usize) -> io::Result<()> {
+fn cut_off(rest: &[u8], at: u64) -> io::Result<()> {
     let is_whole = |start: usize| {
         let Some((header, body)) = rest.get(start..).and_then(<[u8]>::split_first_chunk::<HEADER>) else {
             return false;
@@ -169,7 +219,7 @@ fn cut_off(rest: &[u8], at: usize) -> io::Result<()> {
     Ok(())
 }
 
-fn invalid(what: &str) -> io::Error {
+pub(crate) fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
@@ -204,6 +254,7 @@ fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 pub(crate) struct Event {
+    header: [u8; HEADER],
     pub(crate) kind: u8,
     pub(crate) server: u32,
     /// The length of the event's body, in bytes.
@@ -214,7 +265,12 @@ impl Event {
     fn parse(header: &[u8; HEADER]) -> Option<Self> {
         let number = |at: usize| header.get(at..at + 4)?.try_into().ok().map(u32::from_le_bytes);
         let whole = usize::try_from(number(9)?).ok()?;
-        Some(Self { kind: *header.get(4)?, server: number(5)?, length: whole.checked_sub(HEADER)? })
+        Some(Self {
+            header: *header,
+            kind: header[4],
+            server: number(5)?,
+            length: whole.checked_sub(HEADER)?,
+        })
     }
 }
 
@@ -236,13 +292,11 @@ mod tests {
                 let mut damaged = whole.clone();
                 damaged[at + 12] ^= 0x40;
                 std::fs::write(file.path(), &damaged).unwrap();
-                cut_at_hole(file.path()).unwrap();
-                assert!(std::fs::read(file.path()).unwrap() == damaged);
-                let why = format_and_end(file.path()).unwrap_err().to_string();
+                let why = end_of_events(file.path()).unwrap_err().to_string();
                 assert!(why.ends_with(&format!("byte {at} is damaged: its length is wrong")), "{why}");
             }
             std::fs::write(file.path(), &whole[..whole.len() - commit.len() - 1]).unwrap();
-            assert_eq!(format_and_end(file.path()).unwrap().1, begun.len() as u64);
+            assert_eq!(end_of_events(file.path()).unwrap(), begun.len() as u64);
         }
     }
 }

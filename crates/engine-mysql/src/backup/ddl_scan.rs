@@ -58,9 +58,9 @@ impl DdlScan {
                 file.seek(*at, self.last)?;
             }
             let mut read_to = None;
-            file.statements = Some(Vec::new());
+            file.take_statements();
             while let Some(extent) = file.next_transaction(end)? {
-                let statements = file.statements.replace(Vec::new()).unwrap_or_default();
+                let statements = file.take_statements();
                 if extent.number <= self.last {
                     continue;
                 }

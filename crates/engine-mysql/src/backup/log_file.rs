@@ -1,28 +1,21 @@
 //! Finds the transactions in one file of the binary log, and numbers them.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use crc32fast::Hasher;
-use trine_engine_core::common::safe_fs;
 use trine_protocol::Epoch;
 
-use crate::binlog_format::{CRC_RESIDUE, HEADER, MAGIC, has_checksums, kind};
-use crate::dialect::mariadb::binlog::is_transaction_end;
-use crate::dialect::{GtidSet, mariadb, mysql};
-use crate::failover::kept_log::last_in_gtid_list;
+use crate::binlog_format::{FLAGS, has_checksums, kind};
+use crate::binlog_reader::{Checked, EventFile, invalid};
+use crate::dialect::mariadb::binlog::{ends_transaction, is_single_statement, last_in_gtid_list};
+use crate::dialect::{Dialect, GtidSet, mariadb, mysql};
 use crate::log_end::{count_of, first_of};
-
-/// The place of the flags in a header. The lowest flag of a format event says that the file is in use.
-const FLAGS: usize = 17;
-/// How many bytes of an event's body are looked at, at most.
-const MAX_BODY: usize = 1 << 20;
 
 /// How a database numbers the transactions in its files.
 #[derive(Clone, Debug)]
-pub(super) enum LogFormat {
+pub(crate) enum LogFormat {
     /// Each transaction has its number.
     MariaDb,
     /// The transactions are counted. The files of a clone do not name what the clone came with, but `purged`
@@ -42,13 +35,8 @@ pub(super) struct Extent {
 /// Reads one file from its beginning to its end.
 #[derive(Debug)]
 pub(super) struct LogFile {
-    input: BufReader<File>,
+    events: EventFile,
     is_counted: bool,
-    has_checksums: bool,
-    /// The offset of the next event.
-    at: u64,
-    /// The beginning of the last event's body.
-    body: Vec<u8>,
     /// The file's format event.
     pub(super) format_event: Vec<u8>,
     /// The number of the last transaction before the next event. In the first file of a new copy of MariaDB
@@ -56,8 +44,17 @@ pub(super) struct LogFile {
     pub(super) last: u64,
     /// Whether events that belong to no transaction of the cluster follow the last transaction.
     pub(super) ends_with_foreign_events: bool,
-    /// If set, it gets the kind and the body of each event with a statement, and no checksum is checked.
-    pub(super) statements: Option<Vec<(u8, Vec<u8>)>>,
+    statements: Option<Vec<(u8, Vec<u8>)>>,
+}
+
+/// Returns the number of the last transaction before a file, without what a clone of MySQL came with. `None`:
+/// the file does not say this.
+pub(crate) fn end_before(path: &Path, dialect: Dialect) -> Option<u64> {
+    let format = match dialect {
+        Dialect::MariaDb => LogFormat::MariaDb,
+        Dialect::MySql => LogFormat::MySql { purged: GtidSet::default() },
+    };
+    Some(LogFile::open(path, &format).ok()??.last)
 }
 
 impl LogFile {
@@ -66,47 +63,48 @@ impl LogFile {
     /// # Errors
     /// The file can't be read. [`io::ErrorKind::InvalidData`]: it is damaged or encrypted.
     pub(super) fn open(path: &Path, format: &LogFormat) -> io::Result<Option<Self>> {
-        let mut file = Self {
-            input: BufReader::with_capacity(1 << 16, safe_fs::open(path)?),
-            is_counted: matches!(format, LogFormat::MySql { .. }),
-            has_checksums: false,
-            at: MAGIC.len() as u64,
-            body: Vec::new(),
-            format_event: Vec::new(),
-            last: 0,
-            ends_with_foreign_events: false,
-            statements: None,
-        };
-        let Some(magic) = file.read_array()? else { return Ok(None) };
-        if magic != MAGIC {
-            return Err(invalid("it is encrypted, or no binary log"));
+        let mut events = EventFile::open(path, Checked::All)?;
+        let format_event = events.format_event()?;
+        let Some(list) = events.next_event()? else { return unfinished(&events) };
+        let unknown = || invalid("it is encrypted, or does not say what is before it");
+        let mut format_event = format_event.ok_or_else(unknown)?;
+        if let Some(flags) = format_event.get_mut(FLAGS) {
+            *flags &= !1;
         }
-        let Some(mut header) = file.read_event()? else { return Ok(None) };
-        header[FLAGS] &= !1;
-        file.format_event = [&header[..], &file.body].concat();
-        file.has_checksums = has_checksums(&file.format_event);
-        let Some(list) = file.read_event()? else { return Ok(None) };
-        let length = file.body.len().saturating_sub(if file.has_checksums { 4 } else { 0 });
-        let body = file.body.get(..length).unwrap_or_default();
-        let before = match (header[4], list[4], format) {
-            (kind::FORMAT, kind::MARIADB_GTID_LIST, LogFormat::MariaDb) => last_in_gtid_list(body),
-            (kind::FORMAT, kind::MYSQL_PREVIOUS_GTIDS, LogFormat::MySql { purged }) => {
+        let length = events.body.len().saturating_sub(if has_checksums(&format_event) { 4 } else { 0 });
+        let body = events.body.get(..length).unwrap_or_default();
+        let before = match (list.kind, format) {
+            (kind::MARIADB_GTID_LIST, LogFormat::MariaDb) => last_in_gtid_list(body),
+            (kind::MYSQL_PREVIOUS_GTIDS, LogFormat::MySql { purged }) => {
                 GtidSet::decode(body).map(|set| set.union(purged).log_end().number)
             }
             _ => None,
         };
-        file.last = before.ok_or_else(|| invalid("it is encrypted, or does not say what is before it"))?;
-        Ok(Some(file))
+        Ok(Some(Self {
+            last: before.ok_or_else(unknown)?,
+            events,
+            is_counted: matches!(format, LogFormat::MySql { .. }),
+            format_event,
+            ends_with_foreign_events: false,
+            statements: None,
+        }))
     }
 
     pub(super) fn file(&self) -> &File {
-        self.input.get_ref()
+        self.events.file()
     }
 
     /// Goes on at the offset `at`, where the transaction `last` ends.
     pub(super) fn seek(&mut self, at: u64, last: u64) -> io::Result<()> {
-        (self.at, self.last) = (self.input.seek(SeekFrom::Start(at))?, last);
-        Ok(())
+        self.last = last;
+        self.events.seek(at)
+    }
+
+    /// Returns the kind and the body of each event with a statement since the last call. From the first call
+    /// on, no checksum is checked.
+    pub(super) fn take_statements(&mut self) -> Vec<(u8, Vec<u8>)> {
+        self.events.checked = Checked::Nothing;
+        self.statements.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Finds the next transaction. `end` is the last transaction that the database has completed. `None`: the
@@ -115,13 +113,13 @@ impl LogFile {
     /// # Errors
     /// The file can't be read. [`io::ErrorKind::InvalidData`]: it is damaged.
     pub(super) fn next_transaction(&mut self, end: u64) -> io::Result<Option<Extent>> {
-        let mut start = self.at;
+        let mut start = self.events.at;
         let number = loop {
-            let Some(header) = self.read_event()? else { return Ok(None) };
-            match self.begun_transaction(header[4]) {
+            let Some(kind) = self.read_event()? else { return Ok(None) };
+            match self.begun_transaction(kind) {
                 Some(number) => break number,
-                None if !kind::OF_THE_FILE.contains(&header[4]) => self.ends_with_foreign_events = true,
-                None if !self.ends_with_foreign_events => start = self.at,
+                None if !kind::OF_THE_FILE.contains(&kind) => self.ends_with_foreign_events = true,
+                None if !self.ends_with_foreign_events => start = self.events.at,
                 None => {}
             }
         };
@@ -132,15 +130,15 @@ impl LogFile {
         }
         self.last = number;
         let has_foreign_events = std::mem::take(&mut self.ends_with_foreign_events);
-        Ok(Some(Extent { number, bytes: start..self.at, has_foreign_events }))
+        Ok(Some(Extent { number, bytes: start..self.events.at, has_foreign_events }))
     }
 
     /// The number of the transaction that the last event begins.
     fn begun_transaction(&self, kind: u8) -> Option<u64> {
         if !self.is_counted {
-            return mariadb::begun_transaction(kind, &self.body);
+            return mariadb::begun_transaction(kind, &self.events.body);
         }
-        match mysql::begun_transaction(kind, &self.body) {
+        match mysql::begun_transaction(kind, &self.events.body) {
             Some((source, epoch)) if source == mysql::EPOCH_UUID => {
                 first_of(Epoch(epoch)).checked_add(count_of(self.last) + 1)
             }
@@ -154,16 +152,13 @@ impl LogFile {
     /// MariaDB: passes the events of a transaction. Returns whether its last event is there. MariaDB reports
     /// a number before it has written the transaction, and a crash may leave a part of one in the file.
     fn pass_to_commit(&mut self) -> io::Result<bool> {
-        /// The flags of a DDL statement, and of the end of a prepared transaction.
-        const SINGLE_STATEMENT: u8 = 1 | 128;
-        let is_single = self.body.get(12).is_some_and(|flags| flags & SINGLE_STATEMENT != 0);
-        while let Some(header) = self.read_event()? {
-            match header[4] {
-                kind::XID | kind::XA_PREPARE => return Ok(true),
-                kind::QUERY | kind::MARIADB_COMPRESSED_QUERY if is_single => return Ok(true),
-                kind::QUERY if is_transaction_end(&self.body) => return Ok(true),
-                kind::MARIADB_GTID => return Err(invalid("a transaction has no end")),
-                _ => {}
+        let is_single = is_single_statement(&self.events.body);
+        while let Some(kind) = self.read_event()? {
+            if kind == kind::MARIADB_GTID {
+                return Err(invalid("a transaction has no end"));
+            }
+            if ends_transaction(kind, &self.events.body, is_single) {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -172,71 +167,36 @@ impl LogFile {
     /// MySQL: passes the events of a transaction that is committed, and therefore written as a whole.
     fn pass_to_next_gtid(&mut self) -> io::Result<bool> {
         const GTIDS: [u8; 3] = [kind::MYSQL_GTID, kind::MYSQL_ANONYMOUS_GTID, kind::MYSQL_TAGGED_GTID];
-        loop {
-            let Some(header) = self.read_array::<HEADER>()? else {
-                return self.seek(self.at, self.last).map(|()| true);
-            };
-            if GTIDS.contains(&header[4]) || kind::OF_THE_FILE.contains(&header[4]) {
-                return self.input.seek_relative(-(HEADER as i64)).map(|()| true);
+        while let Some(kind) = self.events.next_kind()? {
+            if GTIDS.contains(&kind) || kind::OF_THE_FILE.contains(&kind) {
+                return Ok(true);
             }
-            if !self.read_body(&header)? {
+            if self.read_event()?.is_none() {
                 return Ok(false);
             }
         }
+        // The database may be writing the next header.
+        self.events.seek(self.events.at).map(|()| true)
     }
 
-    /// Reads an event, and returns its header. `None`: the file ends before the event does.
-    fn read_event(&mut self) -> io::Result<Option<[u8; HEADER]>> {
-        let Some(header) = self.read_array()? else { return Ok(None) };
-        Ok(self.read_body(&header)?.then_some(header))
-    }
-
-    /// Reads the rest of an event, and checks its checksum. Returns whether the event is complete.
-    fn read_body(&mut self, header: &[u8; HEADER]) -> io::Result<bool> {
-        let at = self.at;
-        let length = u32::from_le_bytes([header[9], header[10], header[11], header[12]]);
-        let rest = (length as usize).checked_sub(HEADER);
-        let mut rest = rest.ok_or_else(|| invalid(&format!("there is no event at byte {at}")))?;
-        let mut sum = Hasher::new();
-        sum.update(header);
-        self.body.clear();
-        while rest > 0 {
-            let buffered = self.input.fill_buf()?;
-            let part = buffered.get(..rest).unwrap_or(buffered);
-            if part.is_empty() {
-                return Ok(false);
-            }
-            if self.statements.is_none() {
-                sum.update(part);
-            }
-            if self.body.len() < MAX_BODY {
-                self.body.extend_from_slice(part);
-            }
-            let read = part.len();
-            self.input.consume(read);
-            rest -= read;
+    /// Reads an event, and returns its kind. `None`: the file ends before the event does.
+    fn read_event(&mut self) -> io::Result<Option<u8>> {
+        let Some(event) = self.events.next_event()? else { return unfinished(&self.events) };
+        if let Some(statements) = &mut self.statements
+            && [kind::QUERY, kind::MARIADB_COMPRESSED_QUERY].contains(&event.kind)
+        {
+            statements.push((event.kind, self.events.body.clone()));
         }
-        if let Some(statements) = &mut self.statements {
-            let has_text = [kind::QUERY, kind::MARIADB_COMPRESSED_QUERY].contains(&header[4]);
-            statements.extend(has_text.then(|| (header[4], self.body.clone())));
-        } else if self.has_checksums && sum.finalize() != CRC_RESIDUE {
-            return Err(invalid(&format!("the event at byte {at} has a wrong checksum")));
-        }
-        self.at += u64::from(length);
-        Ok(true)
-    }
-
-    fn read_array<const N: usize>(&mut self) -> io::Result<Option<[u8; N]>> {
-        let mut bytes = [0; N];
-        match self.input.read_exact(&mut bytes) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            read => read.map(|()| Some(bytes)),
-        }
+        Ok(Some(event.kind))
     }
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+/// The result for a file whose events have ended. After zeros, no more will come.
+fn unfinished<T>(events: &EventFile) -> io::Result<Option<T>> {
+    match events.ends_with_zeros {
+        true => Err(invalid(&format!("the event at byte {} ends in zeros", events.at))),
+        false => Ok(None),
+    }
 }
 
 #[cfg(test)]
@@ -296,6 +256,14 @@ mod tests {
         let found = extents(&bytes, &LogFormat::MariaDb, 9).unwrap();
         assert_eq!(found[0].bytes.start, mariadb_start(4).len() as u64);
         assert!(found[0].has_foreign_events && !found[1].has_foreign_events);
+    }
+
+    /// A reader that waited for the rest of this event would never send the later transactions to the store.
+    #[test]
+    fn a_damaged_length_is_an_error() {
+        let mut bytes = [mariadb_start(4), mariadb_rows(5, 10), mariadb_rows(6, 10)].concat();
+        bytes[mariadb_start(4).len() + 12] ^= 0x40;
+        assert!(extents(&bytes, &LogFormat::MariaDb, 9).unwrap_err().to_string().contains("length is wrong"));
     }
 
     #[test]

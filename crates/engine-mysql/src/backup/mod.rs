@@ -29,8 +29,10 @@ mod relay_writer;
 mod replica;
 mod snapshot;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod trim;
+
+pub(crate) use self::log_file::end_before;
 
 use std::ops::Range;
 use std::path::Path;

@@ -171,6 +171,8 @@ impl Mysql {
             *self.running() = RunningState::default();
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
             self.log_checked.store(self.log_length(), Ordering::Relaxed);
+            self.claim_copy()?;
+            self.cut_binlog().await?;
             let (spec, cuts) = self.prepare()?;
             if self.config.dialect == Dialect::MySql {
                 self.close_relay_log().await?;
@@ -235,10 +237,8 @@ impl Mysql {
         started
     }
 
-    /// Writes everything that a start needs. Returns how to start the database, and whether this start is to
-    /// cut off the end of the database's log.
-    fn prepare(&self) -> Result<(LaunchSpec, bool), EngineError> {
-        // Nothing in the directory may be written before this check.
+    /// The first step of a start. Nothing in the directory may be written before it.
+    fn claim_copy(&self) -> Result<(), EngineError> {
         if let Some(found) = self.identity()? {
             self.paths.identity.check(&self.paths.data, found)?;
             for name in [own::IDENTITY, own::SPARE_IDENTITY] {
@@ -247,7 +247,12 @@ impl Mysql {
                 }
             }
         }
-        self.settle_logs()?;
+        self.settle_logs()
+    }
+
+    /// Writes everything that a start needs. Returns how to start the database, and whether this start is to
+    /// cut off the end of the database's log.
+    fn prepare(&self) -> Result<(LaunchSpec, bool), EngineError> {
         let more = match self.config.dialect {
             Dialect::MariaDb => self.mariadb_prepare_start()?,
             Dialect::MySql => Vec::new(),
@@ -418,7 +423,7 @@ mod tests {
         engine.paths.identity.remember(CopyId(7));
         fs::create_dir(&engine.paths.data).unwrap();
         fs::write(engine.own_file(own::IDENTITY), "8\n").unwrap();
-        let refused = engine.prepare().err();
+        let refused = engine.claim_copy().err();
         assert!(matches!(refused, Some(EngineError::OtherCluster { .. })), "{refused:?}");
         assert_eq!(fs::read_dir(&engine.paths.data).unwrap().count(), 1);
     }

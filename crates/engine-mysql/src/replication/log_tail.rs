@@ -19,7 +19,6 @@ use trine_engine_core::guard::blocking;
 use trine_engine_core::history::{DivergedLog, EpochHistory, Fork};
 
 use super::relay_log::unreadable;
-use crate::binlog_reader::cut_at_hole;
 use crate::dialect::mariadb::{Gtid, binlog, log_ends};
 use crate::log_end::{self, LogEnd};
 use crate::paths::own;
@@ -175,7 +174,6 @@ pub(crate) fn binlogs_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 fn uncommitted_files(data: &Path) -> io::Result<Vec<PathBuf>> {
     let files = binlogs_in(data)?;
     let Some(last) = files.last() else { return Ok(files) };
-    cut_at_hole(last)?;
     let first = binlog::checkpoint(last)?;
     let at =
         first.and_then(|name| files.iter().position(|f| f.file_name().is_some_and(|n| n == name.as_str())));

@@ -6,9 +6,11 @@
 //! | `mariadb.rs`, `mysql.rs` | following a primary, on each of the two databases |
 //! | `relay_log.rs` | MariaDB: relay logs that the database would delete when it starts |
 //! | `relay_end.rs` | MySQL: the end of the relay log, which the database would cut off when it starts |
+//! | `log_cut.rs` | cuts the unfinished end off a log, and keeps it |
 //! | `log_tail.rs` | MariaDB: the end of a lost primary's log, which perhaps nobody has acknowledged |
 //! | `saved_channel.rs` | the channels that apply these two, and the log from the store |
 
+mod log_cut;
 mod log_tail;
 mod mariadb;
 mod mysql;

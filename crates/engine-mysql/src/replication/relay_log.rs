@@ -13,7 +13,6 @@ use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::blocking;
 
-use crate::binlog_reader::cut_at_hole;
 use crate::dialect::mariadb::{binlog, log_ends};
 use crate::log_end::LogEnd;
 use crate::paths::own;
@@ -54,9 +53,12 @@ impl Mysql {
         if !saved.exists() {
             return Ok(());
         }
-        let folder = saved.clone();
-        let read = blocking(move || last_in_relay_log(&folder)).await;
-        let (files, last) = read.map_err(unreadable("the received log"))?;
+        let files = numbered_files(&saved).map_err(unreadable("the received log"))?;
+        if let Some(last) = files.last() {
+            self.cut_log(last, "the received log").await?;
+        }
+        let all = files.clone();
+        let last = blocking(move || last_in_relay_log(&all)).await.map_err(unreadable("the received log"))?;
         for file in &files {
             self.account.chown(file)?;
         }
@@ -128,13 +130,15 @@ fn relay_log_files(folder: &Path) -> io::Result<Vec<String>> {
     Ok(found)
 }
 
-/// Returns the files of a relay log in their order, and the last complete transaction in them.
-fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
+/// Returns the files of a relay log in their order.
+fn numbered_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let numbered =
         |n: &String| n.rsplit_once('.').is_some_and(|(_, n)| n.bytes().all(|b| b.is_ascii_digit()));
-    let files: Vec<PathBuf> =
-        relay_log_files(folder)?.into_iter().filter(numbered).map(|n| folder.join(n)).collect();
-    files.last().map_or(Ok(()), |last| cut_at_hole(last))?;
+    Ok(relay_log_files(folder)?.into_iter().filter(numbered).map(|n| folder.join(n)).collect())
+}
+
+/// Returns the last complete transaction in the files of a relay log.
+fn last_in_relay_log(files: &[PathBuf]) -> io::Result<LogEnd> {
     // From the last file to the first, so that the rest of a long transaction gets to its beginning.
     for (at, file) in files.iter().enumerate().rev() {
         let before = at.checked_sub(1).and_then(|before| files.get(before)).map(PathBuf::as_path);
@@ -143,10 +147,10 @@ fn last_in_relay_log(folder: &Path) -> io::Result<(Vec<PathBuf>, LogEnd)> {
         }
     }
     let mut last = LogEnd::default();
-    for file in &files {
+    for file in files {
         last = last.furthest(binlog::last_complete(file, u64::MAX)?.map(LogEnd::from).unwrap_or_default());
     }
-    Ok((files, last))
+    Ok(last)
 }
 
 #[cfg(test)]
@@ -163,8 +167,8 @@ mod tests {
             relay_log_files(folder.path()).unwrap(),
             ["received.000001", "received.000002", "received.index"]
         );
-        let (files, last) = last_in_relay_log(folder.path()).unwrap();
+        let files = numbered_files(folder.path()).unwrap();
         assert_eq!(files, ["received.000001", "received.000002"].map(|n| folder.path().join(n)));
-        assert_eq!(last, LogEnd::default());
+        assert_eq!(last_in_relay_log(&files).unwrap(), LogEnd::default());
     }
 }

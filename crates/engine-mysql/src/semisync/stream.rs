@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::binlog_format::HEADER;
 use crate::dialect::KnownTransactions;
 use crate::dialect::mariadb::begun_transaction;
 use crate::state::Mysql;
@@ -18,8 +19,6 @@ use crate::state::Mysql;
 const EVENT_OFFSET: usize = 1;
 /// The same if the standby acknowledges: one zero byte, and the two bytes of semi-synchronous replication.
 const SEMI_SYNC_EVENT_OFFSET: usize = 3;
-/// The length of an event's header, in bytes: time, kind, server, length, position of the next event, flags.
-const HEADER: usize = 19;
 /// How many bytes of an event's body are looked at, at most: enough for a GTID.
 const MAX_BODY: usize = 32;
 /// The length of the longest packet, in bytes. Its content goes on in the next packet.

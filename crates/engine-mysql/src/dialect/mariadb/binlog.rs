@@ -9,7 +9,8 @@ use trine_engine_core::common::safe_fs;
 
 use super::gtid::{DOMAIN, Gtid};
 use crate::binlog_format::{HEADER, MAGIC, kind};
-use crate::binlog_reader::{Event, each_event, events_in};
+use crate::binlog_reader::{Event, each_event, events_in, invalid};
+use crate::log_end::count_of;
 
 /// The flags of a transaction with only one event: a DDL statement (`FL_STANDALONE`), or the end of a
 /// prepared transaction (`FL_COMPLETED_XA`).
@@ -30,7 +31,7 @@ pub(crate) fn last_complete(file: &Path, limit: u64) -> io::Result<Option<Gtid>>
 /// Advances `done`.
 ///
 /// # Errors
-/// The file can't be read or understood.
+/// The file can't be read or understood, or a transaction is missing. The applier would not notice that.
 pub(crate) fn parts_to_apply(
     file: &Path,
     done: &mut u64,
@@ -38,6 +39,7 @@ pub(crate) fn parts_to_apply(
 ) -> io::Result<Vec<std::ops::Range<u64>>> {
     let mut found = TransactionScan { limit, ..TransactionScan::default() };
     let (mut at, mut parts, mut open) = (MAGIC.len() as u64, Vec::new(), Vec::new());
+    let mut gap = None;
     each_event(file, |event, body| {
         let part = at..at + (HEADER + event.length) as u64;
         at = part.end;
@@ -49,11 +51,12 @@ pub(crate) fn parts_to_apply(
         }
         found.add(event, body);
         if let Some(last) = found.last.filter(|last| last.number > *done) {
+            gap = gap.or((last.number - *done > 1 && count_of(last.number) > 0).then_some(*done));
             *done = last.number;
             parts.append(&mut open);
         }
     })?;
-    Ok(parts)
+    gap.map_or(Ok(parts), |gap| Err(invalid(&format!("the log lacks the transactions after {gap}"))))
 }
 
 /// Returns the first log file that the database's recovery would search for uncommitted transactions, as this
@@ -171,10 +174,7 @@ impl TransactionScan {
     fn add(&mut self, event: &Event, body: &[u8]) {
         match (event.kind, self.open) {
             (kind::MARIADB_GTID, _) => self.open = parse_gtid(event.server, body),
-            // The connection may have broken right after a GTID.
-            (kind, _) if kind::OF_NO_TRANSACTION.contains(&kind) => {}
-            (kind::XID | kind::XA_PREPARE, Some((gtid, _))) | (_, Some((gtid, true))) => self.complete(gtid),
-            (kind::QUERY, Some((gtid, false))) if is_transaction_end(body) => self.complete(gtid),
+            (kind, Some((gtid, is_single))) if ends_transaction(kind, body, is_single) => self.complete(gtid),
             _ => {}
         }
     }
@@ -195,12 +195,39 @@ impl TransactionScan {
 fn parse_gtid(server: u32, body: &[u8]) -> Option<(Gtid, bool)> {
     let number = u64::from_le_bytes(body.get(..8)?.try_into().ok()?);
     let domain = u32::from_le_bytes(body.get(8..12)?.try_into().ok()?);
-    Some((Gtid { domain, server, number }, body.get(12)? & SINGLE_EVENT != 0))
+    Some((Gtid { domain, server, number }, is_single_statement(body)))
+}
+
+/// Returns whether the GTID event with this body begins a transaction of one statement.
+pub(crate) fn is_single_statement(body: &[u8]) -> bool {
+    body.get(12).is_some_and(|flags| flags & SINGLE_EVENT != 0)
+}
+
+/// Returns whether an event is the last one of its transaction.
+pub(crate) fn ends_transaction(kind: u8, body: &[u8], is_single: bool) -> bool {
+    match kind {
+        kind::XID | kind::XA_PREPARE => true,
+        kind::QUERY => is_single || is_transaction_end(body),
+        kind::MARIADB_COMPRESSED_QUERY => is_single,
+        _ => false,
+    }
+}
+
+/// Reads a list of GTIDs: a number of entries, whose upper four bits are flags, and for each entry a domain,
+/// a server and a transaction's number. The cluster writes in domain 0.
+pub(crate) fn last_in_gtid_list(body: &[u8]) -> Option<u64> {
+    let count = u32::from_le_bytes(*body.first_chunk()?) & 0x0fff_ffff;
+    let entries = body.get(4..)?.chunks_exact(16).take(count as usize);
+    let numbers = entries.filter(|entry| entry.starts_with(&[0; 4])).filter_map(|entry| {
+        let number = entry.get(8..)?.first_chunk()?;
+        Some(u64::from_le_bytes(*number))
+    });
+    Some(numbers.max().unwrap_or(0))
 }
 
 /// Returns whether a query event is the `COMMIT` or `ROLLBACK` that ends a transaction on non-transactional
 /// tables. The statement is at the end of the body, or before a checksum.
-pub(crate) fn is_transaction_end(body: &[u8]) -> bool {
+fn is_transaction_end(body: &[u8]) -> bool {
     let ends_with =
         |body: &[u8]| [b"\0COMMIT".as_slice(), b"\0ROLLBACK"].iter().any(|word| body.ends_with(word));
     ends_with(body) || body.len().checked_sub(4).and_then(|n| body.get(..n)).is_some_and(ends_with)
@@ -209,7 +236,7 @@ pub(crate) fn is_transaction_end(body: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::binlog_reader::{MAX_BODY, cut_at_hole};
+    use crate::binlog_reader::{MAX_BODY, end_of_events};
 
     fn event(kind: u8, body: &[u8]) -> Vec<u8> {
         let mut e = vec![0; 4];
@@ -263,6 +290,17 @@ mod tests {
             };
             assert_eq!(last(&log[..cut]), expected, "cut at {cut}");
         }
+    }
+
+    /// An earlier file of the relay log is short or missing.
+    #[test]
+    fn nothing_is_applied_across_a_gap() {
+        use crate::backup::testing::{at, mariadb_rows, mariadb_start};
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let rows = [at(2, 6), at(4, 0), at(4, 1)].map(|number| mariadb_rows(number, 9)).concat();
+        std::fs::write(file.path(), [mariadb_start(0), rows].concat()).unwrap();
+        assert!(parts_to_apply(file.path(), &mut at(2, 5), u64::MAX).is_ok());
+        assert!(parts_to_apply(file.path(), &mut at(2, 4), u64::MAX).is_err());
     }
 
     /// Standbys acknowledge prepared transactions, too, and their later commit or rollback.
@@ -411,22 +449,21 @@ mod tests {
             assert_eq!(last(&[&log, &next[..written], &[0; 99]].concat()), Some(5));
         }
         // It can also leave a hole before blocks that have reached the disk.
-        let after_cut = |bytes: &[u8]| {
+        let end = |bytes: &[u8]| {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), bytes).unwrap();
-            cut_at_hole(file.path()).unwrap();
-            std::fs::read(file.path()).unwrap()
+            end_of_events(file.path()).ok().map(|end| usize::try_from(end).unwrap())
         };
         let (whole, block) =
             ([&log[..], &summed(30, &long), &next].concat(), log.len().next_multiple_of(4096));
         for hole in [log.len()..block, block..block + 4096, block + 4096..block + 4608] {
             let mut holed = whole.clone();
             holed[hole].fill(0);
-            assert!(after_cut(&holed) == log);
+            assert_eq!(end(&holed), Some(log.len()));
         }
-        assert!(after_cut(&whole) == whole);
+        assert_eq!(end(&whole), Some(whole.len()));
         log[begun.len() + 2 * MAX_BODY] ^= 1;
-        assert!(after_cut(&log) == log, "a wrong bit is no hole");
+        assert_eq!(end(&log), None, "a wrong bit is no hole");
         assert!(why_unreadable(&log).contains(&format!("the event at byte {} is damaged", begun.len())));
     }
 }
