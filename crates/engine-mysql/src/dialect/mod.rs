@@ -126,6 +126,18 @@ impl Dialect {
         }
     }
 
+    /// On a standby: returns the last transaction that is committed, and so is on disk and can be read, and
+    /// the [end of the log](Self::log_end). MariaDB's binary log counts a transaction before it is written.
+    pub(super) async fn standby_ends(self, session: &mut MysqlSession) -> Result<(u64, u64), EngineError> {
+        match self {
+            Self::MariaDb => {
+                let (applied, written) = mariadb::log_ends(session).await?;
+                Ok((applied.number, applied.number.max(written.number)))
+            }
+            Self::MySql => self.log_end(session).await.map(|end| (end.number, end.number)),
+        }
+    }
+
     /// On a primary: returns the end up to which a reader must see the log, so that it sees everything that a
     /// standby at `place` may have. [`readable_end`](Self::readable_end) returns ends of the same form.
     ///

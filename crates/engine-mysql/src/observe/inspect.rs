@@ -41,13 +41,12 @@ impl Mysql {
 
     pub(crate) async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
         let mut session = self.session().await?;
-        let end = match (self.config.dialect, role) {
-            // A standby's own binary log has a transaction before its readers do.
-            (Dialect::MariaDb, Role::Standby) => crate::dialect::mariadb::log_ends(&mut session).await?.0,
-            _ => self.log_end(&mut session).await?,
+        let end = match role {
+            Role::Standby => self.config.dialect.standby_ends(&mut session).await?.0,
+            Role::Primary => self.log_end(&mut session).await?.number,
         };
         self.return_session(session);
-        Ok(end.number)
+        Ok(end)
     }
 
     /// Returns what is known while the database does not answer.

@@ -51,7 +51,7 @@ impl ReceiverProxy {
         let peers = engine.peers()?;
         let acknowledges = Arc::new(AtomicBool::new(false));
         let (replies, reply) = watch::channel(None);
-        let progress = watch::channel(StandbyProgress { received: applied, applied, streaming: false }).0;
+        let progress = watch::channel(StandbyProgress { received: 0, applied, streaming: false }).0;
         let flush =
             engine.running().relay_flush.get_or_insert_with(|| RelayFlush::new(engine.paths.logs())).clone();
         let route = ReceiverRoute {
@@ -255,7 +255,10 @@ async fn reconcile_receiver(
             Ok(()) = reply.changed() => {}
         }
         let Some(engine) = engine.upgrade() else { return };
-        let there = progress.borrow().received >= caught_up;
+        let there = {
+            let now = progress.borrow();
+            now.received.max(now.applied) >= caught_up
+        };
         let wanted = reply.borrow_and_update().map(|t| t.counts && there);
         let done = async {
             if let Some(wanted) = wanted.filter(|w| *w != acknowledges.load(Ordering::SeqCst)) {
@@ -263,7 +266,7 @@ async fn reconcile_receiver(
             }
             let mut session = engine.session().await?;
             let part = engine.own_transactions(&mut session).await?;
-            let applied = engine.log_end(&mut session).await?.number;
+            let (on_disk, applied) = engine.config.dialect.standby_ends(&mut session).await?;
             let goes_back = applied < progress.borrow().applied;
             if own.as_ref() != Some(&part) || goes_back || engine.accepts_writes(&mut session).await? {
                 let errant = engine.divergence(&mut session).await?;
@@ -300,10 +303,10 @@ async fn reconcile_receiver(
             // reading before this one.
             let (written, at) =
                 std::mem::replace(&mut last_reading, (status.received.number, Instant::now()));
-            if written > applied.max(progress.borrow().received) {
+            if written > on_disk.max(progress.borrow().received) {
                 flush.cover(at).await?;
             }
-            let received = written.max(applied);
+            let received = written.max(on_disk);
             let streaming = status.receiver == "Yes" && status.applies;
             progress.send_replace(StandbyProgress { received, applied, streaming });
             Ok::<(), EngineError>(())
@@ -323,10 +326,10 @@ impl Mysql {
     /// agent acknowledges them for this standby only if it knows that this standby has them.
     async fn last_received(&self, flush: &RelayFlush) -> Result<u64, EngineError> {
         let mut session = self.session().await?;
-        let applied = self.log_end(&mut session).await?.number;
+        let (on_disk, applied) = self.config.dialect.standby_ends(&mut session).await?;
         let status = self.replication_status(&mut session).await?.unwrap_or_default();
         self.return_session(session);
-        if status.received.number > applied {
+        if status.received.number > on_disk {
             flush.cover(Instant::now()).await?;
         }
         Ok(status.received.number.max(applied))
