@@ -152,7 +152,7 @@ pub(super) struct RunningState {
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
     pub(super) ddl: super::ddl_state::DdlState,
-    /// The error that had stopped the applier at the last inspection.
+    /// The error that has stopped the applier.
     pub(super) replay_fault: Option<trine_engine_core::ReplayFault>,
 }
 

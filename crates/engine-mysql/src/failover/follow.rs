@@ -69,6 +69,8 @@ impl Mysql {
         if matches!(found, FollowOutcome::Diverged(_) | FollowOutcome::TooFarBehind(_)) {
             // What it would still receive could never be applied: it must acknowledge nothing more.
             this.cut_replication(&mut session).await?;
+            let status = this.replication_status(&mut session).await?.unwrap_or_default();
+            this.note_applier_error(&mut session, &status).await?;
         }
         Self::start_refill(this);
         this.return_session(session);

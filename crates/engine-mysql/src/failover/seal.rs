@@ -100,11 +100,12 @@ impl Mysql {
             if reached.number >= status.received.number {
                 return Ok(reached);
             }
-            if let Some(why) = status.applier_error {
-                return Err(EngineError::NeedsRebuild(format!("it can't apply the received log: {why}")));
-            }
             if !status.applies {
-                return Err(EngineError::NeedsRebuild("somebody has stopped its applier".into()));
+                self.note_applier_error(session, &status).await?;
+                return Err(EngineError::NeedsRebuild(match status.applier_error {
+                    Some(why) => format!("it can't apply the received log: {why}"),
+                    None => "somebody has stopped its applier".into(),
+                }));
             }
             let now = self.clock.now();
             if now.since(began) >= limit {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trine_engine_core::common::replay_monitor::{ReplayProblem, ReplayProgress};
 use trine_engine_core::guard::{blocking, tail};
-use trine_engine_core::{EngineError, Inspection, ReplayFault, Role};
+use trine_engine_core::{EngineError, Inspection, Role};
 use trine_platform::FreeSpace;
 use trine_protocol::Moment;
 
@@ -245,16 +245,9 @@ impl Mysql {
                     if log_end::epoch_of(received) == log_end::epoch_of(last) { received - last } else { 0 };
                 seen.applying = self.applier_work(&mut session, left).await.unwrap_or_default();
             }
-            let mut error = status.applier_error.clone().filter(|_| !status.applies && received > last);
-            // If somebody has written to this copy, the log is not at fault.
-            if error.is_some() && self.divergence(&mut session).await?.is_some() {
-                error = None;
-            }
-            // The error in a log that was set aside is known only where that log is applied.
-            if !has_saved_log() {
-                self.running().replay_fault = error
-                    .map(|text| ReplayFault::new(last..received, [(self.config.me.clone(), text)].into()));
-            }
+            // Only progress ends a fault: this status may be older than the fault, or of another channel.
+            self.running().replay_fault.take_if(|fault| fault.log.start < last);
+            self.note_applier_error(&mut session, &status).await?;
             if !seen.streaming {
                 seen.receiver_error = status.applier_error.or(status.receiver_error);
             }

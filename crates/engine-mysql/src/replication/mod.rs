@@ -19,11 +19,12 @@ mod relay_log;
 mod saved_channel;
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 pub(super) use self::log_tail::binlogs_in;
 pub(super) use self::saved_channel::{FETCHED_CHANNEL, serial_applier};
-use trine_engine_core::EngineError;
 use trine_engine_core::common::log_excerpt::without_values;
+use trine_engine_core::{EngineError, ReplayFault};
 
 use super::dialect::mariadb::last_in_list;
 use super::dialect::mysql::executed;
@@ -43,6 +44,8 @@ pub(super) struct ReplicationStatus {
     pub(super) received: LogEnd,
     pub(super) receiver_error: Option<String>,
     pub(super) applier_error: Option<String>,
+    /// The code of that error.
+    pub(super) applier_code: u16,
     /// How far the standby is behind the primary, in seconds.
     pub(super) behind: Option<u64>,
 }
@@ -51,7 +54,32 @@ pub(super) struct ReplicationStatus {
 /// created without this setting, which the log does not have.
 pub(super) const LENIENT_APPLIER: &str = "set global innodb_strict_mode = OFF";
 
+/// The errors of an applier that has met other rows than the primary had: a key exists already (1022, 1062,
+/// 1586), a row is missing (1032), or a foreign key finds other rows (1451, 1452).
+const OTHER_ROWS: [u16; 6] = [1022, 1032, 1062, 1451, 1452, 1586];
+
 impl Mysql {
+    /// Notes that the applier has stopped with the error `code`, at the first transaction of `log`.
+    pub(super) fn set_replay_fault(&self, log: Range<u64>, code: u16, text: String) {
+        let fault = ReplayFault::new(log, [(self.config.me.clone(), text)].into());
+        self.running().replay_fault = Some(ReplayFault { rows_differ: OTHER_ROWS.contains(&code), ..fault });
+    }
+
+    /// Notes the error of an applier that has stopped. Until it has, it may still complete transactions.
+    pub(super) async fn note_applier_error(
+        &self,
+        session: &mut MysqlSession,
+        status: &ReplicationStatus,
+    ) -> Result<(), EngineError> {
+        let Some(text) = status.applier_error.clone().filter(|_| !status.applies) else { return Ok(()) };
+        let last = self.log_end(session).await?.number;
+        // If somebody has written to this copy, the log is not at fault.
+        if last < status.received.number && self.divergence(session).await?.is_none() {
+            self.set_replay_fault(last..status.received.number, status.applier_code, text);
+        }
+        Ok(())
+    }
+
     /// Runs a statement that starts the applier.
     pub(super) async fn start_applier(
         &self,
@@ -113,6 +141,7 @@ impl Mysql {
             received: received.map_err(|_| unreadable())?,
             receiver_error: text("Last_IO_Error"),
             applier_error,
+            applier_code: column(&row, "Last_SQL_Errno").unwrap_or(0),
             behind: column(&row, behind),
         }))
     }

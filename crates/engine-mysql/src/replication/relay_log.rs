@@ -62,13 +62,7 @@ impl Mysql {
         for file in &files {
             self.account.chown(file)?;
         }
-        let applied = self.apply_logs(&files, &last, "the received log").await;
-        if let Err(EngineError::StartFailed { log, .. }) = &applied {
-            let from = self.log_end(&mut self.session().await?).await?.number;
-            let nodes = [(self.config.me.clone(), log.clone())].into();
-            self.running().replay_fault = Some(trine_engine_core::ReplayFault::new(from..last.number, nodes));
-        }
-        applied?;
+        self.apply_logs(&files, &last, "the received log").await?;
         remove_tree(&saved)?;
         sync_dir(&self.paths.logs())
     }

@@ -62,7 +62,14 @@ impl Mysql {
             let text =
                 |name: &str| status.as_ref().and_then(|row| column::<String>(row, name)).unwrap_or_default();
             if text("Slave_SQL_Running") != "Yes" {
-                result = Err(EngineError::NeedsRebuild(without_values(&text("Last_SQL_Error"))));
+                let (why, last) =
+                    (without_values(&text("Last_SQL_Error")), self.log_end(&mut session).await?);
+                self.set_replay_fault(
+                    last.number..to,
+                    text("Last_SQL_Errno").parse().unwrap_or(0),
+                    why.clone(),
+                );
+                result = Err(EngineError::NeedsRebuild(why));
             }
             sleep(POLL_INTERVAL).await;
         }
