@@ -41,6 +41,10 @@ struct RegistryState {
     connections: BTreeMap<u64, StandbyConnection>,
     next: u64,
     progress: BTreeMap<NodeName, (StandbyProgress, Moment)>,
+    /// The nodes that have asked for a copy, and have not connected since.
+    copying: BTreeSet<NodeName>,
+    /// Since when commits wait while no standby can acknowledge them.
+    waiting_since: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,8 @@ impl StandbyRegistry {
         let mut state = self.state();
         state.open = None;
         state.progress.clear();
+        state.copying.clear();
+        state.waiting_since = None;
         for connection in state.connections.values() {
             connection.end.cancel();
         }
@@ -102,6 +108,7 @@ impl StandbyRegistry {
         if state.open != Some(epoch) || (acknowledges && !self.counted.borrow().contains(node)) {
             return None;
         }
+        state.copying.remove(node);
         let number = state.next;
         state.next += 1;
         let end = CancellationToken::new();
@@ -202,6 +209,22 @@ impl StandbyRegistry {
         self.state().connections.values().any(|i| i.acknowledges && i.thread.is_some() && i.node != *node)
     }
 
+    /// Notes that a node needs a new copy, and so acknowledges nothing before it has one.
+    pub(super) fn set_copying(&self, node: &NodeName) {
+        self.state().copying.insert(node.clone());
+    }
+
+    /// Notes whether commits wait while no standby can acknowledge them. Returns whether they have done so
+    /// for `limit`, or every standby that could come back needs a new copy.
+    pub(super) fn note_waiting(&self, waits: bool, now: Moment, limit: Duration) -> bool {
+        let mut state = self.state();
+        state.waiting_since = state.waiting_since.or(Some(now)).filter(|_| waits);
+        let counted = self.counted.borrow();
+        let near = state.connections.values().map(|connection| &connection.node).chain(state.progress.keys());
+        let may_return = near.chain(&*counted).any(|node| !state.copying.contains(node));
+        state.waiting_since.is_some_and(|since| !may_return || now.since(since) >= limit)
+    }
+
     /// Returns whether a standby whose acknowledgements count has received the log up to `end`.
     pub(super) fn has_received(&self, end: u64, now: Moment) -> bool {
         self.count_received(end, now) > 0
@@ -283,6 +306,27 @@ mod tests {
             standby_registry.register(&node("n2"), Epoch(6), true).is_none(),
             "the rule of an earlier epoch is forgotten"
         );
+    }
+
+    #[tokio::test]
+    async fn commits_wait_only_for_a_standby_that_can_come_back() {
+        let standby_registry = StandbyRegistry::default();
+        standby_registry.open(Epoch(5));
+        standby_registry.set_counted(set(&["n2", "n3"])).await;
+        let is_stuck = |waits, s: u64| {
+            standby_registry.note_waiting(
+                waits,
+                Moment::from_nanos(s * 1_000_000_000),
+                Duration::from_secs(15),
+            )
+        };
+        standby_registry.set_copying(&node("n2"));
+        assert!(!is_stuck(true, 1) && !is_stuck(true, 15) && is_stuck(true, 16));
+        assert!(!is_stuck(false, 17) && !is_stuck(true, 18));
+        standby_registry.set_copying(&node("n3"));
+        assert!(is_stuck(true, 18) && !is_stuck(false, 18));
+        standby_registry.register(&node("n3"), Epoch(5), false).unwrap();
+        assert!(!is_stuck(true, 19), "n3 has its copy");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::dialect::Dialect;
 use crate::dialect::mariadb::last_in_list;
 use crate::log_end::{LogEnd, epoch_of};
 use crate::paths::own;
-use crate::session::{MysqlSession, NO_SUCH_THREAD, USER, literal};
+use crate::session::{MysqlSession, USER, literal};
 
 /// How often a standby is asked how far it has applied the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ impl MysqlBackups {
         let applied = tokio::select! {
             applied = self.copy(&scratch, before, rate, &mut session) => applied?,
             error = self.wait_for_full_disk() => {
-                self.end_clone().await?;
+                self.mysql.end_clones(&mut self.session().await?.1, "local").await?;
                 return Err(error);
             }
         };
@@ -111,19 +111,6 @@ impl MysqlBackups {
                 return error;
             }
         }
-    }
-
-    /// MySQL goes on with a clone although its client has left.
-    async fn end_clone(&self) -> Result<(), EngineError> {
-        const ACTION: &str = "end the copy for a base backup";
-        let (_, mut session) = self.session().await?;
-        let list = self.mysql.info().process_list;
-        let asked = format!("select id from {list} where user = '{USER}' and info like 'clone local %'");
-        for id in session.rows(ACTION, &asked).await?.iter().filter_map(|row| row.get_opt::<u64, _>(0)?.ok())
-        {
-            session.run_ignoring(ACTION, &format!("kill connection {id}"), NO_SUCH_THREAD).await?;
-        }
-        Ok(())
     }
 
     /// Makes the copy. Returns the lowest and the highest number that its last transaction may have. `before`

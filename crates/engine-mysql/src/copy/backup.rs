@@ -74,7 +74,7 @@ impl Mysql {
         let mut piece = vec![0; MAX_PIECE - MAX_HEADER];
         let mut filter = Filter::default();
         loop {
-            let length = self.next_piece(to, out.read(&mut piece)).await?;
+            let length = out.read(&mut piece).await?;
             if length == 0 {
                 break;
             }

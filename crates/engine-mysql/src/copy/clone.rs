@@ -40,7 +40,7 @@ const LAST_BYTES: i64 = 1 << 30;
 
 impl Mysql {
     /// The primary's side: forwards the connection of the other node's database to this node's database.
-    pub(crate) async fn serve_clone(&self, to: &NodeName, stream: BoxStream) -> io::Result<()> {
+    pub(crate) async fn serve_clone(&self, stream: BoxStream) -> io::Result<()> {
         self.cache_password(USER, &self.credentials.get().superuser).await.map_err(io::Error::other)?;
         let mut database = UnixStream::connect(self.paths.socket()).await?;
         let (mut from_database, mut to_database) = database.split();
@@ -48,7 +48,7 @@ impl Mysql {
         let sends = async {
             let mut piece = vec![0; MAX_PIECE];
             loop {
-                let length = self.next_piece(to, from_database.read(&mut piece)).await?;
+                let length = from_database.read(&mut piece).await?;
                 if length == 0 {
                     return Ok(());
                 }
@@ -71,22 +71,22 @@ impl Mysql {
     ) -> Result<(), EngineError> {
         // A folder that the database's user can write to.
         let data = self.paths.tools.join("clone.data");
-        remove_tree(&data)?;
-        // The database of the old copy can fetch the new one, if it runs. It need not be a usable standby.
-        let by_the_old = match (self.new_session().await, self.new_session().await) {
-            (Ok(session), Ok(watch)) => {
-                let done = self.clone_to(&data, (session, watch), offer, node, progress).await;
-                done.inspect_err(
-                    |e| tracing::info!(error = %e.chain(), "the old copy's database can't fetch the new one"),
-                )
-                .ok()
-            }
-            _ => None,
-        };
         let completed = async {
-            let tables = match by_the_old {
-                Some(tables) => tables,
-                None => self.clone_with_temporary_database(&data, offer, node, progress).await?,
+            // The database of the old copy can fetch the new one, if it runs. It need not be a usable standby.
+            let by_the_old = async {
+                let mut sessions = (self.new_session().await?, self.new_session().await?);
+                self.end_clones(&mut sessions.0, "instance").await?;
+                remove_tree(&data)?;
+                self.clone_to(&data, sessions, offer, node, progress).await
+            };
+            let tables = match by_the_old.await {
+                Ok(tables) => tables,
+                // Another database would fare no better.
+                Err(error @ EngineError::Peer { .. }) => return Err(error),
+                Err(error) => {
+                    tracing::info!(error = %error.chain(), "the old copy's database can't fetch the new one");
+                    self.clone_with_temporary_database(&data, offer, node, progress).await?
+                }
             };
             self.install_tables(&data, tables).await
         };
@@ -96,6 +96,16 @@ impl Mysql {
         }
         let fresh = &self.paths.fresh;
         fs::rename(&data, fresh).map_err(EngineError::io("move the new copy to", fresh))
+    }
+
+    /// Ends the agent's clones of a kind, `local` or `instance`. MySQL goes on with a clone although its client
+    /// has left, tries for minutes to reach a lost primary again, and begins no other clone meanwhile.
+    pub(crate) async fn end_clones(&self, session: &mut MysqlSession, kind: &str) -> Result<(), EngineError> {
+        let list = self.info().process_list;
+        let asked = format!("select id from {list} where user = '{USER}' and info like 'clone {kind} %'");
+        let rows = session.rows("end a copy", &asked).await?;
+        let all: Vec<u64> = rows.iter().filter_map(|row| column(row, 0)).collect();
+        self.kill_connections(session, &all).await
     }
 
     /// Makes the copy with an empty database that is started only for this.
@@ -209,34 +219,36 @@ impl Mysql {
         };
         tokio::select! {
             done = copied => done,
-            never = forwarder => match never {},
+            refused = forwarder => Err(broke(refused)),
         }
     }
 }
 
-/// Forwards each connection that comes in at `listener` to the primary's database.
+/// Forwards each connection that comes in at `listener` to the primary's database, until the primary refuses
+/// one. After other errors the clone connects again, and goes on where it was.
 async fn forward_connections(
     listener: TcpListener,
     peers: Arc<dyn PeerConnector>,
     node: NodeName,
-) -> std::convert::Infallible {
+) -> io::Error {
     let mut open = JoinSet::new();
     loop {
-        match listener.accept().await {
-            Ok((database, _)) => {
-                let (peers, node) = (Arc::clone(&peers), node.clone());
-                open.spawn(async move {
-                    if let Err(error) = forward_connection(database, peers, &node).await {
-                        tracing::debug!(%node, %error, "the copy's connection has ended");
-                    }
-                });
-            }
-            Err(error) => {
-                tracing::debug!(%error, "can't accept the copy's connection");
-                sleep(POLL_INTERVAL).await;
-            }
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((database, _)) => {
+                    let (peers, node) = (Arc::clone(&peers), node.clone());
+                    open.spawn(async move { forward_connection(database, peers, &node).await });
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "can't accept the copy's connection");
+                    sleep(POLL_INTERVAL).await;
+                }
+            },
+            Some(ended) = open.join_next() => match ended {
+                Ok(Err(error)) if error.kind() == io::ErrorKind::ResourceBusy => return error,
+                ended => tracing::debug!(%node, ?ended, "the copy's connection has ended"),
+            },
         }
-        while open.try_join_next().is_some() {}
     }
 }
 

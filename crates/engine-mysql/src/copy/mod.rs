@@ -35,8 +35,9 @@ use super::paths::{BINLOG_PREFIX, own};
 use super::state::{Mysql, RunningState};
 use super::tunnel_messages::{receive_json, send_json};
 
-/// After this time without a piece of a copy, the agent checks whether commits are stuck.
-const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the agent checks during a copy whether commits are stuck.
+const STUCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const RESTARTS: &str = "commits wait for a standby: this database restarts, so that it can be copied";
 
 /// The primary's message before it sends its data.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,10 +50,10 @@ pub(super) struct CopyOffer {
     has_table_files: Option<bool>,
 }
 
-/// Reads the other node's answer to the request for a copy.
+/// Reads the other node's answer to the request for a copy. [`io::ErrorKind::ResourceBusy`]: it refuses.
 pub(super) async fn receive_offer(stream: &mut BoxStream) -> io::Result<CopyOffer> {
     let said: Result<CopyOffer, String> = receive_json(stream).await?;
-    said.map_err(io::Error::other)
+    said.map_err(|why| io::Error::new(io::ErrorKind::ResourceBusy, why))
 }
 
 impl Mysql {
@@ -66,31 +67,32 @@ impl Mysql {
         let Some(identity) = identity.filter(|_| this.leading().is_some()) else {
             return send_json(&mut stream, &Err::<CopyOffer, _>("it is not the primary now")).await;
         };
-        if this.are_commits_stuck().await {
-            this.restart_for_copy(from);
-            return send_json(
-                &mut stream,
-                &Err::<CopyOffer, _>(
-                    "commits wait for a standby: this database restarts, so that it can be copied",
-                ),
-            )
-            .await;
+        this.standby_registry.set_copying(from);
+        // Nothing may wait here: each connection of a clone comes this way, and gives up after seconds.
+        if this.restart_if_stuck(from).await {
+            return send_json(&mut stream, &Err::<CopyOffer, _>(RESTARTS)).await;
         }
         let data = this.paths.data.clone();
         let look = move || (folder_size(&data), Some(!table_files(&data).is_ok_and(|all| all.is_empty())));
         let (bytes, has_table_files) = trine_engine_core::guard::blocking(look).await;
         send_json(&mut stream, &Ok::<_, String>(CopyOffer { identity, bytes, has_table_files })).await?;
         match this.config.dialect {
-            Dialect::MariaDb => this.send_backup(from, stream).await,
-            Dialect::MySql => this.serve_clone(from, stream).await,
+            Dialect::MariaDb => this.unless_stuck(from, this.send_backup(from, stream)).await,
+            Dialect::MySql => this.unless_stuck(from, this.serve_clone(stream)).await,
         }
     }
 
-    /// Ends the database, so that it can be copied. The data can't be copied while commits wait, and these
+    /// Ends the database if commits are stuck. The data can't be copied while commits wait, and these
     /// commits wait for the standby that needs the copy. Nothing is lost: this node becomes the primary
     /// again, with everything that the commits have written. It then takes no writes until a standby can
     /// acknowledge them.
-    fn restart_for_copy(&self, from: &NodeName) {
+    async fn restart_if_stuck(&self, from: &NodeName) -> bool {
+        let Ok(mut session) = self.session().await else { return false };
+        let Ok(is_stuck) = self.are_commits_stuck(&mut session).await else { return false };
+        self.return_session(session);
+        if !is_stuck {
+            return false;
+        }
         tracing::warn!(
             %from,
             "commits wait and no standby can acknowledge them: the database is ended, so that it can be \
@@ -98,29 +100,25 @@ impl Mysql {
         );
         self.standby_registry.close();
         self.guard.kill();
+        true
     }
 
-    /// Waits for the next piece of a copy for `to`. If commits have begun to wait since the copy began, the
-    /// piece may never come. Then this returns an error.
-    pub(super) async fn next_piece<T>(
+    /// Runs a step of a copy for `to`, and ends it once commits are stuck. The tools would notice this only
+    /// at their end, which may be hours away.
+    pub(super) async fn unless_stuck<T>(
         &self,
         to: &NodeName,
-        piece: impl Future<Output = io::Result<T>>,
+        step: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
         let stuck = async {
-            // As long as pieces come, the database is not asked.
             sleep(STUCK_CHECK_INTERVAL).await;
-            while !self.are_commits_stuck().await {
+            while !self.restart_if_stuck(to).await {
                 sleep(STUCK_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
-            biased;
-            came = piece => came,
-            () = stuck => {
-                self.restart_for_copy(to);
-                Err(io::Error::other("commits wait for a standby, and the copy waits for these commits"))
-            }
+            done = step => done,
+            () = stuck => Err(io::Error::other(RESTARTS)),
         }
     }
 

@@ -144,7 +144,7 @@ impl Mysql {
         // The locks for two nodes would exclude each other.
         let one = self.table_files_lock.lock().await;
         let (mut session, names, changes) =
-            match self.next_piece(to, async { self.lock_tables().await.map_err(as_io) }).await {
+            match self.unless_stuck(to, async { self.lock_tables().await.map_err(as_io) }).await {
                 Ok(locked) => locked,
                 Err(error) => return send_json(&mut stream, &TableMessage::Failed(error.to_string())).await,
             };

@@ -204,6 +204,8 @@ impl Mysql {
             }
             self.end_foreign_acks(&mut session).await?;
             self.kill_if_unacknowledged(&mut session, last).await?;
+            // The time for a standby's return runs before anybody asks for a copy.
+            self.are_commits_stuck(&mut session).await?;
             let stalled = self.stalled_commit(&mut session, last).await?;
             let held = self.gate.of(database).and_then(|gate| gate.alarm());
             seen.alarm = self.foreign_acks_alarm().or(held).or(stalled);

@@ -236,17 +236,12 @@ impl Mysql {
         Ok(())
     }
 
-    /// Returns whether commits wait, and no standby that can acknowledge them has come back by itself in time
-    /// ([`STANDBY_RETURN_TIMEOUT`]).
-    pub(crate) async fn are_commits_stuck(&self) -> bool {
-        let waits = async {
-            let mut session = self.new_session().await?;
-            while !self.standby_registry.can_acknowledge() && self.has_waiting_commits(&mut session).await? {
-                sleep(STUCK_POLL_INTERVAL).await;
-            }
-            Ok::<(), EngineError>(())
-        };
-        timeout(self.clock.patient(STANDBY_RETURN_TIMEOUT), waits).await.is_err()
+    /// Returns whether commits wait, and no standby will acknowledge them: all need a new copy, or none has
+    /// come back in time ([`STANDBY_RETURN_TIMEOUT`]).
+    pub(crate) async fn are_commits_stuck(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
+        let waits = !self.standby_registry.can_acknowledge() && self.has_waiting_commits(session).await?;
+        let limit = self.clock.patient(STANDBY_RETURN_TIMEOUT);
+        Ok(self.standby_registry.note_waiting(waits, self.clock.now(), limit))
     }
 
     /// Makes a commit for a standby that has just connected and acknowledges.
