@@ -251,9 +251,7 @@ impl Engine for MysqlEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let (upstream, progress) = (upstream.clone(), progress.clone());
-        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await?;
-        self.inner.is_damaged.store(false, Ordering::Relaxed);
-        Ok(())
+        self.run(|this| async move { this.rebuild_from(&upstream, identity, &progress).await }).await
     }
 
     async fn rebuild_from_backup(
@@ -263,9 +261,7 @@ impl Engine for MysqlEngine {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let progress = progress.clone();
-        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await?;
-        self.inner.is_damaged.store(false, Ordering::Relaxed);
-        Ok(())
+        self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
 
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
@@ -404,8 +400,7 @@ impl Engine for MysqlEngine {
     }
 
     fn damage(&self) -> Option<String> {
-        let text = "InnoDB has read a page with a wrong checksum: the database's log names the file";
-        self.inner.is_damaged.load(Ordering::Relaxed).then(|| text.to_owned())
+        self.inner.damage.known().text.clone()
     }
 
     fn exit_signal(&self) -> Option<i32> {

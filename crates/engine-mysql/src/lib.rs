@@ -17,7 +17,8 @@
 //! | `client_login.rs`, `client_accounts.rs`, `socket_tls.rs` | accounts' rules by host and TLS |
 //! | `session_moves.rs` | what an endpoint needs to move a session, and only the agent can read |
 //! | `dialect/`, `dialect_info.rs` | the differences between MariaDB and MySQL |
-//! | `binlog_format.rs` | the numbers of the binary log's format |
+//! | `binlog_format.rs`, `binlog_reader.rs` | the numbers of the binary log's format; its one reader |
+//! | `damage.rs` | what is known of damage in the copy |
 //! | `state.rs`, `ddl_state.rs` | the engine's state on this node; the part of it about new DDL |
 //! | `settings.rs`, `paths.rs`, `binaries.rs` | the settings file; the node's folders; the programs |
 //! | `session.rs`, `agent_sessions.rs` | the agent's own connections to the database |
@@ -49,6 +50,7 @@ mod client_login;
 mod config;
 mod contents;
 mod copy;
+mod damage;
 mod ddl_state;
 mod diagnose;
 mod dialect;

@@ -106,6 +106,12 @@ pub(super) mod own {
     pub(crate) const SPARE_IDENTITY: &str = "trine.id.spare";
     /// How far a new copy reaches, while the database does not know this yet.
     pub(crate) const COPIED_TO: &str = "trine.gtid";
+    /// What the last start has found. It is missing while a start is under way.
+    pub(crate) const START: &str = "trine.start";
+    /// An LSN that InnoDB's redo log has reached on disk.
+    pub(crate) const FLUSHED_LSN: &str = "trine.lsn";
+    /// Exists if the data and the binary log do not agree, and says how.
+    pub(crate) const DAMAGED: &str = "trine.damaged";
     /// Relay logs that an earlier run of the database had not applied. They stay with the logs.
     pub(crate) const SAVED_RELAY_LOG: &str = ".trine-received";
     /// The same folder while it is being filled.

@@ -26,6 +26,7 @@ use trine_protocol::{Epoch, Moment, NodeName};
 use super::agent_sessions::AgentSessions;
 use super::binaries::MysqlBinaries;
 use super::config::MysqlConfig;
+use super::damage::{Damage, UncheckedStart};
 use super::dialect_info::DialectInfo;
 use super::epoch_table::KnownEpochs;
 use super::last_measurement::{CommitWaits, MeasuredProcess};
@@ -111,8 +112,11 @@ pub(super) struct Mysql {
     pub(super) log_mark: AtomicU64,
     /// Up to which length the database's log file was searched, in bytes.
     pub(super) log_checked: AtomicU64,
-    /// Whether the database has met a damaged page in this copy.
-    pub(super) is_damaged: std::sync::atomic::AtomicBool,
+    pub(super) damage: Arc<Damage>,
+    /// Held while the tables are read for damage.
+    pub(super) table_check_lock: AsyncMutex<()>,
+    /// Held while the LSN of the running database is recorded.
+    pub(super) lsn_lock: Arc<AsyncMutex<()>>,
     pub(super) suspect_pages: SuspectPages,
     /// Whether the cluster has a store, which needs the binary log.
     pub(super) has_store: AtomicBool,
@@ -152,6 +156,7 @@ pub(super) struct RunningState {
     /// Whether the password has changed since the receiver was set up.
     pub(super) receiver_has_old_password: bool,
     pub(super) ddl: super::ddl_state::DdlState,
+    pub(super) unchecked_start: Option<UncheckedStart>,
     /// The error that has stopped the applier.
     pub(super) replay_fault: Option<trine_engine_core::ReplayFault>,
 }
@@ -238,7 +243,9 @@ impl Mysql {
             diverged_log: Mutex::new(None),
             log_mark: AtomicU64::new(0),
             log_checked: AtomicU64::new(0),
-            is_damaged: false.into(),
+            damage: Arc::default(),
+            table_check_lock: AsyncMutex::default(),
+            lsn_lock: Arc::default(),
             suspect_pages: SuspectPages::default(),
             has_store: AtomicBool::new(false),
         })

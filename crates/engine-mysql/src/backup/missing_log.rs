@@ -45,6 +45,7 @@ impl Mysql {
     pub(crate) async fn append_log(&self, log: LogReader) -> Result<u64, EngineError> {
         let _lock = self.operation_lock.lock().await;
         self.must_be_standby("fetch its log")?;
+        self.require_recovered().await?;
         let (mut session, from, to) = (self.new_session().await?, log.from, log.to);
         if self.replication_status(&mut session).await?.is_some() {
             self.stop_following(&mut session).await?;

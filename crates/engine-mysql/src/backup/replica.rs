@@ -132,7 +132,7 @@ impl ReplicaDatabase for MysqlReplica {
             let text = |name: &str| status.as_ref().and_then(|row| column::<String>(row, name));
             if text(is_running).as_deref() != Some("Yes") {
                 let said = text("Last_SQL_Error").unwrap_or_default();
-                let why = self.mysql.applier_error(&mut copy.session, said).await;
+                let (_, why) = self.mysql.applier_error(&mut copy.session, said).await;
                 return Err(EngineError::RestoreFailed(format!(
                     "the database can't apply the log after {}: {why}",
                     describe(copy.applied)

@@ -1,4 +1,4 @@
-//! How a table is read: in the order of which key, and each column in which form.
+//! How a table and its indexes are read: in the order of which key, and each column in which form.
 
 use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
@@ -11,8 +11,8 @@ pub(super) const ACTION: &str = "read the data for the comparison";
 /// A table's columns.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Layout {
-    /// The key in whose order the table is read: its name and its columns. `None`: the table has no suitable
-    /// key.
+    /// The index that is read: its name, and the columns that give its order. `None`, or no columns: there is
+    /// no suitable order, and everything is read at once.
     pub(super) key: Option<(String, Vec<Key>)>,
     /// The columns that are not in the key.
     pub(super) columns: Vec<Column>,
@@ -37,6 +37,10 @@ pub(super) enum KeyType {
     Bytes,
     /// As bytes of this character set.
     Text(String),
+    /// Like the inner type, or NULL.
+    Nullable(Box<KeyType>),
+    /// Like the inner type, in descending order.
+    Descending(Box<KeyType>),
 }
 
 /// A column that is not in the key.
@@ -58,12 +62,70 @@ pub(super) enum ColumnForm {
     Long,
 }
 
-/// Reads a table's layout from the database. `None`: the table no longer exists.
-pub(super) async fn read_layout(
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// An index, as the database lists it.
+struct Index {
+    name: String,
+    is_unique: bool,
+    columns: Vec<IndexColumn>,
+}
+
+struct IndexColumn {
+    /// `None`: the index has only a prefix of the column, or an expression.
+    whole: Option<(Column, Option<KeyType>)>,
+    is_nullable: bool,
+    is_descending: bool,
+}
+
+impl Index {
+    /// The key that reads each row once, if the index is one. The next row can't be found after a NULL.
+    fn row_key(&self) -> Option<Vec<Key>> {
+        let key = |column: &IndexColumn| {
+            let (Column { name, .. }, kind) = column.whole.clone().filter(|_| !column.is_nullable)?;
+            Some(Key { name, kind: kind? })
+        };
+        self.columns.iter().map(key).collect::<Option<_>>().filter(|_| self.is_unique)
+    }
+
+    /// How the entries of this index are read, and nothing else, so that the rows are not looked at. InnoDB
+    /// adds the columns of its `clustered` index to each entry, and sorts by them, too.
+    fn layout(&self, clustered: Option<&Self>) -> Layout {
+        let name = |column: &IndexColumn| column.whole.as_ref().map(|(column, _)| column.name.clone());
+        let is_new = |added: &&IndexColumn| {
+            name(added).is_none() || !self.columns.iter().any(|c| name(c) == name(added))
+        };
+        let added = clustered.iter().flat_map(|index| &index.columns).filter(is_new);
+        let all: Vec<&IndexColumn> = self.columns.iter().chain(added).collect();
+        let ordered = match self.row_key() {
+            Some(key) => key.len(),
+            None => clustered.map_or(0, |_| all.len()),
+        };
+        let key: Vec<Key> =
+            all.iter().take(ordered).map(|c| c.key()).collect::<Option<_>>().unwrap_or_default();
+        let columns = all.iter().skip(key.len()).filter_map(|c| Some(c.whole.clone()?.0)).collect();
+        Layout { key: Some((self.name.clone(), key)), columns }
+    }
+}
+
+impl IndexColumn {
+    fn key(&self) -> Option<Key> {
+        let (Column { name, .. }, kind) = self.whole.clone()?;
+        let kind = if self.is_nullable { KeyType::Nullable(kind?.into()) } else { kind? };
+        Some(Key { name, kind: if self.is_descending { KeyType::Descending(kind.into()) } else { kind } })
+    }
+}
+
+/// Reads from the database how a table is read: first its rows, then each further index. Empty: the table no
+/// longer exists.
+pub(super) async fn read_layouts(
     session: &mut MysqlSession,
     schema: &str,
     table: &str,
-) -> Result<Option<Layout>, EngineError> {
+    is_innodb: bool,
+) -> Result<Vec<Layout>, EngineError> {
     let of = format!("table_schema = {} and table_name = {}", literal(schema), literal(table));
     let text = |row: &mysql_async::Row, at: usize| column::<String>(row, at).unwrap_or_default();
     // Virtual columns are left out, because they are computed when they are read. So are the `ROW START` and
@@ -76,40 +138,46 @@ pub(super) async fn read_layout(
     let columns: Vec<(String, String, String)> =
         session.rows(ACTION, &columns).await?.iter().map(|r| (text(r, 0), text(r, 1), text(r, 2))).collect();
     if columns.is_empty() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
-    // A key is not suitable if it has only the beginning of a column, or a column that may be null: the next
-    // row can't be found by such a key.
-    let keys = format!(
-        "select index_name, column_name, coalesce(sub_part, 0) > 0 or nullable = 'YES' from \
-         information_schema.statistics where {of} and non_unique = 0 order by index_name <> 'PRIMARY', \
-         index_name, seq_in_index"
-    );
-    let mut keys: Vec<(String, Option<Vec<Key>>)> = {
-        let mut all: Vec<(String, Option<Vec<Key>>)> = Vec::new();
-        for row in session.rows(ACTION, &keys).await? {
-            let (index, name) = (text(&row, 0), text(&row, 1));
-            let kind =
-                columns.iter().find(|(n, ..)| n.eq_ignore_ascii_case(&name)).and_then(|(_, t, c)| kind(t, c));
-            let key = kind.filter(|_| column::<u64>(&row, 2) == Some(0)).map(|kind| Key { name, kind });
-            match all.last_mut().filter(|(last, _)| *last == index) {
-                Some((_, columns)) => {
-                    *columns = columns.take().zip(key).map(|(mut columns, key)| {
-                        columns.push(key);
-                        columns
-                    });
-                }
-                None => all.push((index, key.map(|key| vec![key]))),
-            }
+    let mut indexes: Vec<Index> = Vec::new();
+    for row in session.rows(ACTION, &format!("show index from {}.{}", quoted(schema), quoted(table))).await? {
+        let text = |name: &str| column::<String>(&row, name).unwrap_or_default();
+        // No statement can read the others in their order.
+        if text("Index_type") != "BTREE" || text("Visible") == "NO" || text("Ignored") == "YES" {
+            continue;
         }
-        all
-    };
-    let key = keys.iter_mut().find_map(|(index, columns)| Some((index.clone(), columns.take()?)));
+        let found = columns.iter().find(|(name, ..)| name.eq_ignore_ascii_case(&text("Column_name")));
+        let whole = found.filter(|_| text("Sub_part").is_empty()).map(|(name, data_type, character_set)| {
+            (Column { name: name.clone(), form: form(data_type) }, kind(data_type, character_set))
+        });
+        let one = IndexColumn {
+            whole,
+            is_nullable: text("Null") == "YES",
+            is_descending: text("Collation") == "D",
+        };
+        match indexes.last_mut().filter(|index| index.name == text("Key_name")) {
+            Some(index) => index.columns.push(one),
+            None => indexes.push(Index {
+                name: text("Key_name"),
+                is_unique: text("Non_unique") == "0",
+                columns: vec![one],
+            }),
+        }
+    }
+    let key = indexes.iter().find_map(|index| Some((index.name.clone(), index.row_key()?)));
+    let clustered =
+        indexes.first().filter(|first| is_innodb && (first.name == "PRIMARY" || first.row_key().is_some()));
+    let is_read = |index: &&Index| key.as_ref().is_some_and(|(name, _)| *name == index.name);
+    let mut all: Vec<Layout> = indexes.iter().filter(|i| !is_read(i)).map(|i| i.layout(clustered)).collect();
+    // An index that is too large to read at once ends the table.
+    all.sort_by_key(|layout| layout.key.as_ref().is_some_and(|(_, key)| key.is_empty()));
     let in_key =
         |name: &str| key.iter().flat_map(|(_, keys)| keys).any(|k| k.name.eq_ignore_ascii_case(name));
     let columns = columns.iter().filter(|(name, ..)| !in_key(name));
     let columns = columns.map(|(name, kind, _)| Column { name: name.clone(), form: form(kind) }).collect();
-    Ok(Some(Layout { key, columns }))
+    all.insert(0, Layout { key, columns });
+    Ok(all)
 }
 
 /// Returns how a key column of this type is written. `None`: rows can't be read in the order of such a

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `after_ddl.rs` | compares the tables that DDL has changed |
+//! | `unreadable.rs` | tables that this copy can't read |
 //! | `objects.rs` | everything but rows: databases, tables, routines, accounts |
 //! | `layout.rs` | how a table is read: in the order of which key, and each column in which form |
 //! | `part.rs` | a part of a table, and the statement that reads it |
@@ -16,13 +17,15 @@ mod after_ddl;
 mod layout;
 mod objects;
 mod part;
+mod unreadable;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use mysql_async::Error;
+use mysql_async::{Error, Value};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use trine_engine_core::compare::{ComparedTable, Comparison, Content, PartRead, Reader, RemoteReader, serve};
@@ -31,9 +34,10 @@ use trine_platform::BoxStream;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::layout::ACTION;
-use self::objects::{add, raw};
-use self::part::RowRange;
-pub(crate) use self::part::quoted;
+pub(crate) use self::layout::quoted;
+use self::objects::add;
+use self::part::{KeyValues, RowRange};
+use super::damage::Damage;
 use super::ddl_state::TableWords;
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
@@ -67,6 +71,7 @@ const TABLE_REPLACED: [u16; 4] = [1049, 1054, 1146, 1176];
 struct MysqlContentReader {
     session: MysqlSession,
     dialect: Dialect,
+    damage: Arc<Damage>,
     /// The tables that are listed. `None`: all.
     only: Option<TableWords>,
 }
@@ -127,15 +132,16 @@ impl Mysql {
             Dialect::MySql => format!("max_execution_time = {}", STATEMENT_TIMEOUT_S * 1000),
         };
         // Texts come in the character set in which they are stored, and times in the same time zone from all
-        // nodes.
+        // nodes. Each date that a key has must also be valid as a bound.
         let set = format!(
             "set session character_set_results = NULL, time_zone = '+00:00', \
+             sql_mode = 'ALLOW_INVALID_DATES', \
              lock_wait_timeout = {LOCK_TIMEOUT_S}, {limit}"
         );
         session.run(ACTION, &set).await?;
         // With `serializable`, a transaction would lock the rows that it reads.
         session.run(ACTION, "set session transaction isolation level repeatable read").await?;
-        Ok(MysqlContentReader { session, dialect, only: None })
+        Ok(MysqlContentReader { session, dialect, damage: Arc::clone(&self.damage), only: None })
     }
 }
 
@@ -169,11 +175,12 @@ impl Reader for MysqlContentReader {
     }
 
     async fn tables(&mut self) -> Result<Vec<ComparedTable<RowRange>>, EngineError> {
-        // MEMORY tables are not compared: they are empty after a start of the database.
+        // MEMORY tables are not compared: they are empty after a start of the database. A table whose
+        // definition is damaged has no engine.
         let asked = format!(
-            "select table_schema, table_name \
+            "select table_schema, table_name, engine \
              from information_schema.tables where table_type in ('BASE TABLE', 'SYSTEM VERSIONED') \
-             and engine in ('InnoDB', 'Aria', 'MyISAM', 'ROCKSDB', 'ARCHIVE', 'CSV') \
+             and coalesce(engine, '') in ('', 'InnoDB', 'Aria', 'MyISAM', 'ROCKSDB', 'ARCHIVE', 'CSV') \
              and table_schema not in {SYSTEM_DATABASES} and table_name not like '#sql%' order by \
              table_schema, table_name"
         );
@@ -185,28 +192,31 @@ impl Reader for MysqlContentReader {
             if self.only.as_ref().is_some_and(|only| !only.matches(&table)) {
                 continue;
             }
+            let is_innodb = column::<String>(&row, 2).is_some_and(|engine| engine == "InnoDB");
+            let whole =
+                |bytes, at_once| RowRange::whole(schema.clone(), table.clone(), bytes, at_once, is_innodb);
             let sizes = self.sizes(&schema, &table).await;
             let (bytes, row_bytes) = match self.unlock(sizes).await {
+                Ok(sizes) => sizes,
                 // If the error stays, the attempt to read the table reports it.
-                Err(e) if error_code(&e).is_some() => (0, 0),
-                sizes => sizes?,
+                Err(e) if self.unreadable(&whole(0, 1), &e).is_some() || error_code(&e).is_some() => (0, 0),
+                Err(e) => return Err(e),
             };
-            let name = format!("{schema}.{table}");
-            let at_once = (MAX_BYTES / row_bytes.max(1)).clamp(1, MAX_ROWS);
-            tables.push(ComparedTable { name, bytes, whole: RowRange::whole(schema, table, bytes, at_once) });
+            let whole = whole(bytes, (MAX_BYTES / row_bytes.max(1)).clamp(1, MAX_ROWS));
+            tables.push(ComparedTable { name: format!("{schema}.{table}"), bytes, whole });
         }
         Ok(tables)
     }
 
     async fn read_first(&mut self, part: RowRange) -> Result<PartRead<RowRange>, EngineError> {
-        let read = self.read_beginning(part).await;
-        match self.unlock(read).await {
-            Ok(read) => Ok(read),
-            Err(e) if error_code(&e).is_some_and(|n| TABLE_REPLACED.contains(&n)) => Ok(PartRead::Dropped),
-            // The table is locked, takes too long to read, or is damaged.
-            Err(e) if error_code(&e).is_some() => Ok(PartRead::NotRead(e.chain())),
-            Err(e) => Err(e),
-        }
+        let read = self.read_beginning(part.clone()).await;
+        self.unlock(read).await.or_else(|e| match (self.unreadable(&part, &e), error_code(&e)) {
+            (Some(content), _) => Ok(PartRead::Read { part, content, rest: None }),
+            (None, Some(code)) if TABLE_REPLACED.contains(&code) => Ok(PartRead::Dropped),
+            // The table is locked, or takes too long to read.
+            (None, Some(_)) => Ok(PartRead::NotRead(e.chain())),
+            (None, None) => Err(e),
+        })
     }
 
     async fn rows(&mut self, part: &RowRange) -> Result<Content, EngineError> {
@@ -221,7 +231,7 @@ impl Reader for MysqlContentReader {
                     let entries = [(Content::UNREADABLE, number.into())].into();
                     Ok(Content { entries, ..Content::default() })
                 }
-                None => Err(e),
+                None => self.unreadable(part, &e).ok_or(e),
             },
         }
     }
@@ -267,10 +277,11 @@ impl MysqlContentReader {
     async fn read_beginning(&mut self, mut part: RowRange) -> Result<PartRead<RowRange>, EngineError> {
         self.lock(part.schema(), part.table()).await?;
         if !part.has_layout() {
-            match layout::read_layout(&mut self.session, part.schema(), part.table()).await? {
-                Some(layout) => part.set_layout(layout),
-                None => return Ok(PartRead::Dropped),
-            }
+            let layouts =
+                layout::read_layouts(&mut self.session, part.schema(), part.table(), part.is_innodb());
+            let layouts = layouts.await?;
+            let Some(first) = part.with_layouts(layouts) else { return Ok(PartRead::Dropped) };
+            part = first;
         }
         let bytes = match part.bytes() {
             // The first query for the size may have failed.
@@ -278,11 +289,14 @@ impl MysqlContentReader {
             bytes => bytes,
         };
         if part.is_whole() && bytes > MAX_KEYLESS_BYTES {
-            return Ok(PartRead::NotRead("it is large, and has no key to read it in parts".to_owned()));
+            return Ok(PartRead::NotRead(match part.index() {
+                Some(index) => format!("it is large, and its index {index} can't be read in parts"),
+                None => "it is large, and has no key to read it in parts".to_owned(),
+            }));
         }
         let (content, last) = self.read(&part, part.at_once()).await?;
-        let rest = last.clone().map(|last| part.clone().after(last));
-        Ok(PartRead::Read { part: part.up_to(last), content, rest })
+        let (part, rest) = part.split(last, MAX_ROWS);
+        Ok(PartRead::Read { part, content, rest })
     }
 
     /// Reads at most `max_rows` rows of a part of a locked table. If there were as many, also returns the key
@@ -291,7 +305,7 @@ impl MysqlContentReader {
         &mut self,
         part: &RowRange,
         max_rows: u64,
-    ) -> Result<(Content, Option<Vec<Vec<u8>>>), EngineError> {
+    ) -> Result<(Content, Option<KeyValues>), EngineError> {
         let mut content = Content::default();
         if part.is_first() {
             content.add(Content::DEFINITION, self.definition(part).await?);
@@ -311,6 +325,7 @@ impl MysqlContentReader {
             if in_order {
                 content.add(hash, 1);
                 if count == max_rows {
+                    let raw = |value| if let Some(Value::Bytes(bytes)) = value { Some(bytes) } else { None };
                     last = values.into_iter().take(keys).map(raw).collect();
                 }
             } else {

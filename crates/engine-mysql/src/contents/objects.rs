@@ -128,7 +128,7 @@ pub(super) async fn read(session: &mut MysqlSession, dialect: Dialect) -> Result
 }
 
 /// Returns the bytes of a value. NULL gives no bytes.
-pub(super) fn raw(value: Option<Value>) -> Vec<u8> {
+fn raw(value: Option<Value>) -> Vec<u8> {
     if let Some(Value::Bytes(bytes)) = value { bytes } else { Vec::new() }
 }
 

@@ -1,15 +1,17 @@
 //! A copy by `mariadb-backup`, streamed from the primary.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::process::Stdio;
 use std::{fs, io};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use trine_engine_core::common::files::remove_file;
+use trine_engine_core::common::log_excerpt::without_values;
 use trine_engine_core::common::safe_fs;
-use trine_engine_core::common::tool::{Tool, ToolOutput, configure_command, read_output};
+use trine_engine_core::common::tool::{Tool, ToolOutput, configure_command};
 use trine_engine_core::{EngineError, Progress};
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
@@ -17,6 +19,7 @@ use trine_protocol::NodeName;
 use super::CopyOffer;
 use super::backup_filter::{Filter, MAX_HEADER, excluded_folders};
 use crate::dialect::mariadb::last_in_list;
+use crate::lifecycle::recovery_check::stored_position;
 use crate::log_end::LogEnd;
 use crate::paths::own;
 use crate::state::Mysql;
@@ -24,6 +27,8 @@ use crate::tunnel_messages::{receive_json, send_json};
 
 /// The length of the longest piece, in bytes.
 pub(super) const MAX_PIECE: usize = 256 << 10;
+/// How many lines of the tool's output are kept, about.
+const MAX_LINES: usize = 500;
 /// Sent instead of a piece's length if the copy has failed. The reason follows.
 const FAILED: u32 = u32::MAX;
 /// The file in which a backup says how far it reaches: its newer name and its older name.
@@ -70,7 +75,7 @@ impl Mysql {
         let (Some(mut out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return Err(io::Error::other("the backup has no output"));
         };
-        let said = tokio::spawn(read_output(err));
+        let said = tokio::spawn(read_messages(err));
         let mut piece = vec![0; MAX_PIECE - MAX_HEADER];
         let mut filter = Filter::default();
         loop {
@@ -87,6 +92,7 @@ impl Mysql {
         let ended = child.wait().await?;
         if !ended.success() {
             let said = said.await.unwrap_or_default();
+            self.check_page_of_backup(&said).await;
             let lines: Vec<&str> = said.lines().collect();
             let end = lines.get(lines.len().saturating_sub(6)..).unwrap_or_default().join("\n");
             tracing::warn!(%to, %ended, said = end, "mariadb-backup failed");
@@ -137,7 +143,11 @@ impl Mysql {
         // `--no-defaults` would hide them.
         let mut args = vec!["--prepare".to_owned(), format!("--target-dir={}", folder.display())];
         args.extend(self.fitted.borrow().1.map(|bytes| format!("--use-memory={bytes}")));
-        self.check_tool("mariadb-backup --prepare", &tool.run(&args, |_| {}).await?)
+        let said = tool.run(&args, |_| {}).await?;
+        let text = read_messages(said.text.as_bytes()).await;
+        let stored = text.lines().find_map(stored_position);
+        self.check_tool("mariadb-backup --prepare", &ToolOutput { text, ..said })?;
+        self.record_new_copy(folder, stored)
     }
 
     /// Receives the pieces, and passes them to `mbstream`, which writes the files.
@@ -190,6 +200,20 @@ impl Mysql {
         let said = ToolOutput { ok: whole && ended.success(), text, stderr: String::new() };
         self.check_tool("mbstream", &said)
     }
+}
+
+/// Returns the last lines of the tool's output, without the dumps of pages and records, which have the users'
+/// rows: ` len 4; hex 61626364; asc abcd;`.
+pub(super) async fn read_messages(output: impl AsyncRead + Unpin) -> String {
+    let (mut lines, mut last) = (BufReader::new(output).split(b'\n'), VecDeque::new());
+    while let Ok(Some(line)) = lines.next_segment().await {
+        let line = String::from_utf8_lossy(&line);
+        if !line.ends_with(';') && !line.contains("; hex ") {
+            last.drain(..last.len().saturating_sub(MAX_LINES));
+            last.push_back(without_values(&line));
+        }
+    }
+    Vec::from(last).join("\n")
 }
 
 /// Returns the part of the tool's output that says why the tool failed, in one line.

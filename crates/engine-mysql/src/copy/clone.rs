@@ -72,7 +72,7 @@ impl Mysql {
         // A folder that the database's user can write to.
         let data = self.paths.tools.join("clone.data");
         let completed = async {
-            // The database of the old copy can fetch the new one, if it runs. It need not be a usable standby.
+            // The database of the old copy can fetch the new one, if it runs. It need not be a standby.
             let by_the_old = async {
                 let mut sessions = (self.new_session().await?, self.new_session().await?);
                 self.end_clones(&mut sessions.0, "instance").await?;
@@ -98,8 +98,8 @@ impl Mysql {
         fs::rename(&data, fresh).map_err(EngineError::io("move the new copy to", fresh))
     }
 
-    /// Ends the agent's clones of a kind, `local` or `instance`. MySQL goes on with a clone although its client
-    /// has left, tries for minutes to reach a lost primary again, and begins no other clone meanwhile.
+    /// Ends the agent's clones of a kind, `local` or `instance`. MySQL goes on with a clone although its
+    /// client has left, tries for minutes to reach a lost primary again, and begins no other clone meanwhile.
     pub(crate) async fn end_clones(&self, session: &mut MysqlSession, kind: &str) -> Result<(), EngineError> {
         let list = self.info().process_list;
         let asked = format!("select id from {list} where user = '{USER}' and info like 'clone {kind} %'");

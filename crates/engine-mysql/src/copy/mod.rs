@@ -193,6 +193,7 @@ impl Mysql {
             || replace_copy(&self.paths.home, self.paths.copy_log(), fresh, &self.paths.old, keep_old_as);
         self.paths.identity.replace(identity, install)?;
         self.set_diverged_log(None);
+        *self.damage.known() = Default::default();
         Ok(())
     }
 

@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep_until};
 use trine_engine_core::EngineError;
-use trine_engine_core::common::tool::{ToolOutput, read_output};
+use trine_engine_core::common::tool::ToolOutput;
 
-use super::backup::{MAX_PIECE, failure_reason};
+use super::backup::{MAX_PIECE, failure_reason, read_messages};
 use super::backup_filter::Filter;
 use crate::state::Mysql;
 
@@ -42,6 +42,7 @@ impl Mysql {
         let backup = backup.map_err(EngineError::io("run", TOOL))?;
         // A tool that can't pass its stream on only reports the closed pipe.
         if !backup.ok && passed.is_ok() {
+            self.check_page_of_backup(&backup.text).await;
             return Err(EngineError::Tool { tool: TOOL, output: failure_reason(&backup.text) });
         }
         let unpacking = unpacking.map_err(EngineError::io("run", "mbstream"))?;
@@ -77,6 +78,6 @@ async fn pass_at_rate(
 }
 
 async fn wait_for_end(mut tool: Child) -> io::Result<ToolOutput> {
-    let text = read_output(tool.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?).await;
+    let text = read_messages(tool.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?).await;
     Ok(ToolOutput { ok: tool.wait().await?.success(), text, stderr: String::new() })
 }

@@ -150,6 +150,13 @@ impl Mysql {
         primary: &str,
         history: &EpochHistory,
     ) -> Result<Result<u64, String>, EngineError> {
+        if let Some(why) = self.recovery_damage().await? {
+            // The rebuild is to keep what only this log has.
+            let last = self.log_end(session).await?.number;
+            let own = self.epoch_history(session, last, None).await.ok();
+            self.set_diverged_log(own.and_then(|own| DivergedLog::find(&own, history)));
+            return Ok(Err(why));
+        }
         match self.complete_log_for(history).await {
             Err(EngineError::StartFailed { why, .. }) => return Ok(Err(why)),
             other => other?,

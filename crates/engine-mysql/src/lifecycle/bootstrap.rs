@@ -45,7 +45,10 @@ impl Mysql {
         let data = &self.paths.fresh;
         self.account.make_dir(data)?;
         match self.config.dialect {
-            Dialect::MariaDb => self.mariadb_install(data).await?,
+            Dialect::MariaDb => {
+                self.mariadb_install(data).await?;
+                self.record_new_copy(data, Some(Default::default()))?;
+            }
             Dialect::MySql => self.mysql_install(data).await?,
         }
         let mut statements = self.setup_statements(&["%"], false);

@@ -10,6 +10,7 @@ pub(super) mod maintenance;
 mod passwords;
 pub(super) mod private_run;
 mod reconfigure;
+pub(super) mod recovery_check;
 mod series;
 pub(super) mod settings_check;
 pub(super) mod start;

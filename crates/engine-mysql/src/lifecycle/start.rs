@@ -63,6 +63,9 @@ impl Mysql {
         let found = self.guard.attach(self.paths.process_folders()).await?;
         finish_replacement(&self.paths.home, self.paths.copy_log(), &self.paths.fresh, &self.paths.old)?;
         self.inspections.begin_with(self.copy_state());
+        if let Ok(why) = safe_fs::read_to_string(&self.own_file(own::DAMAGED)) {
+            self.damage.add(why);
+        }
         if found {
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
             self.take_over().await;
@@ -166,13 +169,14 @@ impl Mysql {
         let runs = self.database_pid().is_ok() || self.guard.attach(vec![self.paths.data.clone()]).await?;
         let begins = !runs || self.restart_if_refused().await?;
         if begins {
+            let has_crashed = self.has_crashed();
             self.standby_registry.close();
             self.close_receiver_proxy().await;
             *self.running() = RunningState::default();
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
             self.log_checked.store(self.log_length(), Ordering::Relaxed);
             self.claim_copy()?;
-            self.cut_binlog().await?;
+            self.begin_recovery_check(self.cut_binlog().await?)?;
             let (spec, cuts) = self.prepare()?;
             if self.config.dialect == Dialect::MySql {
                 self.close_relay_log().await?;
@@ -192,6 +196,8 @@ impl Mysql {
                 other => self.record_refusal(other)?,
             }
             self.wait_until_up().await?;
+            self.recovery_damage().await?;
+            self.repeat_fatal_read(has_crashed).await?;
             if let Err(e) = self.adapt_to_series().await {
                 // Most of the database works without, and the next start tries again.
                 let text = format!("the system tables of {} are not upgraded: {}", self.config.me, e.chain());
@@ -203,7 +209,7 @@ impl Mysql {
                 tracing::debug!(error = %e.chain(), "can't save the settings of this start");
             }
         }
-        if self.leading().is_none() {
+        if self.leading().is_none() && self.recovery_damage().await?.is_none() {
             self.apply_relay_log().await?;
         }
         // This fails if somebody has given the user another password, or has dropped the user.
@@ -253,7 +259,7 @@ impl Mysql {
     /// Writes everything that a start needs. Returns how to start the database, and whether this start is to
     /// cut off the end of the database's log.
     fn prepare(&self) -> Result<(LaunchSpec, bool), EngineError> {
-        let more = match self.config.dialect {
+        let mut more = match self.config.dialect {
             Dialect::MariaDb => self.mariadb_prepare_start()?,
             Dialect::MySql => Vec::new(),
         };
@@ -261,6 +267,7 @@ impl Mysql {
         let emptied = self.paths.memory_emptied();
         fs::write(&emptied, "").map_err(EngineError::io("write", emptied))?;
         let cuts = !more.is_empty();
+        more.extend(self.recovery_check_arguments());
         Ok((self.launch_spec(more)?, cuts))
     }
 
@@ -348,6 +355,7 @@ impl Mysql {
     /// Every operation that reads or moves the end of the log calls this first. If an agent has ended in the
     /// middle of a start, the database runs and its log is not complete.
     pub(crate) async fn complete_log(&self) -> Result<(), EngineError> {
+        self.require_recovered().await?;
         match self.config.dialect {
             Dialect::MariaDb => self.mariadb_complete_log().await,
             Dialect::MySql => self.mysql_apply_relay_log().await,

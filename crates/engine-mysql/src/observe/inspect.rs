@@ -74,6 +74,7 @@ impl Mysql {
             match self.query_state(database, &mut seen).await {
                 Ok(()) => {
                     self.guard.mark_answered(database);
+                    self.record_lsn(database);
                     seen.process = *self.guard.state().borrow();
                     self.inspections.mark_answered(self.clock.now());
                 }
@@ -107,6 +108,7 @@ impl Mysql {
         let text = tail(&self.paths.log, new).await;
         // MySQL ends at a damaged page.
         self.check_pages_in(&text);
+        self.check_tables_after(&text);
         if self.database_pid().is_err() {
             return;
         }

@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crc::{CRC_32_ISCSI, Crc};
@@ -45,15 +44,29 @@ impl Mysql {
         let this = Arc::clone(self);
         self.threads.spawn(async move {
             let _turn = this.suspect_pages.turn.lock().await;
-            let (pages, data) = (std::mem::take(&mut *this.suspect_pages.waiting()), this.paths.data.clone());
-            if let Some((file, page)) = blocking(move || find_damage(&data, &pages)).await {
-                tracing::error!(file = %file.display(), page, "a page is damaged");
-                this.is_damaged.store(true, Ordering::Relaxed);
-            } else {
+            let pages = std::mem::take(&mut *this.suspect_pages.waiting());
+            if !this.check_pages(pages).await {
                 tracing::info!("the database's log names a damaged page, but the files show no damage");
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         });
+    }
+
+    /// Checks the page at which `mariadb-backup` has failed, if there is one. `said` is the tool's output.
+    pub(crate) async fn check_page_of_backup(&self, said: &str) {
+        let last = |before, after| said.rsplit_once(before)?.1.split_once(after).map(|(between, _)| between);
+        let page = last("corruption detected at page ", ",").and_then(|page| page.parse().ok());
+        if let Some((file, page)) = last(" retries. File ", " seems to be corrupted").zip(page) {
+            self.check_pages([(Space::File(file.into()), page)].into()).await;
+        }
+    }
+
+    /// Returns whether one of the pages is damaged.
+    async fn check_pages(&self, pages: BTreeSet<(Space, u32)>) -> bool {
+        let data = self.paths.data.clone();
+        let Some((file, page)) = blocking(move || find_damage(&data, &pages)).await else { return false };
+        self.damage.add(format!("page {page} of {} has a wrong checksum", file.display()));
+        true
     }
 }
 

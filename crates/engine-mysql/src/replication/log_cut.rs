@@ -21,20 +21,20 @@ use crate::state::Mysql;
 
 impl Mysql {
     /// Before a start: cuts the binary log. MySQL would do so itself, at any damage, and keep nothing.
-    pub(crate) async fn cut_binlog(&self) -> Result<(), EngineError> {
+    pub(crate) async fn cut_binlog(&self) -> Result<u64, EngineError> {
         let logs = self.paths.logs();
         let files = binlogs_in(&logs).map_err(EngineError::io("read", logs))?;
         match files.last().filter(|last| !is_closed(last)) {
             Some(last) => self.cut_log(last, "the end of its log").await,
-            None => Ok(()),
+            None => Ok(0),
         }
     }
 
-    /// Cuts a file off where its events end, durably.
+    /// Cuts a file off where its events end, durably. Returns how many bytes it has lost.
     ///
     /// # Errors
     /// [`EngineError::StartFailed`]: the file is damaged. Or the rest can't be kept, and so is not cut off.
-    pub(super) async fn cut_log(&self, file: &Path, what: &str) -> Result<(), EngineError> {
+    pub(super) async fn cut_log(&self, file: &Path, what: &str) -> Result<u64, EngineError> {
         let path = file.to_owned();
         let found = blocking(move || end_of_events(&path).and_then(|end| Ok((end, has_data(&path, end)?))));
         let (end, has_rest) = found.await.map_err(unreadable(what))?;
@@ -44,7 +44,8 @@ impl Mysql {
         if has_rest {
             self.keep_rest(file, end, length)?;
         }
-        output.set_len(end.min(length)).and_then(|()| output.sync_all()).map_err(failed())
+        output.set_len(end.min(length)).and_then(|()| output.sync_all()).map_err(failed())?;
+        Ok(length.saturating_sub(end))
     }
 
     fn keep_rest(&self, file: &Path, end: u64, length: u64) -> Result<(), EngineError> {

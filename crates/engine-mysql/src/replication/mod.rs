@@ -135,26 +135,33 @@ impl Mysql {
             Some(said) => Some(self.applier_error(session, said).await),
             None => None,
         };
+        let (worker_code, applier_error) = applier_error.unzip();
         Ok(Some(ReplicationStatus {
             receiver: text(receiver).ok_or_else(unreadable)?,
             applies: text(applier).is_some_and(|r| r == "Yes"),
             received: received.map_err(|_| unreadable())?,
             receiver_error: text("Last_IO_Error"),
             applier_error,
-            applier_code: column(&row, "Last_SQL_Errno").unwrap_or(0),
+            applier_code: worker_code.flatten().or(column(&row, "Last_SQL_Errno")).unwrap_or(0),
             behind: column(&row, behind),
         }))
     }
 
-    /// Returns why the applier has stopped. `said` is `Last_SQL_Error`, where MySQL only names the worker.
-    pub(super) async fn applier_error(&self, session: &mut MysqlSession, said: String) -> String {
-        const OF_WORKER: &str = "select last_error_message \
+    /// Returns why the applier has stopped, after the error code of MySQL's worker. `said` is
+    /// `Last_SQL_Error`, where MySQL only names the worker.
+    pub(super) async fn applier_error(
+        &self,
+        session: &mut MysqlSession,
+        said: String,
+    ) -> (Option<u16>, String) {
+        const OF_WORKER: &str = "select last_error_message, last_error_number \
             from performance_schema.replication_applier_status_by_worker \
             where last_error_number <> 0 order by last_error_timestamp";
         let row = match self.config.dialect {
             Dialect::MariaDb => None,
             Dialect::MySql => session.row("report its applier's error", OF_WORKER).await.ok().flatten(),
         };
-        without_values(&row.and_then(|row| column(&row, 0)).unwrap_or(said))
+        let code = row.as_ref().and_then(|row| column(row, 1));
+        (code, without_values(&row.and_then(|row| column(&row, 0)).unwrap_or(said)))
     }
 }

@@ -19,7 +19,7 @@ on_both!(
         a_load_is_no_difference,
 );
 
-async fn compare(primary: &Node) -> Verification {
+pub(super) async fn compare(primary: &Node) -> Verification {
     wait_until("both standbys to be heard", || async { primary.engine.inspect().await.standbys.len() == 2 })
         .await;
     let seen = watch::channel(Verification::default()).0;
@@ -29,7 +29,7 @@ async fn compare(primary: &Node) -> Verification {
     seen
 }
 
-fn found(seen: &Verification) -> BTreeSet<String> {
+pub(super) fn found(seen: &Verification) -> BTreeSet<String> {
     let nodes = |nodes: &BTreeSet<_>| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     seen.differences.iter().map(|d| format!("{} on {}", d.what, nodes(&d.nodes))).collect()
 }
@@ -53,7 +53,14 @@ async fn equal_copies_are_found_equal_whatever_is_in_them(cluster: Cluster) {
          i < 990) select repeat('x', 9) from n",
         "insert into app.numbers (t, d) select a.t, b.i from app.numbers a join (select i from app.numbers \
          limit 7) b",
-        "create table app.keyless (i int, j json)",
+        // Indexes with NULLs and equal values across parts, in both directions, and some without an order.
+        "update app.numbers set f = i % 3, t = if(i % 5 < 2, null, t), d = null",
+        "alter table app.numbers add a int, add u int, add s char(1), add key (a), add key (a desc, s), \
+         add key (s, a desc), add unique (u), add key (t(3)), add key (f), add key (e, a)",
+        "update app.numbers set a = nullif(i % 3, 0), u = if(i % 2, i, null), s = elt(i % 4, 'a', 'A', 'b')",
+        "alter table app.texts add key (c desc), add key (x), add unique (v, c)",
+        "create table app.plain (i int primary key, a int, key (a)) engine = MyISAM",
+        "create table app.keyless (i int, j json, key (i))",
         "insert into app.keyless values (1, '{\"a\": 1}'), (1, '{\"a\": 1}'), (null, null)",
         "create table app.unordered (e enum('b', 'a') primary key)",
         "insert into app.unordered values ('a'), ('b')",
@@ -74,6 +81,15 @@ async fn equal_copies_are_found_equal_whatever_is_in_them(cluster: Cluster) {
     let seen = compare(&primary).await;
     assert_eq!((found(&seen), &seen.left_out), (BTreeSet::new(), &Vec::new()));
     assert!(seen.done > 900 * 20, "{seen:?}");
+    // Each entry of an index is read exactly once. A value counts with 8 bytes for its length.
+    for (index, values) in [("a", "a, i"), ("a_2", "a, s, i"), ("s", "s, a, i"), ("u", "u, i")] {
+        let before = compare(&primary).await.done;
+        let sizes: Vec<_> =
+            values.split(", ").map(|name| format!("8 + coalesce(length({name}), 0)")).collect();
+        let size = root.value(&format!("select sum({}) from app.numbers", sizes.join(" + "))).await;
+        root.run(&format!("alter table app.numbers drop key {index}")).await;
+        assert_eq!((before - compare(&primary).await.done).to_string(), size, "{index}");
+    }
     assert_eq!(seen.compared.len(), 3);
     assert!(!primary.engine.is_verification_due().await);
 }

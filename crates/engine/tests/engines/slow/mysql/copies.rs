@@ -5,12 +5,17 @@ use std::os::unix::fs::{DirBuilderExt, chown};
 use std::time::Duration;
 
 use trine_engine::mysql::Dialect;
-use trine_engine::{Engine, EngineError, FollowOutcome};
+use trine_engine::{Engine, EngineError, FollowOutcome, ProcessState, SyncSetting};
 
 use super::node::{Cluster, wait_until};
 use super::on_both;
 
-on_both!(slow: a_rebuild_keeps_what_only_the_old_copy_has, a_restored_backup_is_not_replaced);
+on_both!(
+    slow:
+        a_rebuild_keeps_what_only_the_old_copy_has,
+        a_restored_backup_is_not_replaced,
+        a_rebuild_begins_while_commits_wait,
+);
 
 async fn a_rebuild_keeps_what_only_the_old_copy_has(cluster: Cluster) {
     let first = cluster.primary(cluster.config("n1")).await;
@@ -44,6 +49,43 @@ async fn a_rebuild_keeps_what_only_the_old_copy_has(cluster: Cluster) {
         is_log && fs::read(file.path()).unwrap().windows(10).any(|text| text == b"only on n1")
     };
     assert!(fs::read_dir(&kept[0]).unwrap().any(|file| has_row(file.unwrap())));
+}
+
+/// The first standby's copy begins at once. When the second one needs a copy too, nobody can acknowledge.
+async fn a_rebuild_begins_while_commits_wait(cluster: Cluster) {
+    let first = cluster.primary(cluster.config("n1")).await;
+    let (second, third) = (cluster.standby("n2", &first).await, cluster.standby("n3", &first).await);
+    for standby in [&second, &third] {
+        let _ = standby.engine.seal().await.unwrap();
+    }
+    let standbys = [second.config.me.clone(), third.config.me.clone()].into();
+    first.engine.set_sync(&SyncSetting::Any { acks: 1, standbys }).await.unwrap();
+    let mut root = first.root().await;
+    root.run("set sql_log_bin = 0; create table app.t (i int primary key); set sql_log_bin = 1").await;
+    let commit = tokio::spawn(async move { root.try_run("insert into app.t values (1)").await });
+    let count = async |of: &str| first.root().await.value(&format!("select count(*) from {of}")).await != "0";
+    let threads = "information_schema.processlist where id <> connection_id() and";
+    let (waits, copies) = (
+        format!("{threads} state like '%semi-sync ACK%'"),
+        format!("{threads} (command = 'clone' or info like 'BACKUP STAGE%')"),
+    );
+    wait_until("the commit waits", || count(&waits)).await;
+    // The time for a standby's return never ends.
+    first.clock.stop();
+    let then_the_other = async {
+        wait_until("the copy begins", || count(&copies)).await;
+        third.copy(&first).await
+    };
+    let ended = tokio::join!(second.copy(&first), then_the_other);
+    assert!(matches!(ended, (Err(_), Err(EngineError::Peer { .. }))), "{ended:?}");
+    assert!(commit.await.unwrap().is_err());
+    first.engine.process().wait_for(|state| *state == ProcessState::Stopped).await.unwrap();
+    first.engine.start().await.unwrap();
+    first.promote_in(3).await;
+    let copied = tokio::time::timeout(crate::wait::LIMIT, second.copy(&first)).await;
+    copied.expect("the abandoned clone is in the way").unwrap();
+    second.engine.start().await.unwrap();
+    assert_eq!(second.root().await.value("select count(*) from app.t").await, "1");
 }
 
 async fn a_restored_backup_is_not_replaced(cluster: Cluster) {

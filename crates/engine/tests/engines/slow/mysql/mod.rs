@@ -6,12 +6,15 @@ mod administrators;
 mod connections;
 mod contents;
 mod copies;
+mod damaged_tables;
 mod epochs;
 mod events;
 mod log_resets;
 mod measurements;
 pub(crate) mod node;
 mod readers;
+mod recoveries;
+mod replay_faults;
 mod settings;
 mod unreadable_logs;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,7 +14,7 @@ use trine_engine::guard::GuardCommand;
 use trine_engine::mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
 use trine_engine::{
     CopyId, Engine, FollowOutcome, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped,
-    SyncSetting, Upstream,
+    Role, SyncSetting, Upstream,
 };
 use trine_platform::{BootClock, BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
@@ -24,11 +24,15 @@ pub(crate) use crate::wait::wait_until;
 pub(crate) const PASSWORD: &str = "super'secret";
 pub(crate) const APP_PASSWORD: &str = "app-secret";
 
-/// The machine's clock, which a test can set forward.
+/// The machine's clock, which a test can set forward, or stop.
 #[derive(Debug, Default)]
-pub(crate) struct TestClock(Mutex<Duration>);
+pub(crate) struct TestClock(Mutex<Duration>, OnceLock<Moment>);
 
 impl TestClock {
+    pub(crate) fn stop(&self) {
+        self.1.set(BootClock.now()).unwrap();
+    }
+
     pub(crate) fn skip(&self, time: Duration) {
         *self.0.lock().unwrap() += time;
     }
@@ -36,7 +40,7 @@ impl TestClock {
 
 impl Clock for TestClock {
     fn now(&self) -> Moment {
-        BootClock.now() + *self.0.lock().unwrap()
+        self.1.get().copied().unwrap_or_else(|| BootClock.now()) + *self.0.lock().unwrap()
     }
 
     fn wall(&self) -> Duration {
@@ -188,6 +192,19 @@ impl Node {
             }
         })
         .await;
+    }
+
+    /// Waits until this standby has applied what the primary has now.
+    pub(crate) async fn catch_up(&self, primary: &Self) {
+        let end = primary.engine.history().await.unwrap().end;
+        wait_until("it has caught up", || async {
+            self.engine.read_offset(Role::Standby).await.unwrap() >= end
+        })
+        .await;
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.config.dir.join("data")
     }
 
     /// Opens a session as this user.
