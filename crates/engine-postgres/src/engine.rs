@@ -96,7 +96,7 @@ impl PostgresEngine {
             is_stop_slow: AtomicBool::new(false),
             is_flush_due: AtomicBool::new(false),
             flush_lock: tokio::sync::Mutex::default(),
-            is_damaged: AtomicBool::new(false),
+            damage: Default::default(),
             early_receiver: tokio::sync::Mutex::default(),
             is_replay_blocked: AtomicBool::new(false),
             next_transaction: 0.into(),
@@ -306,8 +306,7 @@ impl Engine for PostgresEngine {
     }
 
     fn damage(&self) -> Option<String> {
-        let text = "PostgreSQL has read a page with a wrong checksum: its log names the file";
-        self.inner.is_damaged.load(Ordering::Relaxed).then(|| text.to_owned())
+        self.inner.damage.found()
     }
 
     async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
@@ -437,6 +436,10 @@ impl Engine for PostgresEngine {
 
     fn process(&self) -> watch::Receiver<ProcessState> {
         self.inner.guard.state()
+    }
+
+    async fn is_verification_due(&self) -> bool {
+        self.run(|this| async move { this.is_verification_due().await }).await
     }
 
     async fn verify(

@@ -20,7 +20,6 @@ mod host_rules;
 mod libraries;
 mod lifecycle;
 mod logical;
-mod message_limit;
 pub mod move_checks;
 mod observe;
 mod paths;
@@ -149,8 +148,7 @@ struct Postgres {
     /// Whether a flush for strong readers has yet to begin, and the turn for it.
     is_flush_due: AtomicBool,
     flush_lock: tokio::sync::Mutex<()>,
-    /// Whether the database has met a wrong checksum in this copy.
-    is_damaged: AtomicBool,
+    damage: observe::damage::Damage,
     early_receiver: tokio::sync::Mutex<Option<replication::early_receiver::EarlyReceiver>>,
     /// As of the last inspection.
     is_replay_blocked: AtomicBool,

@@ -5,15 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
 use trine_engine_core::EngineError;
 use trine_platform::{BootClock, Clock as _};
-
-use super::message_limit::MessageLimit;
 
 /// The database in which the agent works.
 pub(super) const HOME: &str = "postgres";
@@ -69,20 +66,6 @@ impl PgSession {
     pub(super) async fn as_client(sockets: &Path, port: u16, password: &str) -> Result<Self, EngineError> {
         let mut config = config(("app", password), "app");
         Self::start(config.options("").host_path(sockets).port(port).connect(NoTls)).await
-    }
-
-    /// Like [`Self::login`], for sessions that read what users control. A long message ends the session.
-    pub(super) async fn login_with_message_limit(
-        sockets: &Path,
-        port: u16,
-        account: (&str, &str),
-        database: &str,
-    ) -> Result<Self, EngineError> {
-        let path = sockets.join(format!(".s.PGSQL.{port}"));
-        let socket = UnixStream::connect(&path).await;
-        let (reader, writer) = socket.map_err(EngineError::io("connect to", path))?.into_split();
-        let stream = tokio::io::join(MessageLimit::new(reader), writer);
-        Self::start(config(account, database).connect_raw(stream, NoTls)).await
     }
 
     async fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(

@@ -5,19 +5,22 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use trine_protocol::NodeName;
 
-use super::remote::{RequestedContent, ReturnedContent};
-use super::suspected_differences::{NodeDifference, SuspectedDifferences};
+use super::remote::{RequestedContent, ReturnedContent, read_content};
+use super::suspected_differences::{Nodes, SuspectedDifferences};
+use super::walk::Walk;
 use super::{Content, PartRead, Reader, RemoteReader, table_label};
 use crate::{Difference, EngineError, Remedy, Verification};
 
 /// The pauses before a suspected difference is read again, in ms. A difference is reported only after all of
 /// them: a row that keeps changing back and forth would have to be read at the same two moments each time.
 const REREAD_DELAYS_MS: [u64; 13] = [0, 10, 30, 70, 130, 200, 270, 340, 410, 500, 600, 700, 800];
-/// When nobody waits for the result: the pause after each part, as a multiple of the time that the part took.
-const PAUSE_FACTOR: u32 = 19;
+/// After this many of them, physical copies are flushed. Most suspicions have ended by then.
+const REREADS_BEFORE_FLUSH: usize = 5;
+/// The pauses before a reading that has failed is tried again, in ms.
+const RETRY_DELAYS_MS: [u64; 2] = [100, 1000];
 
 /// A comparison under way.
 pub struct Comparison<'a, R: Reader> {
@@ -27,37 +30,39 @@ pub struct Comparison<'a, R: Reader> {
     pub own: R,
     /// The standbys that receive this node's log.
     pub others: BTreeMap<NodeName, RemoteReader<R::Part>>,
-    /// The maximum number of bytes a second. With this limit the comparison also works for at most a
-    /// twentieth of the time. `None`: no limit, because somebody waits for the result.
+    /// The maximum number of bytes a second, after an initial allowance. With this limit the comparison also
+    /// works for at most a twentieth of the time. `None`: no limit, because somebody waits for the result.
     pub max_bytes_per_s: Option<u64>,
     /// Receives the progress.
     pub progress: &'a watch::Sender<Verification>,
 }
 
+/// Something that is compared.
+pub(super) struct Subject {
+    /// Its name for people.
+    pub(super) label: String,
+    /// The nodes that are known to differ in it, or to fail at it. They still vote, but raise no suspicion.
+    pub(super) odd: Nodes,
+}
+
+impl Subject {
+    pub(super) fn new(label: impl Into<String>) -> Self {
+        Self { label: label.into(), odd: Nodes::new() }
+    }
+}
+
 impl<R: Reader> Comparison<'_, R> {
-    /// Compares everything.
+    /// Compares everything from the cursor on.
     pub async fn run(mut self) -> Result<(), EngineError> {
-        let odd = self.objects().await?;
-        let mut tables = self.own.tables().await?;
-        let only = self.progress.borrow().only.clone();
-        tables.retain(|table| {
-            let label = table_label(&table.name);
-            only.is_empty()
-                || only.iter().any(|what| *what == label || what.starts_with(&format!("{label} (")))
-        });
-        self.progress.send_modify(|v| v.total = tables.iter().map(|t| t.bytes).sum());
-        for table in tables {
-            // A table that is missing or superfluous on a node was reported above.
-            if !odd.contains(&table_label(&table.name)) && !self.others.is_empty() {
-                self.compare_table(&table.name, table.whole).await?;
-            }
+        let odd = self.compare_objects().await?;
+        if !self.others.is_empty() {
+            self.flush().await?;
+            Walk::new(&mut self, &odd).await?.run().await?;
         }
-        let copies = self.others.len() + 1;
-        let compared = self.others.into_keys().chain([self.me.clone()]).collect();
         self.progress.send_modify(|v| {
             v.total = v.done;
-            v.copies = Some(copies);
-            v.compared = if copies > 1 { compared } else { BTreeSet::new() };
+            v.copies = Some(self.others.len() + 1);
+            v.compared = if v.comparing.len() > 1 { v.comparing.clone() } else { Nodes::new() };
         });
         Ok(())
     }
@@ -68,151 +73,170 @@ impl<R: Reader> Comparison<'_, R> {
         mut self,
         with_rows: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<NodeName, Option<String>>, EngineError> {
-        self.drop_other_versions().await?;
+        self.begin().await?;
         let mut found = BTreeMap::new();
         for table in self.own.tables().await? {
             let PartRead::Read { part, content, .. } = self.own.read_first(table.whole).await? else {
                 continue;
             };
-            let what = RequestedContent::Rows(part);
-            if !self.differs(&what, &content).await? {
-                continue;
-            }
-            let odd = self.reread(&what).await?.0.into_differences(self.me).into_iter();
-            for odd in
-                odd.filter(|odd| with_rows(&table.name) || odd.entries.contains_key(&Content::DEFINITION))
-            {
-                let differs = |node: &&NodeName| odd.nodes.contains(*node) || odd.nodes.contains(self.me);
-                found.extend(
-                    self.others.keys().filter(differs).map(|n| (n.clone(), table_label(&table.name))),
-                );
-            }
+            let mut subject = Subject::new(table_label(&table.name));
+            let suspects = self.differences(&RequestedContent::Rows(part), &content, &mut subject).await?;
+            let counts = |entry: u64| with_rows(&table.name) || entry == Content::DEFINITION;
+            let odd = self.others.keys().filter(|node| suspects.between(node, self.me).any(counts));
+            found.extend(odd.map(|node| (node.clone(), subject.label.clone())));
         }
-        Ok(self.others.into_keys().map(|node| (node.clone(), found.remove(&node))).collect())
+        let mut compared = self.progress.borrow().comparing.clone();
+        if !compared.remove(self.me) {
+            compared.clear();
+        }
+        Ok(compared.into_iter().map(|node| (node.clone(), found.remove(&node))).collect())
     }
 
     /// Compares everything except rows. Returns the names of what differs.
     pub async fn objects(&mut self) -> Result<BTreeSet<String>, EngineError> {
-        self.drop_other_versions().await?;
-        let own = self.own.objects().await?;
-        if !self.differs(&RequestedContent::Things, &own).await? {
-            return Ok(BTreeSet::new());
-        }
-        let (suspects, names) = self.reread(&RequestedContent::Things).await?;
-        let mut told = BTreeSet::new();
-        for NodeDifference { nodes, entries } in suspects.into_differences(self.me) {
-            for entry in entries.keys() {
-                let name = names.get(entry).cloned().unwrap_or_else(|| "something".to_owned());
-                self.report_difference(name.clone(), &nodes);
-                told.insert(name);
+        Ok(self.compare_objects().await?.into_keys().collect())
+    }
+
+    /// Returns the names of what differs, with the nodes on which it does.
+    async fn compare_objects(&mut self) -> Result<BTreeMap<String, Nodes>, EngineError> {
+        self.begin().await?;
+        let (own, mut subject) = (self.own.objects().await?, Subject::new("the list of objects"));
+        let suspects = self.differences(&RequestedContent::Things, &own, &mut subject).await?;
+        let found = suspects.vote(self.me, &self.progress.borrow(), R::IS_PHYSICAL);
+        let mut told = BTreeMap::<String, Nodes>::new();
+        for odd in found {
+            // A user may have made the object without the log, and then only the primary has it.
+            let is_users = odd.outcome == Remedy::Primary && !R::IS_PHYSICAL;
+            for entry in odd.entries.keys() {
+                let name = suspects.names.get(entry).cloned().unwrap_or_else(|| "something".to_owned());
+                self.report(name.clone(), &odd.nodes, if is_users { Remedy::Person } else { odd.outcome });
+                told.entry(name).or_default().extend(odd.nodes.clone());
             }
         }
         Ok(told)
     }
 
-    /// Leaves out standbys with another version of the database, because that version may show the same data
-    /// in another way.
-    async fn drop_other_versions(&mut self) -> Result<(), EngineError> {
+    /// Leaves out standbys with another version, because that version may show the same data in another way.
+    async fn begin(&mut self) -> Result<(), EngineError> {
+        let all = self.others.keys().chain([self.me]).cloned().collect();
+        self.progress.send_modify(|v| v.comparing = all);
         let own = self.own.version().await?;
         for (node, has) in self.query_standbys(&RequestedContent::Version, false).await? {
             if !matches!(&has, ReturnedContent::Version(version) if *version == own) {
-                tracing::info!(%node, "the node's database has another version: its copy is not compared");
-                self.others.remove(&node);
+                self.leave_out(&node, "it has another version");
             }
         }
         Ok(())
     }
 
-    async fn compare_table(&mut self, name: &str, whole: R::Part) -> Result<(), EngineError> {
-        let mut rest = Some(whole);
-        while let Some(next) = rest {
-            let began = Instant::now();
-            let (part, content, after) = match self.own.read_first(next).await? {
-                PartRead::Read { part, content, rest } => (part, content, rest),
-                PartRead::Dropped => return Ok(()),
-                PartRead::NotRead(why) => {
-                    self.progress.send_modify(|v| v.left_out.push(format!("{}: {why}", table_label(name))));
-                    return Ok(());
+    /// Makes the files of physical copies contain all changes so far.
+    pub(super) async fn flush(&mut self) -> Result<(), EngineError> {
+        if R::IS_PHYSICAL {
+            let own = self.own.flush().await?;
+            for (node, has) in self.query_standbys(&RequestedContent::Flush, false).await? {
+                if !matches!(has, ReturnedContent::Flushed(offset) if offset >= own) {
+                    self.leave_out(&node, &format!("it has not written its files: {has:?}"));
                 }
-            };
-            rest = after;
-            let what = RequestedContent::Rows(part);
-            if self.differs(&what, &content).await? {
-                let (suspects, _) = self.reread(&what).await?;
-                let odd = suspects.into_differences(self.me);
-                for odd in &odd {
-                    self.report_difference(format!("{} ({})", table_label(name), odd.describe()), &odd.nodes);
-                }
-                if !odd.is_empty() {
-                    // One difference is enough: every part of a large table may differ.
-                    return Ok(());
-                }
-            }
-            self.progress.send_modify(|v| v.done += content.bytes);
-            if let Some(pace) = self.max_bytes_per_s {
-                let bytes = Duration::from_secs_f64(content.bytes as f64 / pace.max(1) as f64);
-                sleep(bytes.max(began.elapsed() * PAUSE_FACTOR)).await;
             }
         }
         Ok(())
     }
 
-    /// Whether the content of a standby differs, judged by a single reading.
-    async fn differs(
+    /// The lasting differences of copies that need no flush. `own` is what this node has just read.
+    async fn differences(
         &mut self,
         what: &RequestedContent<R::Part>,
         own: &Content,
-    ) -> Result<bool, EngineError> {
-        let sum = own.sum();
-        Ok(self.query_standbys(what, false).await?.into_values().any(|has| has != ReturnedContent::Sum(sum)))
+        subject: &mut Subject,
+    ) -> Result<SuspectedDifferences, EngineError> {
+        let (own, sums) = (own.sum(), self.query_standbys(what, false).await?);
+        if sums.values().all(|has| matches!(has, ReturnedContent::Sum(sum) if *sum == own)) {
+            return Ok(SuspectedDifferences::default());
+        }
+        let mut suspects = self.suspect(what, subject).await?;
+        self.confirm(what, subject, &mut suspects, true).await?;
+        Ok(suspects)
     }
 
-    /// Reads both sides several times. Returns the differences that are the same each time, and the names of
-    /// the entries.
-    async fn reread(
+    /// Reads all copies once, and returns what differs.
+    pub(super) async fn suspect(
         &mut self,
         what: &RequestedContent<R::Part>,
-    ) -> Result<(SuspectedDifferences, BTreeMap<u64, String>), EngineError> {
-        let mut suspects = SuspectedDifferences::default();
-        let mut names = BTreeMap::new();
-        let mut others: Option<BTreeMap<NodeName, Content>> = None;
-        for pause in REREAD_DELAYS_MS.into_iter().map(Some).chain([None]) {
-            sleep(Duration::from_millis(pause.unwrap_or(0))).await;
-            let own = match what {
-                RequestedContent::Version | RequestedContent::Things => self.own.objects().await?,
-                RequestedContent::Rows(part) => self.own.rows(part).await?,
-            };
-            // Everything that the standbys had in the last round is on the primary now, or has changed since.
-            if let Some(others) = &others {
-                suspects.add_reading(&own, others);
-                if suspects.is_empty() {
-                    break;
-                }
-            }
-            names.extend(own.names.clone());
-            if pause.is_none() {
+        subject: &mut Subject,
+    ) -> Result<SuspectedDifferences, EngineError> {
+        let reading = self.read_all(what, subject).await?;
+        Ok(SuspectedDifferences::new(&reading, &subject.odd))
+    }
+
+    /// Reads all copies several times, and keeps the differences that are the same each time. `is_flushed`:
+    /// the copies were flushed after the suspicion arose. Returns false if it has to wait for such a flush.
+    pub(super) async fn confirm(
+        &mut self,
+        what: &RequestedContent<R::Part>,
+        subject: &mut Subject,
+        suspects: &mut SuspectedDifferences,
+        mut is_flushed: bool,
+    ) -> Result<bool, EngineError> {
+        for (round, pause) in REREAD_DELAYS_MS.into_iter().enumerate() {
+            if suspects.is_empty() {
                 break;
             }
-            let each = |(node, has)| {
-                if let ReturnedContent::Each(content) = has { Some((node, content)) } else { None }
-            };
-            let now: BTreeMap<NodeName, Content> =
-                self.query_standbys(what, true).await?.into_iter().filter_map(each).collect();
-            suspects.add_reading(&own, &now);
-            names.extend(now.values().flat_map(|there| there.names.clone()));
-            others = Some(now);
+            if !is_flushed && suspects.is_unflushed() {
+                return Ok(false);
+            }
+            if !is_flushed && round == REREADS_BEFORE_FLUSH {
+                self.flush().await?;
+                is_flushed = true;
+            }
+            sleep(Duration::from_millis(pause)).await;
+            let reading = self.read_all(what, subject).await?;
+            suspects.add_reading(&reading, &subject.odd);
         }
-        Ok((suspects, names))
+        Ok(true)
+    }
+
+    /// Reads the standbys, and then this node, which by then has all that they had. A copy that keeps failing
+    /// is reported, and is missing from the result.
+    async fn read_all(
+        &mut self,
+        what: &RequestedContent<R::Part>,
+        subject: &mut Subject,
+    ) -> Result<BTreeMap<NodeName, Content>, EngineError> {
+        let mut pauses = RETRY_DELAYS_MS.into_iter();
+        loop {
+            let mut answers = self.query_standbys(what, true).await?;
+            let own = read_content(&mut self.own, what, true).await;
+            answers.insert(self.me.clone(), own.unwrap_or_else(|e| ReturnedContent::Failed(e.chain())));
+            let (mut reading, mut failed) = (BTreeMap::new(), Vec::new());
+            for (node, has) in answers {
+                match has {
+                    ReturnedContent::Each(content) => drop(reading.insert(node, content)),
+                    _ if subject.odd.contains(&node) => {}
+                    ReturnedContent::Failed(why) => failed.push((node, why)),
+                    _ => self.leave_out(&node, "its answer does not fit the question"),
+                }
+            }
+            if let Some(pause) = pauses.next().filter(|_| !failed.is_empty()) {
+                sleep(Duration::from_millis(pause)).await;
+                continue;
+            }
+            failed.iter().for_each(|(node, why)| self.report_failure(subject, node, why));
+            if reading.len() == 1 {
+                // Nobody was there to confirm this copy.
+                self.progress.send_modify(|v| v.comparing.retain(|node| !reading.contains_key(node)));
+            }
+            return Ok(reading);
+        }
     }
 
     /// Asks all standbys, once they have applied the log that this node has written. A standby that can't
     /// answer is left out from then on. With `each`, this method returns once everything that the standbys
     /// had can be read on this node, too.
-    async fn query_standbys(
+    pub(super) async fn query_standbys(
         &mut self,
         what: &RequestedContent<R::Part>,
         each: bool,
-    ) -> Result<BTreeMap<NodeName, ReturnedContent>, EngineError> {
+    ) -> Result<BTreeMap<NodeName, ReturnedContent<R::Part>>, EngineError> {
         let place = self.own.log_position().await?;
         let asked = self
             .others
@@ -226,10 +250,7 @@ impl<R: Reader> Comparison<'_, R> {
                     furthest = furthest.max(place);
                     has.insert(node, answer);
                 }
-                Err(error) => {
-                    tracing::warn!(%node, %error, "the node's copy can't be compared now");
-                    self.others.remove(&node);
-                }
+                Err(error) => self.leave_out(&node, &error.to_string()),
             }
         }
         if each {
@@ -238,11 +259,27 @@ impl<R: Reader> Comparison<'_, R> {
         Ok(has)
     }
 
-    fn report_difference(&self, what: String, nodes: &BTreeSet<NodeName>) {
-        let difference = Difference { what, nodes: nodes.clone(), outcome: Remedy::Person };
+    fn leave_out(&mut self, node: &NodeName, why: &str) {
+        tracing::warn!(%node, why, "the node's copy can't be compared now");
+        self.others.remove(node);
+        self.progress.send_modify(|v| v.comparing.retain(|other| other != node));
+    }
+
+    /// Reports a copy that can't be read for a reason that is no proof of damage, such as a lock.
+    pub(super) fn report_failure(&self, subject: &mut Subject, node: &NodeName, why: &str) {
+        if subject.odd.insert(node.clone()) {
+            let what = format!("{} (can't be read now: {why})", subject.label);
+            self.report(what, &[node.clone()].into(), Remedy::Busy);
+            self.progress.send_modify(|v| v.comparing.retain(|other| other != node));
+        }
+    }
+
+    pub(super) fn report(&self, what: String, nodes: &Nodes, outcome: Remedy) {
         self.progress.send_modify(|v| {
-            if v.differences.len() < Verification::MAX_DIFFERENCES {
-                v.differences.push(difference)
+            // The many differences of one copy must not hide that another one needs a remedy.
+            let is_new = !v.differences.iter().any(|d| d.nodes == *nodes && d.outcome == outcome);
+            if is_new || v.differences.len() < Verification::MAX_DIFFERENCES {
+                v.differences.push(Difference { what, nodes: nodes.clone(), outcome })
             } else {
                 v.more += 1
             }

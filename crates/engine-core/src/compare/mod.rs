@@ -2,8 +2,9 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `comparison.rs` | the primary's side: compares part by part, and reads again what differs |
-//! | `suspected_differences.rs` | the differences that remain after repeated readings |
+//! | `comparison.rs` | the primary's side: asks all copies, and reads again what differs |
+//! | `walk.rs` | goes through the tables of all copies part by part, at a pace and from a cursor |
+//! | `suspected_differences.rs` | the differences that remain after repeated readings, and the vote on them |
 //! | `remote.rs` | the questions to a standby, and its answers |
 //!
 //! The primary reads a part of the data. Each standby reads the same part once it has applied the log that
@@ -16,8 +17,11 @@
 mod comparison;
 mod remote;
 mod suspected_differences;
+#[cfg(test)]
+mod tests;
+mod walk;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use async_trait::async_trait;
@@ -37,15 +41,27 @@ pub struct Content {
     pub bytes: u64,
     /// The rows, pages or objects. The key identifies the entry, and the value is a hash of its content.
     pub entries: BTreeMap<u64, u64>,
-    /// The names of the entries for people, if known.
+    /// The names of the entries for people, if known. In a table, they say what is wrong with the entry.
     pub names: BTreeMap<u64, String>,
+    /// The entries that the log has overwritten as a whole since the first [`Reader::flush`]. They are equal
+    /// on all copies, whatever their files show now.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub overwritten: BTreeSet<u64>,
+    /// The entries that often differ until the next [`Reader::flush`]. They wait for one that many share.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unflushed: BTreeSet<u64>,
 }
 
 impl Content {
     /// The entry in the first part of a table that stands for the table's definition, not for rows.
     pub const DEFINITION: u64 = 0;
-    /// The only entry when the table can't be read at all, because it is missing or is another table.
+    /// The entry of a part that can't be read, because it is damaged, is missing or is another table. An error
+    /// that may pass, such as a lock, must never be shown like this: it would get the copy rebuilt.
     pub const UNREADABLE: u64 = 1;
+
+    fn is_unreadable(&self) -> bool {
+        self.entries.contains_key(&Self::UNREADABLE)
+    }
 
     /// Adds to an entry. The order of the calls does not matter.
     pub fn add(&mut self, entry: u64, what: u64) {
@@ -64,7 +80,7 @@ impl Content {
 }
 
 /// A table that can be compared.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ComparedTable<P> {
     /// The name of the table, for people.
     pub name: String,
@@ -75,9 +91,10 @@ pub struct ComparedTable<P> {
 }
 
 /// The result of reading the beginning of a part.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PartRead<P> {
-    /// The beginning was read.
+    /// The beginning was read, or was found to be [`Content::UNREADABLE`].
     Read {
         /// The part that was read.
         part: P,
@@ -98,7 +115,11 @@ pub trait Reader: Send {
     /// A part of a table, in the form that the nodes send to each other.
     type Part: Serialize + DeserializeOwned + Clone + fmt::Debug + Send + Sync + 'static;
 
-    /// The version of the database. The way in which the database shows the same data may depend on it.
+    /// Whether the copies are equal page for page, and the reader reads their files. Such copies can differ
+    /// only by damage.
+    const IS_PHYSICAL: bool = false;
+
+    /// The version of the database, and of the way to read it. Only copies with the same one are compared.
     async fn version(&mut self) -> Result<String, EngineError>;
 
     /// The offset that the log has reached: on a primary the written log, on a standby the applied log.
@@ -119,6 +140,33 @@ pub trait Reader: Send {
 
     /// Reads a whole part that was read on the primary before.
     async fn rows(&mut self, part: &Self::Part) -> Result<Content, EngineError>;
+
+    /// What identifies a table on all copies. The tables are read in this order.
+    fn item(table: &ComparedTable<Self::Part>) -> String {
+        table.name.clone()
+    }
+
+    /// What people call a table.
+    fn label(table: &ComparedTable<Self::Part>) -> String {
+        table_label(&table.name)
+    }
+
+    /// The part with which to go on in a table that is listed as `whole` now, and of which an earlier
+    /// comparison has left `rest`.
+    fn resume(_whole: &Self::Part, rest: Self::Part) -> Self::Part {
+        rest
+    }
+
+    /// For physical copies: makes the database write its changes to the files. Returns the offset in the log
+    /// before which the files have all changes.
+    async fn flush(&mut self) -> Result<u64, EngineError> {
+        Ok(0)
+    }
+
+    /// Whether the database has reported damage that only a comparison can confirm.
+    fn is_doubted(&self) -> bool {
+        false
+    }
 }
 
 /// The name of a table among all objects.

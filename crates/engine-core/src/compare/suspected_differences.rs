@@ -1,88 +1,149 @@
-//! The differences between the primary and its standbys that stay the same on both sides.
+//! The differences between the copies that stay the same on all of them, and who is right.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trine_protocol::NodeName;
 
 use super::Content;
+use crate::{Remedy, Verification};
 
-/// The content of an entry on the primary, and on a standby. `None`: the entry is missing there.
-type Pair = (Option<u64>, Option<u64>);
+pub(super) type Nodes = BTreeSet<NodeName>;
 
-/// The entries that differ, for each standby. The list of a standby without differences is empty.
+/// The entries that differ.
 #[derive(Debug, Default)]
-pub(super) struct SuspectedDifferences(Option<BTreeMap<NodeName, BTreeMap<u64, Pair>>>);
+pub(super) struct SuspectedDifferences {
+    /// The content of each entry on each node. `None`: the entry is missing there.
+    entries: BTreeMap<u64, BTreeMap<NodeName, Option<u64>>>,
+    unflushed: BTreeSet<u64>,
+    /// The names of the entries, if known.
+    pub(super) names: BTreeMap<u64, String>,
+}
 
 /// A difference, and the nodes whose copies have it.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct NodeDifference {
-    /// The nodes that differ from the others. With two copies these are both nodes, because it is not known
-    /// which copy is right.
-    pub(super) nodes: BTreeSet<NodeName>,
-    /// The content of each entry on these nodes, and on the others. `None`: the entry is missing there.
-    pub(super) entries: BTreeMap<u64, Pair>,
+    /// The outvoted node, or all nodes if no witnesses agree.
+    pub(super) nodes: Nodes,
+    pub(super) outcome: Remedy,
+    /// The content of each entry on the outvoted node and on the others, or else on the primary and on
+    /// another node.
+    pub(super) entries: BTreeMap<u64, (Option<u64>, Option<u64>)>,
+}
+
+/// Whether the values say something new. The nodes in `odd` are known to differ.
+pub(super) fn is_split<T: PartialEq>(values: &BTreeMap<NodeName, T>, odd: &Nodes) -> bool {
+    let sound: Vec<&T> = values.iter().filter(|(node, _)| !odd.contains(*node)).map(|(_, v)| v).collect();
+    match sound.as_slice() {
+        [] => false,
+        [last] => values.len() > 1 && values.values().filter(|value| value == last).count() == 1,
+        [first, rest @ ..] => rest.iter().any(|value| value != first),
+    }
 }
 
 impl SuspectedDifferences {
-    /// Adds another reading. An entry that has changed on either side since the last reading is no longer
-    /// suspected.
-    pub(super) fn add_reading(&mut self, own: &Content, others: &BTreeMap<NodeName, Content>) {
-        let pair = |entry: &u64, there: &Content| {
-            (own.entries.get(entry).copied(), there.entries.get(entry).copied())
+    /// The differences in a first reading.
+    pub(super) fn new(reading: &BTreeMap<NodeName, Content>, odd: &Nodes) -> Self {
+        let all: BTreeSet<u64> =
+            reading.values().flat_map(|content| content.entries.keys().copied()).collect();
+        let values = |entry: u64| {
+            let on =
+                |(node, content): (&NodeName, &Content)| (node.clone(), content.entries.get(&entry).copied());
+            (entry, reading.iter().map(on).collect())
         };
-        let Some(of) = &mut self.0 else {
-            let differ = |there: &Content| {
-                let all: BTreeSet<&u64> = own.entries.keys().chain(there.entries.keys()).collect();
-                all.into_iter()
-                    .map(|e| (*e, pair(e, there)))
-                    .filter(|(_, (here, there))| here != there)
-                    .collect()
+        let mut suspects = Self { entries: all.into_iter().map(values).collect(), ..Self::default() };
+        suspects.add_reading(reading, odd);
+        suspects
+    }
+
+    /// Adds another reading. An entry that has changed on any copy is no longer suspected. A copy that is
+    /// missing from the reading has no say any more.
+    pub(super) fn add_reading(&mut self, reading: &BTreeMap<NodeName, Content>, odd: &Nodes) {
+        self.entries.retain(|entry, values| {
+            values.retain(|node, _| reading.contains_key(node));
+            let is_unchanged = |(node, content): (&NodeName, &Content)| {
+                !content.overwritten.contains(entry)
+                    && values.get(node).is_none_or(|before| *before == content.entries.get(entry).copied())
             };
-            self.0 = Some(others.iter().map(|(node, there)| (node.clone(), differ(there))).collect());
-            return;
-        };
-        of.retain(|node, _| others.contains_key(node));
-        for (node, entries) in of {
-            if let Some(there) = others.get(node) {
-                entries.retain(|entry, before| *before == pair(entry, there));
-            }
+            reading.iter().all(is_unchanged) && is_split(values, odd)
+        });
+        for content in reading.values() {
+            self.unflushed.extend(content.unflushed.iter().filter(|e| self.entries.contains_key(e)));
+            let names = content.names.iter().filter(|(entry, _)| self.entries.contains_key(entry));
+            self.names.extend(names.map(|(entry, name)| (*entry, name.clone())));
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.iter().flat_map(BTreeMap::values).all(BTreeMap::is_empty)
+        self.entries.is_empty()
     }
 
-    /// The remaining differences, grouped by the nodes that have them. A difference that all of several
-    /// standbys have in common is the primary's own difference.
-    pub(super) fn into_differences(self, me: &NodeName) -> Vec<NodeDifference> {
-        let mut of = self.0.unwrap_or_default();
-        let mut found = Vec::new();
-        if of.len() > 1 {
-            let mut common = of.values().next().cloned().unwrap_or_default();
-            common.retain(|entry, pair| of.values().all(|entries| entries.get(entry) == Some(pair)));
-            of.values_mut().for_each(|entries| entries.retain(|entry, _| !common.contains_key(entry)));
-            found.push(NodeDifference { nodes: [me.clone()].into(), entries: common });
-        }
-        let alone = of.len() == 1;
-        for (node, mut entries) in of {
-            let mut nodes = BTreeSet::from([node]);
-            if alone {
-                nodes.insert(me.clone());
-            } else {
-                entries.values_mut().for_each(|(here, there)| std::mem::swap(here, there));
+    /// Whether all entries may only wait for a flush.
+    pub(super) fn is_unflushed(&self) -> bool {
+        self.entries.keys().all(|entry| self.unflushed.contains(entry))
+    }
+
+    /// The entries in which `node` differs from `other`.
+    pub(super) fn between<'a>(
+        &'a self,
+        node: &'a NodeName,
+        other: &'a NodeName,
+    ) -> impl Iterator<Item = u64> {
+        let differs = move |values: &BTreeMap<_, _>| {
+            values.get(node).zip(values.get(other)).is_some_and(|(here, there)| here != there)
+        };
+        self.entries.iter().filter(move |(_, values)| differs(values)).map(|(entry, _)| *entry)
+    }
+
+    /// Lets the copies vote on each entry. `me` is the primary.
+    pub(super) fn vote(&self, me: &NodeName, rule: &Verification, is_physical: bool) -> Vec<NodeDifference> {
+        let unreadable = self.entries.get(&Content::UNREADABLE);
+        let can_read = |node: &NodeName| unreadable.and_then(|values| *values.get(node)?).is_none();
+        let mut found: Vec<NodeDifference> = Vec::new();
+        let mut add = |nodes: Nodes, outcome, entry: u64, pair| match found
+            .iter_mut()
+            .find(|odd| odd.nodes == nodes && odd.outcome == outcome)
+        {
+            Some(odd) => drop(odd.entries.insert(entry, pair)),
+            None => found.push(NodeDifference { nodes, outcome, entries: [(entry, pair)].into() }),
+        };
+        for (entry, values) in &self.entries {
+            let mut groups: BTreeMap<Option<u64>, Nodes> = BTreeMap::new();
+            for (node, value) in values {
+                groups.entry(*value).or_default().insert(node.clone());
             }
-            found.push(NodeDifference { nodes, entries });
+            let own = values.get(me).copied().flatten();
+            let is_majority =
+                |nodes: &Nodes| rule.outvotes(&nodes.iter().filter(|n| can_read(n)).cloned().collect());
+            let majorities: Vec<_> = groups.iter().filter(|(_, nodes)| is_majority(nodes)).collect();
+            if let [(right, _)] = majorities.as_slice() {
+                for (node, value) in values.iter().filter(|(_, value)| value != right) {
+                    let outcome = if node == me { Remedy::Primary } else { Remedy::Rebuild };
+                    add([node.clone()].into(), outcome, *entry, (*value, **right));
+                }
+                continue;
+            }
+            let other = groups.keys().copied().find(|value| *value != own).flatten();
+            // Copies that can't read outvote nobody. But standbys also fail alike at a column that a user has
+            // added on the primary alone.
+            let is_alone = groups.len() == 2 && groups.get(&own) == Some(&[me.clone()].into());
+            if !is_physical && is_alone && can_read(me) && groups.values().any(|nodes| rule.outvotes(nodes)) {
+                add([me.clone()].into(), Remedy::Person, *entry, (own, other));
+            } else {
+                add(values.keys().cloned().collect(), Remedy::Undecided, *entry, (own, other));
+            }
         }
-        found.retain(|odd| !odd.entries.is_empty());
+        for odd in found.iter_mut().filter(|odd| odd.outcome == Remedy::Primary && !is_physical) {
+            if can_read(me) && odd.entries.contains_key(&Content::DEFINITION) {
+                odd.outcome = Remedy::Person;
+            }
+        }
         found
     }
 }
 
 impl NodeDifference {
-    /// Describes how the rows differ, for people. The description is from the point of view of
-    /// [`nodes`](Self::nodes), or of the primary when both nodes differ.
-    pub(super) fn describe(&self) -> String {
+    /// Describes how the entries differ, for people. `unit` is what an entry stands for.
+    pub(super) fn describe(&self, unit: &str) -> String {
         if self.entries.contains_key(&Content::UNREADABLE) {
             return "can't be read on all nodes".to_owned();
         }
@@ -91,95 +152,11 @@ impl NodeDifference {
         }
         let more = self.entries.values().filter(|(_, others)| others.is_none()).count();
         let fewer = self.entries.values().filter(|(own, _)| own.is_none()).count();
-        let rows = |n: usize| if n == 1 { "1 row".to_owned() } else { format!("{n} rows") };
-        match (more, fewer) {
-            (more, 0) if more > 0 && more == self.entries.len() => format!("at least {} more", rows(more)),
-            (0, fewer) if fewer > 0 && fewer == self.entries.len() => {
-                format!("at least {} fewer", rows(fewer))
-            }
-            _ => "different rows".to_owned(),
+        let at_least = |n: usize| format!("at least {n} {unit}{}", if n == 1 { "" } else { "s" });
+        match self.entries.len() {
+            all if all == more => format!("{} more", at_least(all)),
+            all if all == fewer => format!("{} fewer", at_least(all)),
+            _ => format!("different {unit}s"),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(name: &str) -> NodeName {
-        name.parse().unwrap()
-    }
-
-    fn content(entries: &[(u64, u64)]) -> Content {
-        Content { entries: entries.iter().copied().collect(), ..Content::default() }
-    }
-
-    fn others(of: &[(&str, &[(u64, u64)])]) -> BTreeMap<NodeName, Content> {
-        of.iter().map(|(name, entries)| (node(name), content(entries))).collect()
-    }
-
-    fn differences(suspects: SuspectedDifferences) -> Vec<(Vec<String>, String)> {
-        let names = |odd: &NodeDifference| odd.nodes.iter().map(ToString::to_string).collect();
-        suspects.into_differences(&node("n1")).iter().map(|odd| (names(odd), odd.describe())).collect()
-    }
-
-    #[test]
-    fn what_changes_is_no_difference() {
-        let mut suspects = SuspectedDifferences::default();
-        // Row 8 reaches n2 later. Row 9 was only just written on the primary. Row 7 is removed.
-        let all = others(&[("n2", &[(5, 1), (7, 1)]), ("n3", &[(5, 1), (8, 1)])]);
-        suspects.add_reading(&content(&[(5, 1), (7, 1), (8, 1), (9, 1)]), &all);
-        assert!(!suspects.is_empty());
-        let all = others(&[("n2", &[(5, 1), (8, 1), (9, 1)]), ("n3", &[(5, 1), (8, 1), (9, 1)])]);
-        suspects.add_reading(&content(&[(5, 1), (8, 1), (9, 1)]), &all);
-        assert!(suspects.is_empty());
-        assert!(differences(suspects).is_empty());
-    }
-
-    #[test]
-    fn what_only_the_primary_has_is_the_primarys() {
-        let mut suspects = SuspectedDifferences::default();
-        let all = others(&[("n2", &[(5, 1)]), ("n3", &[(5, 1)])]);
-        let own = content(&[(5, 1), (6, 1)]);
-        suspects.add_reading(&own, &all);
-        suspects.add_reading(&own, &all);
-        assert_eq!(differences(suspects), [(vec!["n1".to_owned()], "at least 1 row more".to_owned())]);
-    }
-
-    #[test]
-    fn a_standby_that_differs_is_named() {
-        let mut suspects = SuspectedDifferences::default();
-        let all = others(&[("n2", &[(5, 1)]), ("n3", &[(5, 1), (6, 1), (7, 1)])]);
-        suspects.add_reading(&content(&[(5, 1), (6, 1), (7, 1)]), &all);
-        assert_eq!(differences(suspects), [(vec!["n2".to_owned()], "at least 2 rows fewer".to_owned())]);
-        // Each of the three copies differs, which makes two differences.
-        let mut suspects = SuspectedDifferences::default();
-        let all = others(&[("n2", &[(5, 1)]), ("n3", &[(5, 1), (7, 1)])]);
-        suspects.add_reading(&content(&[(5, 1), (6, 1)]), &all);
-        let said = differences(suspects);
-        assert_eq!(said[0], (vec!["n1".to_owned()], "at least 1 row more".to_owned()));
-        assert_eq!(said[1], (vec!["n3".to_owned()], "at least 1 row more".to_owned()));
-    }
-
-    #[test]
-    fn of_two_copies_nobody_says_which_is_right() {
-        let mut suspects = SuspectedDifferences::default();
-        suspects.add_reading(
-            &content(&[(Content::DEFINITION, 1)]),
-            &others(&[("n2", &[(Content::DEFINITION, 2)])]),
-        );
-        assert_eq!(
-            differences(suspects),
-            [(vec!["n1".to_owned(), "n2".to_owned()], "has a different definition".to_owned())]
-        );
-    }
-
-    /// A standby that could not be asked again says nothing, and is not a reason to blame another standby.
-    #[test]
-    fn a_standby_that_has_gone_is_left_out() {
-        let mut suspects = SuspectedDifferences::default();
-        suspects.add_reading(&content(&[(5, 1)]), &others(&[("n2", &[]), ("n3", &[(5, 1)])]));
-        suspects.add_reading(&content(&[(5, 1)]), &others(&[("n3", &[(5, 1)])]));
-        assert!(suspects.is_empty());
     }
 }

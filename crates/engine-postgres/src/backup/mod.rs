@@ -9,7 +9,7 @@ mod check;
 mod file_reader;
 mod files;
 mod missing_log;
-mod pages;
+pub(crate) mod pages;
 mod rebuild;
 mod recover;
 mod replica;

@@ -13,7 +13,7 @@ use trine_platform::if_found;
 use trine_store::FileChunk;
 
 /// The size of a page in bytes. The pages of a PostgreSQL that was built with another size are not checked.
-pub(super) const PAGE_BYTES: usize = 8192;
+pub(crate) const PAGE_BYTES: usize = 8192;
 /// At most this many pages are remembered.
 const MAX_SUSPECTS: usize = 1000;
 /// No backup lasts for this many bytes of log. A page whose LSN is further ahead has a damaged header.
@@ -135,7 +135,7 @@ fn segment_number(path: &str) -> Option<u32> {
 }
 
 /// PostgreSQL's `pg_checksum_page`.
-fn checksum(page: &Page, block: u32) -> u16 {
+pub(crate) fn checksum(page: &Page, block: u32) -> u16 {
     let (mut sums, mut header) = (FIRST_SUMS, [0; ROW_BYTES]);
     let (first, rest) = page.split_at(ROW_BYTES);
     header.copy_from_slice(first);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,7 +18,9 @@ use super::PostgresBackups;
 use super::file_reader::FileReader;
 use super::files::{self, CONTROL_FILE};
 use super::pages::{PAGE_BYTES, PageCheck};
+use crate::Postgres;
 use crate::control_data::parse_lsn;
+use crate::observe::damage::is_disk_fault;
 use crate::session::PgSession;
 
 /// How often a standby is asked how far it has applied the log.
@@ -31,6 +34,9 @@ const REREAD_PAUSE: Duration = Duration::from_secs(1);
 /// rewound or replaced meanwhile can't complete it. PostgreSQL itself refuses to complete it after a
 /// promotion.
 pub(super) struct PostgresSnapshot {
+    postgres: Arc<Postgres>,
+    /// The process number of the database.
+    database: u32,
     session: PgSession,
     major: u32,
     data: PathBuf,
@@ -52,7 +58,7 @@ impl PostgresBackups {
     pub(super) async fn begin_snapshot(&self, after: Position) -> Result<PostgresSnapshot, EngineError> {
         let postgres = &self.postgres;
         let data = postgres.paths.data.clone();
-        let session = postgres.new_session().await?;
+        let (database, session) = (postgres.database_pid()?, postgres.new_session().await?);
         let began = postgres.clock.now();
         let layout = loop {
             let state = self.log_state().await?;
@@ -92,7 +98,8 @@ impl PostgresBackups {
         }
         let reader = Some(FileReader::new(roots, entries, page_check(&session, start).await?));
         let start = layout.segment_start(start);
-        Ok(PostgresSnapshot { session, major, data, reader, damage: None, stage: Stage::Files, start })
+        let (postgres, stage) = (Arc::clone(postgres), Stage::Files);
+        Ok(PostgresSnapshot { postgres, database, session, major, data, reader, damage: None, stage, start })
     }
 }
 
@@ -131,7 +138,13 @@ impl Snapshot for PostgresSnapshot {
 impl PostgresSnapshot {
     async fn next_of_files(&mut self) -> Result<Option<FileChunk>, EngineError> {
         let mut reader = self.reader.take().ok_or_else(|| failed("an earlier read has failed"))?;
-        let (reader, chunk) = blocking(move || reader.next_chunk().map(|chunk| (reader, chunk))).await?;
+        let read = blocking(move || reader.next_chunk().map(|chunk| (reader, chunk))).await;
+        if let Err(error @ EngineError::Io { source, .. }) = &read
+            && is_disk_fault(source)
+        {
+            self.postgres.mark_damaged(self.database, error.chain());
+        }
+        let (reader, chunk) = read?;
         if chunk.is_some() {
             self.reader = Some(reader);
             return Ok(chunk);
@@ -140,6 +153,9 @@ impl PostgresSnapshot {
             sleep(REREAD_PAUSE).await;
         }
         self.damage = blocking(move || reader.finish()).await?;
+        if let Some(what) = self.damage.clone() {
+            self.postgres.mark_damaged(self.database, what);
+        }
         Ok(None)
     }
 

@@ -11,7 +11,8 @@ use crate::{PostgresConfig, tablespaces};
 /// Settings that the user may change, with defaults that differ from PostgreSQL's own.
 const DEFAULTS: &[(&str, &str)] = &[
     ("wal_level", "replica"),
-    ("log_line_prefix", super::LOG_PREFIX),
+    // The agent looks for the SQLSTATEs of damage.
+    ("log_line_prefix", "%m [%p] %b %q%e "),
     ("max_replication_slots", "16"),
     ("superuser_reserved_connections", "8"),
     // This is enough for a node that was away for a short time: it can follow or rewind without a slot.

@@ -131,7 +131,9 @@ impl Postgres {
 
     /// Logs in where the clients do. The owner of that database can lock, close and drop it, so there only
     /// damage counts.
-    async fn log_in(&self) -> Result<(), EngineError> {
+    async fn log_in(self: &Arc<Self>) -> Result<(), EngineError> {
+        let database = self.database_pid();
+        tokio::spawn(Arc::clone(self).check_errors());
         let session = match timeout(APP_LOGIN_TIMEOUT, self.new_session_in("app")).await {
             Ok(Ok(session)) => session,
             Ok(Err(error)) if is_server_fault(&error) => return Err(error),
@@ -139,8 +141,11 @@ impl Postgres {
         };
         // The login has succeeded, whatever becomes of this.
         let asked = timeout(APP_LOGIN_TIMEOUT, session.client.query_typed(WRONG_CHECKSUMS, &[])).await;
-        if asked.is_ok_and(|rows| rows.is_ok_and(|rows| !rows.is_empty())) {
-            self.is_damaged.store(true, Ordering::Relaxed);
+        if let Ok(database) = database
+            && asked.is_ok_and(|rows| rows.is_ok_and(|rows| !rows.is_empty()))
+        {
+            let what = "PostgreSQL has read a page with a wrong checksum: its log names the file";
+            self.mark_damaged(database, what.to_owned());
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 mod activity;
 pub(super) mod contents;
+pub(super) mod damage;
 mod ddl;
 pub(super) mod diagnose;
 pub(super) mod inspect;

@@ -106,7 +106,7 @@ impl Postgres {
         self.keep_unarchived().await;
         self.paths.identity.replace(identity, || self.replace_copy(keep_old_as))?;
         self.set_diverged_log(None);
-        self.is_damaged.store(false, std::sync::atomic::Ordering::Relaxed);
+        self.damage.forget();
         self.write_live(&LiveSettings::default())
     }
 

@@ -1,14 +1,18 @@
-//! The comparison of the copies gives the owner of a table no rights of a superuser.
+//! The comparison of the copies, and the damage that PostgreSQL reports.
 
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 use trine_engine::postgres::PostgresEngine;
-use trine_engine::{Engine, PeerConnector, PeerRequest, Verification};
+use trine_engine::{Engine, PeerConnector, PeerRequest, ReplicationStopped, Verification};
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
-use super::common::{Cluster, wait_until};
+use super::common::{Cluster, Node, progress, wait_until};
 
 /// Each table has another way to run `attack()` in the session of a reader.
 const TRAPS: &str = "
@@ -26,56 +30,111 @@ const TRAPS: &str = "
     create statistics s on (i + folded()) from by_statistics;
     create table by_constraint as select 1 i;
     alter table by_constraint add check (i >= folded());
-    create table long_row as select repeat('x', 17000000);
-    alter table long_row force row level security;
-    create table by_view as select 1 i;
-    create view spare as select '(0,1)'::tid ctid, attack();
     alter database app set constraint_exclusion = on;
     alter database app set role = app";
 
-/// Lets the view and the table change places.
-const SWAP: &str =
-    "alter table by_view rename to x; alter table spare rename to by_view; alter table x rename to spare";
-
 #[derive(Debug)]
-struct Standby(Arc<PostgresEngine>);
+struct Standbys(BTreeMap<NodeName, Arc<PostgresEngine>>);
 
 #[async_trait::async_trait]
-impl PeerConnector for Standby {
-    async fn open(&self, _: &NodeName, request: PeerRequest) -> std::io::Result<BoxStream> {
-        let (engine, (here, there)) = (Arc::clone(&self.0), tokio::io::duplex(64 << 10));
+impl PeerConnector for Standbys {
+    async fn open(&self, node: &NodeName, request: PeerRequest) -> std::io::Result<BoxStream> {
+        let (engine, (here, there)) = (Arc::clone(&self.0[node]), tokio::io::duplex(64 << 10));
         tokio::spawn(async move { engine.serve(&"n1".parse().unwrap(), request, Box::new(there)).await });
         Ok(Box::new(here))
     }
+}
+
+/// Lets the standbys follow, and waits until the primary hears them.
+pub(crate) async fn join(primary: &Node, standbys: &[&Node]) {
+    let engines = standbys.iter().map(|node| (node.name.clone(), Arc::clone(&node.engine)));
+    primary.engine.set_peers(Arc::new(Standbys(engines.collect())));
+    for standby in standbys {
+        standby.follow(primary).await;
+    }
+    wait_until("the standbys are heard", || async {
+        primary.inspect().await.standbys.len() == standbys.len()
+    })
+    .await;
+}
+
+pub(crate) async fn compare(primary: &PostgresEngine, given: Verification) -> Verification {
+    let seen = watch::Sender::new(given);
+    primary.verify(Some(16 << 20), &seen).await.unwrap_or_else(|e| panic!("{}", e.chain()));
+    seen.borrow().clone()
+}
+
+/// Checks that a comparison finds this many copies equal, and leaves nothing out.
+pub(crate) async fn assert_equal(primary: &Node, copies: usize) -> Verification {
+    let seen = compare(&primary.engine, Verification::default()).await;
+    assert!(
+        seen.compared.len() == copies && seen.differences.is_empty() && seen.left_out.is_empty(),
+        "{seen:?}"
+    );
+    seen
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_function_of_app_runs_as_a_superuser() {
     let cluster = Cluster::new();
     let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
-    let app = n1.connect("app", &n1.config.app_password).await.unwrap();
-    app.batch_execute(TRAPS).await.unwrap();
+    n1.sql_as("app", &n1.config.app_password, TRAPS).await.unwrap();
     n2.clone_of(&n1).await;
-    n2.follow(&n1).await;
-    n1.engine.set_peers(Arc::new(Standby(Arc::clone(&n2.engine))));
-    wait_until("the standby is heard", || async { !n1.inspect().await.standbys.is_empty() }).await;
-    // In the second round, the agents can't log in as `app`.
-    for _ in 0..2 {
-        let (seen, mut progress) = watch::channel(Verification::default());
-        let swap = async {
-            drop(progress.wait_for(|v| v.total > 0).await);
-            app.batch_execute(SWAP).await.unwrap();
-        };
-        tokio::join!(async { n1.engine.verify(None, &seen).await.unwrap() }, swap);
-        for node in [&n1, &n2] {
-            node.engine.diagnose().await.unwrap();
-            let log = std::fs::read_to_string(node.dir.join("log/database.log")).unwrap();
-            assert!(!log.contains("app is trine"), "{log}");
-        }
-        let seen = seen.borrow().clone();
-        assert!(seen.copies == Some(2) && seen.differences.is_empty(), "{seen:?}");
-        let left_out: Vec<_> = seen.left_out.iter().filter(|table| !table.contains("by_view")).collect();
-        assert!(left_out.len() == 1 && left_out[0].contains("long_row"), "{seen:?}");
-        app.batch_execute(&format!("{SWAP}; alter role app password 'changed'")).await.unwrap();
+    join(&n1, &[&n2]).await;
+    assert_equal(&n1, 2).await;
+    for node in [&n1, &n2] {
+        node.engine.diagnose().await.unwrap();
+        let log = fs::read_to_string(node.dir.join("log/database.log")).unwrap();
+        assert!(!log.contains("app is trine"), "{log}");
     }
+}
+
+/// Makes a table, and returns the path of its file.
+async fn table_on(primary: &Node) -> PathBuf {
+    let create = "create table t with (autovacuum_enabled = off) as select generate_series(1, 9999)";
+    primary.sql(create).await.unwrap();
+    primary.sql("checkpoint; select pg_relation_filepath('t')").await.unwrap().into()
+}
+
+async fn wait_for_damage(node: &Node, what: &str) {
+    wait_until(what, || async {
+        node.inspect().await;
+        node.engine.damage().is_some_and(|damage| damage.contains(what))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_of_a_client_only_says_where_to_look() {
+    let cluster = Cluster::new();
+    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    let path = table_on(&n1).await;
+    n2.clone_of(&n1).await;
+    join(&n1, &[&n2]).await;
+    assert!(!n1.engine.is_verification_due().await);
+    let forged = format!("could not open file \"{}\" \"base/5/99999\"", path.display());
+    for raise in ["raise sqlstate 'XX002'".to_owned(), format!("raise '{forged}'")] {
+        n2.sql_as("app", &n2.config.app_password, &format!("do $$ begin {raise}; end $$")).await.unwrap_err();
+        wait_until("a comparison is due", || async {
+            n2.inspect().await;
+            n1.engine.is_verification_due().await
+        })
+        .await;
+        assert_equal(&n1, 2).await;
+        assert!(!n1.engine.is_verification_due().await && n2.engine.damage().is_none());
+    }
+    fs::remove_file(n2.dir.join("data").join(path)).unwrap();
+    n2.sql("select count(*) from t").await.unwrap_err();
+    wait_for_damage(&n2, "the file is missing").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_checksum_marks_the_source_of_a_clone() {
+    let cluster = Cluster::new();
+    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    let file = File::options().write(true).open(n1.dir.join("data").join(table_on(&n1).await)).unwrap();
+    file.write_all_at(b"!", 5000).unwrap();
+    let stopped = ReplicationStopped::of(&*n2.engine).await;
+    n2.engine.rebuild_from(&n1.upstream(), stopped, None, &progress()).await.unwrap_err();
+    wait_for_damage(&n1, "wrong checksum").await;
 }

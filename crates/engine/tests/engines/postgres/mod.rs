@@ -6,7 +6,7 @@ mod cloning;
 mod commit_times;
 pub(crate) mod common;
 mod connections;
-mod contents;
+pub(crate) mod contents;
 mod epochs;
 mod foreign_data;
 mod guards;

@@ -3,3 +3,4 @@
 mod containers;
 mod mysql;
 mod planted_links;
+mod postgres_copies;
