@@ -22,6 +22,7 @@ pub mod faulty_proxy;
 pub mod figures;
 pub mod haproxy;
 pub mod health_poller;
+pub mod lying_disk;
 pub mod machine_lock;
 pub mod mariadb;
 pub mod namespace;

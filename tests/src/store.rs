@@ -112,7 +112,7 @@ impl TestStore {
     /// # Errors
     /// The restore fails.
     pub fn restore(&self, cluster: &Cluster, target: &str) -> Result<Cluster> {
-        let options = Options::network();
+        let options = Options::network().with(cluster.test_database());
         let restored = Cluster::create("restored", &options)?;
         restored.init(&options)?;
         self.json(

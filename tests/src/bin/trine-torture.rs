@@ -63,6 +63,9 @@ struct Arguments {
     /// Steps with silent machines, links that half work, or power cuts that drop unflushed writes
     #[arg(long, value_enum, default_value = "some")]
     outages: HardwareShare,
+    /// Steps in which a node crashes and one of its files is damaged (postgres, mariadb, mysql and redis)
+    #[arg(long, value_enum, default_value = "some")]
+    lies: HardwareShare,
     /// Keep the cluster's directory (a failed run always keeps it)
     #[arg(long)]
     keep: bool,
@@ -83,6 +86,7 @@ fn main() -> ExitCode {
             .with_changes(!arguments.no_changes)
             .with_hardware(arguments.hardware)
             .with_outages(arguments.outages)
+            .with_lies(arguments.lies)
             .faults(faults.unwrap_or(20));
         steps.iter().filter_map(|s| serde_json::to_string(s).ok()).for_each(|line| println!("{line}"));
         return ExitCode::SUCCESS;
@@ -99,6 +103,7 @@ fn main() -> ExitCode {
         restores: None,
         hardware: arguments.hardware,
         outages: arguments.outages,
+        lies: arguments.lies,
         has_changes: !arguments.no_changes,
         has_applications: !arguments.no_applications
             && matches!(

@@ -139,6 +139,7 @@ impl TestedEngine {
             FaultKind::LogReset => {
                 matches!(self, Self::Mariadb | Self::Mysql) && role == FaultTarget::Primary
             }
+            FaultKind::DiskLies => !on_volume || self == Self::Redis,
             FaultKind::MountLost => on_volume && role == FaultTarget::Primary,
             // PostgreSQL always has further processes. Redis has one only while it rewrites its file, and the
             // other databases have none. For a database in a container, there is also the process that holds

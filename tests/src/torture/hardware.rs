@@ -18,13 +18,13 @@ use crate::disks::{DiskKind, MountedDisk};
 use crate::throttle::Throttle;
 use crate::wait::wait_until;
 
-/// How many steps of a plan are faults of hardware, or outages.
+/// How many steps of a plan are faults of hardware, outages, or lying disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum HardwareShare {
     /// No step
     #[default]
     None,
-    /// Every fifth or sixth step
+    /// Every fifth to tenth step
     Some,
     /// Every step
     All,

@@ -136,6 +136,8 @@ pub enum FaultKind {
     PowerCut,
     /// All nodes end at once, and their disks lose all that was not flushed.
     PowerCutOfAll,
+    /// The node crashes, and one of its files is damaged: a case of [`crate::lying_disk`].
+    DiskLies,
 }
 
 /// Kinds that affect one node, which can be the primary or a standby.
@@ -272,6 +274,7 @@ impl FaultKind {
             Self::LinkHalfWorks => "link half works",
             Self::PowerCut => "power cut",
             Self::PowerCutOfAll => "power cut of all",
+            Self::DiskLies => "disk lies",
         }
     }
 }

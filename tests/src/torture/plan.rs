@@ -68,7 +68,9 @@ pub struct TorturePlan {
     hardware: (HardwareShare, ChaCha8Rng),
     /// The share of the outages, their separate random numbers, and the number of all steps so far.
     outages: (HardwareShare, ChaCha8Rng, usize),
-    /// The number of steps so far, without outages.
+    /// The same for the lying disks.
+    lies: (HardwareShare, ChaCha8Rng, usize),
+    /// The number of steps so far, without outages and lying disks.
     steps: usize,
 }
 
@@ -86,6 +88,7 @@ impl TorturePlan {
             has_changes: false,
             hardware: (HardwareShare::None, ChaCha8Rng::seed_from_u64(seed ^ 0x6469_736B)),
             outages: (HardwareShare::None, ChaCha8Rng::seed_from_u64(seed ^ 0x6375_7473), 0),
+            lies: (HardwareShare::None, ChaCha8Rng::seed_from_u64(seed ^ 0x6C69_6573), 0),
             steps: 0,
         }
     }
@@ -113,6 +116,15 @@ impl TorturePlan {
     #[must_use]
     pub fn with_outages(mut self, share: HardwareShare) -> Self {
         self.outages.0 = share;
+        self
+    }
+
+    /// Returns the same plan, with lying disks between its steps or in their place, if the database has them.
+    #[must_use]
+    pub fn with_lies(mut self, share: HardwareShare) -> Self {
+        if self.engine.supports(FaultKind::DiskLies, FaultTarget::Primary) {
+            self.lies.0 = share;
+        }
         self
     }
 
@@ -247,6 +259,20 @@ impl TorturePlan {
         Some(TortureStep { on, salt: salt / 30, faults, hold_ms, rest_ms: 0, until_healthy: true })
     }
 
+    /// Returns a step with a lying disk, if it is time for one. The salt chooses the case.
+    fn lie_step(&mut self) -> Option<TortureStep> {
+        let (share, random, steps) = &mut self.lies;
+        *steps += 1;
+        let number = match share {
+            HardwareShare::All => *steps - 1,
+            HardwareShare::Some if steps.is_multiple_of(10) => *steps / 10 - 1,
+            _ => return None,
+        };
+        let on = [FaultTarget::Primary, FaultTarget::Standby][number % 2];
+        let faults = vec![PlannedFault { kind: FaultKind::DiskLies, salt: random.next_u32() }];
+        Some(TortureStep { on, salt: 0, faults, hold_ms: 0, rest_ms: 0, until_healthy: true })
+    }
+
     /// Returns an outage of the store for one step in four, and a base backup for one in eight.
     fn store_faults(&mut self, first: FaultKind) -> Vec<PlannedFault> {
         // A rolling restart waits for a healthy cluster.
@@ -277,9 +303,8 @@ impl Iterator for TorturePlan {
     type Item = TortureStep;
 
     fn next(&mut self) -> Option<TortureStep> {
-        if let Some(step) =
-            self.outage_step().or_else(|| self.hardware_step()).or_else(|| self.shipper_step())
-        {
+        let own = self.lie_step().or_else(|| self.outage_step()).or_else(|| self.hardware_step());
+        if let Some(step) = own.or_else(|| self.shipper_step()) {
             return Some(step);
         }
         let (first, on) = self.next_kind();
@@ -367,6 +392,15 @@ mod tests {
         let (added, others): (Vec<_>, Vec<_>) =
             steps.partition(|s| OUTAGES.contains(&(s.faults[0].kind, s.on)));
         assert!(plan.take(32).eq(others) && added.iter().map(|s| (s.faults[0].kind, s.on)).eq(OUTAGES));
+    }
+
+    #[test]
+    fn lying_disks_only_add_steps() {
+        let plan = TorturePlan::new(1, TestedEngine::Postgres).with_outages(HardwareShare::Some);
+        let steps = plan.clone().with_lies(HardwareShare::Some).take(20);
+        let (added, others): (Vec<_>, Vec<_>) = steps.partition(|s| s.faults[0].kind == FaultKind::DiskLies);
+        assert!(plan.take(18).eq(others));
+        assert!(added.iter().map(|s| s.on).eq([FaultTarget::Primary, FaultTarget::Standby]));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use super::record::{StepResult, TortureRecord, seconds};
 use super::restores::{FinishedRun, Restores};
 use super::workload::{StrongReaders, Workload, read_list};
 use crate::cluster::{Cluster, TestDatabase, trine_version};
+use crate::lying_disk::LyingDisk;
 use crate::store::{StoreOutage, TestStore, wait_restorable};
 use crate::wait::now_ns;
 
@@ -42,6 +43,8 @@ pub struct RunLimits<'a> {
     pub hardware: HardwareShare,
     /// The silent machines, links that half work, and power cuts.
     pub outages: HardwareShare,
+    /// The cases of [`crate::lying_disk`].
+    pub lies: HardwareShare,
 }
 
 /// Runs the plan of this seed on the cluster. The record contains every problem that was found. `say` gets a
@@ -83,11 +86,15 @@ fn run_steps(
     let mut checked = 0;
     let store = limits.restores.filter(|restores| restores.has_faults).map(|restores| restores.store);
     let plan = if store.is_some() { TorturePlan::with_store } else { TorturePlan::new };
-    let plan = plan(record.seed, record.engine).with_changes(limits.has_changes);
+    let plan = plan(record.seed, record.engine).with_changes(limits.has_changes).with_lies(limits.lies);
     for (step, number) in plan.with_hardware(limits.hardware).with_outages(limits.outages).zip(1..) {
         let out_of_time = limits.time.is_some_and(|t| Duration::from_nanos(now_ns() - start) >= t);
         if out_of_time || limits.faults.is_some_and(|n| record.faults >= n) {
             break;
+        }
+        if limits.has_changes && step.faults[0].kind == FaultKind::DiskLies {
+            // A rollout's restarts would end the sessions that prepare the damage.
+            super::changes::check(cluster)?;
         }
         let mut result = StepResult { number, hurried, ..StepResult::default() };
         let outcome = run_step(cluster, store, &workload, &step, start, &mut result);
@@ -185,6 +192,14 @@ fn run_step(
         result.kinds.push(fault.kind);
         let hold = Duration::from_millis(step.hold_ms);
         result.did.push(hardware::cause(cluster, workload, fault, &affected.node, hold)?);
+        result.window_ns.1 = now_ns();
+        Vec::new()
+    } else if step.faults[0].kind == FaultKind::DiskLies {
+        let cases = LyingDisk::all_of(cluster.test_database(), step.on == FaultTarget::Primary);
+        let case = cases[step.faults[0].salt as usize % cases.len()];
+        result.kinds.push(FaultKind::DiskLies);
+        // After `trine failover` under load, a sound old primary may need a new copy.
+        result.did.push(case.run(cluster, &["switchover"]).with_context(|| format!("{case:?}"))?.1);
         result.window_ns.1 = now_ns();
         Vec::new()
     } else {

@@ -33,6 +33,7 @@ mod log_disks;
 mod log_room;
 pub(crate) mod logical_slots;
 mod logins;
+mod lying_disks;
 mod members;
 mod memory_tables;
 mod missing_log;

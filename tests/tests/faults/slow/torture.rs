@@ -86,6 +86,12 @@ fn outages_lose_nothing_and_no_client() {
 }
 
 #[test]
+fn lying_disks_lose_nothing() {
+    let limits = RunLimits { faults: Some(4), lies: HardwareShare::All, ..RunLimits::default() };
+    run_torture(TestedEngine::Postgres, 1, 4, limits);
+}
+
+#[test]
 fn changes_that_meet_faults_lose_nothing_and_arrive() {
     let engine = TestedEngine::Postgres;
     let body = |s: &trine_tests::Scenario| {
