@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use trine_protocol::NodeName;
 
-use super::CopyRecord;
+use super::ProofRecord;
 
 #[derive(Debug, Default)]
 pub(crate) struct Comparisons {
@@ -20,7 +20,7 @@ pub(crate) struct Comparisons {
     /// Starts a comparison of the copies' content.
     pub(crate) start_now: Notify,
     /// On a primary: the records that the copies should have by now.
-    pub(crate) verdicts: watch::Sender<BTreeMap<NodeName, CopyRecord>>,
+    pub(crate) verdicts: watch::Sender<BTreeMap<NodeName, ProofRecord>>,
     /// On a primary: the last request for a rebuild that need not wait for a comparison any more.
     pub(crate) checked_request: watch::Sender<u64>,
 }
@@ -29,8 +29,8 @@ pub(crate) struct Comparisons {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ComparisonReport {
-    pub(crate) own: CopyRecord,
+    pub(crate) own: ProofRecord,
     /// These two are as in [`Comparisons`].
-    pub(crate) verdicts: BTreeMap<NodeName, CopyRecord>,
+    pub(crate) verdicts: BTreeMap<NodeName, ProofRecord>,
     pub(crate) checked_request: u64,
 }

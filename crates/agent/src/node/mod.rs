@@ -81,7 +81,7 @@ pub(crate) use live_setting::with_each_value;
 pub(crate) use log_witness::LogWitness;
 pub(crate) use notifier::Notifier;
 pub(crate) use operation_state::{OperationProgress, OperationState};
-pub(crate) use own_proof::CopyRecord;
+pub(crate) use own_proof::ProofRecord;
 pub(crate) use paths::{PathKind, PathTable};
 pub(crate) use position_history::PositionHistory;
 pub(crate) use replica_registry::{Registration, ReplicaRegistry, weight_of_lag};

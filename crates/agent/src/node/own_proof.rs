@@ -16,7 +16,7 @@ const PROOF_FILE: &str = "proof.json";
 /// value, its verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CopyRecord {
+pub(crate) struct ProofRecord {
     /// Grows whenever the comparisons under way say nothing about the copy any more.
     pub(crate) life: u64,
     pub(crate) proof: Proof,
@@ -38,7 +38,7 @@ pub(crate) struct CopyRecord {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OwnProof {
-    record: CopyRecord,
+    record: ProofRecord,
     /// Whether the database has stopped as planned, and has not started since.
     is_stopped: bool,
     /// Whether it is about to end after such a stop.
@@ -72,7 +72,7 @@ impl Saved<OwnProof> {
         Self::open(disk, PROOF_FILE)
     }
 
-    pub(crate) fn record(&self) -> CopyRecord {
+    pub(crate) fn record(&self) -> ProofRecord {
         self.value.borrow().record.clone()
     }
 
@@ -126,14 +126,14 @@ impl Saved<OwnProof> {
     pub(crate) fn note_new_copy(&self, proof: Proof, clone_of: Option<NodeName>, now_ms: u64) {
         self.update(|own| {
             let (life, unmarked) = (own.record.life, own.unmarked.take());
-            let record = CopyRecord { life, proof, clone_of, equal_ms: now_ms, ..CopyRecord::default() };
+            let record = ProofRecord { life, proof, clone_of, equal_ms: now_ms, ..ProofRecord::default() };
             *own = OwnProof { record, is_stopped: true, unmarked, ..OwnProof::default() };
             own.doubt(proof, now_ms);
         });
     }
 
     /// Takes over the primary's verdict, if it is about the present life.
-    pub(crate) fn adopt(&self, verdict: &CopyRecord, now_ms: u64) {
+    pub(crate) fn adopt(&self, verdict: &ProofRecord, now_ms: u64) {
         self.update(|own| {
             if verdict.life != own.record.life {
                 return;
@@ -195,13 +195,13 @@ mod tests {
     async fn a_verdict_counts_for_one_life_and_its_marks_outlast_the_copy() {
         let dir = tempfile::tempdir().unwrap();
         let own = Saved::proof(Arc::new(FileDisk::open(dir.path()).unwrap()));
-        let equal = CopyRecord { proof: Proof::Proved, equal_ms: 5, ..own.record() };
+        let equal = ProofRecord { proof: Proof::Proved, equal_ms: 5, ..own.record() };
         own.adopt(&equal, 6);
         assert_eq!(own.record().proof, Proof::Proved);
         own.note_start(true, 7);
         own.adopt(&equal, 8);
         assert_eq!(own.record().proof, Proof::Unproved);
-        let wrong = CopyRecord { proof: Proof::Damaged, wrong_ms: 9, ..own.record() };
+        let wrong = ProofRecord { proof: Proof::Damaged, wrong_ms: 9, ..own.record() };
         own.adopt(&wrong, 10);
         own.note_new_copy(Proof::Proved, None, 11);
         own.adopt(&wrong, 12);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use trine_engine_core::{Cursor, Remedy, Verification};
 use trine_protocol::{Moment, NodeName, OperatorRequest, Proof, differing_copies};
 
-use crate::node::{CopyRecord, Node};
+use crate::node::{ProofRecord, Node};
 
 /// The pause before the same copies are compared again. It doubles up to the second value.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
@@ -14,7 +14,7 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::fr
 /// The copies that take part in a comparison, as they are at its beginning.
 #[derive(Debug)]
 pub(super) struct Round {
-    records: BTreeMap<NodeName, CopyRecord>,
+    records: BTreeMap<NodeName, ProofRecord>,
     members: usize,
     /// The beginning of the comparison: its time, its cursor, and the clones.
     begun_ms: u64,
@@ -22,7 +22,7 @@ pub(super) struct Round {
 }
 
 /// Whether a copy waits for a comparison, and not only for the rest of a periodic one.
-fn is_urgent(record: &CopyRecord) -> bool {
+fn is_urgent(record: &ProofRecord) -> bool {
     record.proof == Proof::Unproved || (record.proof == Proof::Proved && record.clone_of.is_some())
 }
 
@@ -42,7 +42,7 @@ impl Round {
         Self::new(records, node.state().members.len(), node.clock.wall_ms(), resumes)
     }
 
-    fn new(records: BTreeMap<NodeName, CopyRecord>, members: usize, begun_ms: u64, resumes: bool) -> Self {
+    fn new(records: BTreeMap<NodeName, ProofRecord>, members: usize, begun_ms: u64, resumes: bool) -> Self {
         let clones =
             records.iter().filter_map(|(name, r)| Some((name.clone(), r.clone_of.clone()?))).collect();
         let mut round =
@@ -58,7 +58,7 @@ impl Round {
     }
 
     /// The copies that this round could get on with.
-    fn waiting(&self) -> impl Iterator<Item = (&NodeName, &CopyRecord)> {
+    fn waiting(&self) -> impl Iterator<Item = (&NodeName, &ProofRecord)> {
         let can_confirm = self.confirms(&self.records.keys().cloned().collect());
         self.records
             .iter()
@@ -85,7 +85,7 @@ impl Round {
     }
 
     /// The records that the copies should have after `seen`.
-    pub(super) fn verdicts(&self, seen: &Verification, keeps: bool) -> BTreeMap<NodeName, CopyRecord> {
+    pub(super) fn verdicts(&self, seen: &Verification, keeps: bool) -> BTreeMap<NodeName, ProofRecord> {
         let of = |name| seen.differences.iter().filter(move |d| d.nodes.contains(name));
         let is_equal = |name| seen.more == 0 && of(name).all(|d| d.outcome == Remedy::Repaired);
         let equal: BTreeSet<NodeName> = seen.comparing.iter().filter(|n| is_equal(*n)).cloned().collect();
@@ -107,7 +107,7 @@ impl Round {
             }
             if seen.compared.contains(name) {
                 let (life, equal_ms, wrong_ms) = (record.life, record.begun_ms, record.wrong_ms);
-                *record = CopyRecord { life, proof: Proof::Proved, equal_ms, wrong_ms, ..Default::default() };
+                *record = ProofRecord { life, proof: Proof::Proved, equal_ms, wrong_ms, ..Default::default() };
             } else if seen.cursor > before.cursor {
                 record.cursor = seen.cursor.clone();
             } else {
@@ -118,7 +118,7 @@ impl Round {
     }
 
     /// The copies that were not proved, and are so in `verdicts`.
-    pub(super) fn newly_proved<'a>(&'a self, verdicts: &BTreeMap<NodeName, CopyRecord>) -> Vec<&'a str> {
+    pub(super) fn newly_proved<'a>(&'a self, verdicts: &BTreeMap<NodeName, ProofRecord>) -> Vec<&'a str> {
         let is_proved = |name| verdicts.get(name).is_some_and(|record| record.proof == Proof::Proved);
         let proved = self.records.iter().filter(|(name, r)| r.proof < Proof::Proved && is_proved(*name));
         proved.map(|(name, _)| name.as_str()).collect()
@@ -175,9 +175,9 @@ mod tests {
     }
 
     /// n1 is proved, n2 has crashed, and n3 is as given.
-    fn round(n2_cursor: u64, n3: CopyRecord) -> Round {
-        let n1 = CopyRecord { proof: Proof::Proved, ..CopyRecord::default() };
-        let n2 = CopyRecord { cursor: at(n2_cursor), begun_ms: 3, ..CopyRecord::default() };
+    fn round(n2_cursor: u64, n3: ProofRecord) -> Round {
+        let n1 = ProofRecord { proof: Proof::Proved, ..ProofRecord::default() };
+        let n2 = ProofRecord { cursor: at(n2_cursor), begun_ms: 3, ..ProofRecord::default() };
         Round::new([(name("n1"), n1), (name("n2"), n2), (name("n3"), n3)].into(), 3, 9, true)
     }
 
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_comparison_resumes_and_proves_only_what_it_has_read_in_this_life() {
-        let resumed = round(40, CopyRecord { proof: Proof::Proved, ..CopyRecord::default() });
+        let resumed = round(40, ProofRecord { proof: Proof::Proved, ..ProofRecord::default() });
         assert_eq!(resumed.start.cursor, at(40));
         let done = ended(&resumed, &["n1", "n2", "n3"]);
         let halfway = resumed.verdicts(&Verification { compared: [].into(), ..done.clone() }, false);
@@ -196,12 +196,12 @@ mod tests {
         let verdicts = resumed.verdicts(&done, false);
         assert_eq!((resumed.newly_proved(&verdicts), verdicts[&name("n2")].equal_ms), (vec!["n2"], 3));
         assert_eq!(verdicts[&name("n1")].equal_ms, 0, "the beginning of n1 was not read");
-        assert_eq!(round(40, CopyRecord::default()).start.cursor, at(0));
+        assert_eq!(round(40, ProofRecord::default()).start.cursor, at(0));
     }
 
     #[test]
     fn a_copy_and_its_clone_prove_each_other_only_if_nothing_else_exists() {
-        let round = round(0, CopyRecord { clone_of: Some(name("n2")), ..CopyRecord::default() });
+        let round = round(0, ProofRecord { clone_of: Some(name("n2")), ..ProofRecord::default() });
         let proved = |nodes: &[&str]| round.newly_proved(&round.verdicts(&ended(&round, nodes), false));
         assert_eq!(proved(&["n2", "n3"]), [""; 0]);
         assert_eq!(proved(&["n1", "n3"]), ["n3"]);
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn only_an_outvoted_copy_is_damaged() {
-        let round = round(0, CopyRecord::default());
+        let round = round(0, ProofRecord::default());
         for (outcome, n2, is_marked) in [
             (Remedy::Rebuild, Proof::Damaged, true),
             (Remedy::Repaired, Proof::Proved, true),
@@ -229,10 +229,10 @@ mod tests {
     #[test]
     fn a_new_crash_does_not_wait_for_the_pause() {
         let (mut attempts, ms) = (Attempts::default(), |ms: u64| Moment::from_nanos(ms * 1_000_000));
-        let first = round(0, CopyRecord::default());
+        let first = round(0, ProofRecord::default());
         attempts.record(&first, ms(0));
         attempts.record(&first, ms(1000));
         assert_eq!([2999, 3000].map(|now| attempts.is_due(&first, false, ms(now))), [false, true]);
-        assert!(attempts.is_due(&round(0, CopyRecord { life: 1, ..CopyRecord::default() }), true, ms(1001)));
+        assert!(attempts.is_due(&round(0, ProofRecord { life: 1, ..ProofRecord::default() }), true, ms(1001)));
     }
 }
