@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::command::{Change, Durability, Evidence, OperatorRequest};
 use crate::election::{
-    ElectionResult, are_leases_over, covered_by_others, elect, elect_without, missing_after_seals, proof_of,
-    rule_for,
+    ElectionResult, are_leases_over, covered_by_others, elect, elect_without, is_chosen_by_person,
+    missing_after_seals, proof_of, rule_for,
 };
 use crate::failure_history::FailureHistory;
 use crate::problem::released::{NO_SAFE_ELECTION, STEPPED_DOWN, WAITS_FOR_APPLY};
@@ -599,7 +599,8 @@ fn awaits_better_copy(
         // The leader of consensus may have changed just now. The former primary has most likely crashed.
         None => waited < MAX_REPORT_AGE && state.guarding.iter().all(|rule| rule.primary != *name),
     };
-    state.begun && proof < Proof::Proved && state.voters().any(|n| may_lead(state, n) && is_better(n))
+    let is_open_choice = state.begun && proof < Proof::Proved && !is_chosen_by_person(state);
+    is_open_choice && state.voters().any(|n| may_lead(state, n) && is_better(n))
 }
 
 /// Returns `true` if all disks are nearly full, and the preferred node has not sealed its copy yet.

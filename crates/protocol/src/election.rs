@@ -88,7 +88,7 @@ pub(crate) fn elect_without(
 }
 
 /// Whether a person has accepted a loss, or has forced the switchover that this election completes.
-fn is_chosen_by_person(state: &ClusterState) -> bool {
+pub(crate) fn is_chosen_by_person(state: &ClusterState) -> bool {
     let open = state.request_log.back().filter(|request| request.outcome.is_none());
     matches!(state.epoch_state, EpochState::Electing { accept_loss: true, .. })
         || open.is_some_and(|request| Some(request.number) == state.forced_request)
@@ -354,7 +354,9 @@ fn sealed_positions(
     let (mut sealed, mut reset) = (BTreeMap::new(), BTreeSet::new());
     for (name, report) in reports.iter().filter(|(name, _)| state.members.contains_key(*name)) {
         let Some((seal, position)) = sealed_copy(report, state.epoch) else { continue };
-        if seal.log_reset {
+        // A promotion that has dropped the end of its log would win with its newer epoch.
+        let is_short = |until: Position| position.epoch > until.epoch && position.offset < until.offset;
+        if seal.log_reset || state.guarded_until.is_some_and(is_short) {
             reset.insert(name.clone());
         } else {
             sealed.insert(name.clone(), position);

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::report::is_streaming;
+use crate::successor::may_lead;
 use crate::{ClusterState, DatabaseState, NodeName, NodeReport, Position};
 
 /// PostgreSQL flushes its WAL up to the end of a record, or up to the end of a page, which is a multiple of
@@ -70,7 +71,13 @@ pub fn has_better_source(
 ) -> bool {
     let Some(primary) = state.primary().and_then(|name| reports.get(name)) else { return false };
     let others = || reports.iter().filter(|(name, r)| *name != me && is_streaming(r, state.epoch));
-    others().count() >= state.settings.acks && others().any(|(_, r)| r.proof > primary.proof)
+    let ends_wait = |name: &NodeName, r: &NodeReport| match primary.proof {
+        Proof::Damaged => may_lead(state, name),
+        // A copy and its clone do not prove each other.
+        _ => !r.is_clone && !primary.is_clone,
+    };
+    others().count() >= state.settings.acks
+        && others().any(|(n, r)| r.proof > primary.proof && ends_wait(n, r))
 }
 
 /// Returns `true` if the standby `me`, whose replay has failed after the offset `applied`, may give its copy

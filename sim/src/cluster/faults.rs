@@ -8,7 +8,7 @@ use trine_api::Request;
 
 use super::database::ForeignReceiver;
 use super::node::{address, name};
-use super::plan::{Alteration, Chore, Fault, Lie, Step, TargetNode};
+use super::plan::{Alteration, Chore, DiskLie, Fault, Step, TargetNode};
 use super::product::Product;
 use super::simulation::Simulation;
 use super::world::{MS, lock};
@@ -77,7 +77,7 @@ impl Simulation<'_> {
         match step.fault {
             PowerOff(_) | Wiped(_) => self.power_off(i),
             Fault::DiskLies(_, lie) => {
-                if lie != Lie::LostWrite {
+                if lie != DiskLie::LostWrite {
                     self.power_off(i);
                 }
                 lock(&self.world).lie(i, lie);

@@ -10,18 +10,18 @@ use trine_engine_core::{CopyState, Difference, EngineError, Remedy, ReplayFault,
 use trine_protocol::NodeName;
 
 use super::handle::DatabaseHandle;
-use super::plan::{InjectedBug, Lie};
+use super::plan::{DiskLie, InjectedBug};
 use super::world::World;
 
 /// The number of steps of a comparison.
 const PARTS: u64 = 4;
 
 impl World {
-    pub(super) fn lie(&mut self, i: usize, lie: Lie) {
+    pub(super) fn lie(&mut self, i: usize, lie: DiskLie) {
         let db = &mut self.machine(i).db;
         match lie {
-            Lie::Data | Lie::LostWrite => db.is_rotten = true,
-            Lie::Log => {
+            DiskLie::Data | DiskLie::LostWrite => db.is_rotten = true,
+            DiskLie::Log => {
                 db.flushed /= 2;
                 db.lose_power(0);
             }

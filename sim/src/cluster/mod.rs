@@ -53,7 +53,7 @@ pub use conditions::RunConditions;
 pub use firewall::{ClosedPorts, FirewallManner, FirewallRule};
 pub use node::Folders;
 pub use operations::draw_operations;
-pub use plan::{Alteration, Chore, Fault, InjectedBug, Lie, Plan, Step, TargetNode};
+pub use plan::{Alteration, Chore, DiskLie, Fault, InjectedBug, Plan, Step, TargetNode};
 pub use product::Product;
 pub use runner::{PlanRunner, run_from_stdin};
 pub use shrink::shrink_plan;

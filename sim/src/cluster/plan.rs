@@ -32,7 +32,7 @@ pub enum Fault {
     /// The node loses its power and comes back with new disks.
     Wiped(TargetNode),
     /// The node's disk lies. No seed draws this, because only one such fault at a time is survived.
-    DiskLies(TargetNode, Lie),
+    DiskLies(TargetNode, DiskLie),
     /// The agent is killed with SIGKILL and started again.
     AgentKilled(TargetNode),
     /// The agent is frozen. Its guard and its database go on.
@@ -105,7 +105,7 @@ pub enum Fault {
 
 /// What a disk does without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Lie {
+pub enum DiskLie {
     /// The node loses its power, and comes back with wrong data and its whole log.
     Data,
     /// The node loses its power, and comes back with half of its log.

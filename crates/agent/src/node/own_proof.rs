@@ -47,8 +47,6 @@ pub(crate) struct OwnProof {
     /// Whether the engine's own report of damage has been taken in.
     #[serde(skip)]
     knows_damage: bool,
-    /// Whether a promotion has dropped log that the copy had. Its position then proves nothing.
-    has_short_log: bool,
     /// The time whose base backups still have to be marked in the store.
     unmarked: Option<Range<u64>>,
 }
@@ -74,10 +72,6 @@ impl Saved<OwnProof> {
 
     pub(crate) fn record(&self) -> ProofRecord {
         self.value.borrow().record.clone()
-    }
-
-    pub(crate) fn has_short_log(&self) -> bool {
-        self.value.borrow().has_short_log
     }
 
     /// The database is about to start, or goes on starting. Unless its stop was planned, it has crashed.
@@ -111,7 +105,7 @@ impl Saved<OwnProof> {
     pub(crate) fn note_short_log(&self, why: &str, now_ms: u64) {
         self.update(|own| {
             own.doubt(Proof::Damaged, now_ms);
-            (own.record.damage, own.has_short_log) = (Some(why.to_owned()), true);
+            own.record.damage = Some(why.to_owned());
         });
     }
 
@@ -143,7 +137,6 @@ impl Saved<OwnProof> {
                 own.suspect_backups(now_ms);
             }
             own.record = verdict.clone();
-            own.has_short_log &= verdict.proof == Proof::Damaged;
             if is_wrong && verdict.proof == Proof::Damaged {
                 own.doubt(Proof::Damaged, now_ms);
             }

@@ -50,6 +50,8 @@ pub(super) fn record_inspection(node: &Node, seen: &Inspection) {
 pub(super) fn adopt_verdict(node: &Node, view: &ClusterView) {
     let state = node.state();
     let primary = state.primary().filter(|name| *name != node.me()).and_then(|name| view.reports.get(name));
+    // Until its promotion has ended, it has the verdicts of an earlier epoch.
+    let primary = primary.filter(|_| state.is_open());
     if let Some(verdict) = primary.and_then(|full| full.comparisons.as_ref()?.verdicts.get(node.me())) {
         let before = node.proof.record().proof;
         node.proof.adopt(verdict, node.clock.wall_ms());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use trine_engine_core::{Cursor, Remedy, Verification};
 use trine_protocol::{Moment, NodeName, OperatorRequest, Proof, differing_copies};
 
-use crate::node::{ProofRecord, Node};
+use crate::node::{Node, ProofRecord};
 
 /// The pause before the same copies are compared again. It doubles up to the second value.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
@@ -107,7 +107,8 @@ impl Round {
             }
             if seen.compared.contains(name) {
                 let (life, equal_ms, wrong_ms) = (record.life, record.begun_ms, record.wrong_ms);
-                *record = ProofRecord { life, proof: Proof::Proved, equal_ms, wrong_ms, ..Default::default() };
+                *record =
+                    ProofRecord { life, proof: Proof::Proved, equal_ms, wrong_ms, ..Default::default() };
             } else if seen.cursor > before.cursor {
                 record.cursor = seen.cursor.clone();
             } else {
@@ -233,6 +234,10 @@ mod tests {
         attempts.record(&first, ms(0));
         attempts.record(&first, ms(1000));
         assert_eq!([2999, 3000].map(|now| attempts.is_due(&first, false, ms(now))), [false, true]);
-        assert!(attempts.is_due(&round(0, ProofRecord { life: 1, ..ProofRecord::default() }), true, ms(1001)));
+        assert!(attempts.is_due(
+            &round(0, ProofRecord { life: 1, ..ProofRecord::default() }),
+            true,
+            ms(1001)
+        ));
     }
 }

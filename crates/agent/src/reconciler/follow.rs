@@ -155,7 +155,10 @@ pub(super) async fn follow(
 fn is_outvoted(node: &Node) -> bool {
     let Some(fault) = node.engine.replay_fault() else { return false };
     let mut view = node.cluster_view.borrow().clone();
-    view.reports.retain(|_, full| full.problems.iter().all(|p| p.kind != AlarmKind::ReplayStuck));
+    // An older version does not say whether its copy is a clone.
+    view.reports.retain(|_, full| {
+        full.comparisons.is_some() && full.problems.iter().all(|p| p.kind != AlarmKind::ReplayStuck)
+    });
     view.is_recent(&*node.clock)
         && is_replay_outvoted(
             &node.state(),

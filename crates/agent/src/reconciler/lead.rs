@@ -172,9 +172,7 @@ async fn check_fork(node: &Node, epoch: Epoch, required: Position) -> Result<(),
     let Some(fork) = history.forks.last().filter(|fork| fork.end < required.offset) else { return Ok(()) };
     let fork = Position { epoch: fork.epoch, offset: fork.end };
     let why = format!("it was elected with data up to {required}, but its promotion has ended at {fork}");
-    // The copy has the newest epoch now, and would win the next election with it.
     node.proof.note_short_log(&why, node.clock.wall_ms());
-    let _ = node.proof.save().await;
     Err(EngineError::PromoteFailed { epoch, why })
 }
 

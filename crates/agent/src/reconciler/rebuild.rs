@@ -130,8 +130,11 @@ fn awaits_comparison(node: &Node, primary: &NodeName) -> bool {
     let Some(source) = view.reports.get(primary).filter(|_| state.is_open()) else { return false };
     let has_better = has_better_source(&state, node.me(), &view.node_reports());
     let Some(number) = rebuild_request(&state, node.me()) else {
-        // An older primary would never be proved.
-        return has_better && source.comparisons.is_some();
+        // An older primary would never be proved. And without a copy to lose, a third one is worth more.
+        let may_lose = node.inspection.borrow().copy == CopyState::Complete;
+        return has_better
+            && source.comparisons.is_some()
+            && (may_lose || source.report.proof == Proof::Damaged);
     };
     // After one comparison, the person's word counts.
     source.comparisons.as_ref().is_some_and(|known| known.checked_request != number)
@@ -201,7 +204,8 @@ async fn copy(
             .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
         let source = node.cluster_view.borrow().reports.get(primary).map(|full| full.report.proof);
         let proof = source.unwrap_or_default().max(Proof::Unproved);
-        node.proof.note_new_copy(proof, Some(primary.clone()).filter(|_| !is_founding), node.clock.wall_ms());
+        let clone_of = Some(primary.clone()).filter(|_| !is_founding || proof < Proof::Proved);
+        node.proof.note_new_copy(proof, clone_of, node.clock.wall_ms());
         format!("{} has a fresh copy of the data of {primary}", node.me())
     };
     if let Some(name) = outvoted {

@@ -81,7 +81,7 @@ pub(super) async fn seal(
         crate::store::report_replay_error(node, &node.inspect().await).await;
     }
     let sealed = sealed.map_err(engine_error("can't seal the database"))?;
-    let (position, log_reset) = (sealed.position(), sealed.is_log_reset() || node.proof.has_short_log());
+    let (position, log_reset) = (sealed.position(), sealed.is_log_reset());
     let received = sealed.received().map(|end| (epoch, end));
     node.set_sealed_copy(Some((epoch, sealed)));
     tracing::info!(%epoch, ?position, log_reset, "sealed");

@@ -151,13 +151,13 @@ pub(crate) enum VolumeCommand {
 pub(super) const VERIFY_HELP: &str = "\
 Compare the content of all copies with each other. Clients can write meanwhile.
 
-PostgreSQL, MariaDB and MySQL: every node reads its tables and everything else: definitions, routines, \
-accounts. Differences are shown with their node, and `trine doctor` says what to do; nothing is changed. The \
-cluster also does this by itself once a day (engine.verify_every_h), slowly.
+PostgreSQL's copies are compared by their pages, those of MariaDB and MySQL by their rows, indexes and \
+definitions, and volumes by their files. If two equal copies differ from the third, the third is repaired or \
+rebuilt; if that is the primary, another node takes over first. Any other difference raises an alarm, and \
+`trine doctor` says what to do.
 
-A volume: every node reads its files from its disk. If one copy differs, it is repaired from the other \
-copies. If the primary's copy differs, another node takes over and repairs it. The cluster also does this by \
-itself once a week (volume.verify_every_h).
+The cluster also compares by itself, slowly: after a crash, and once a day (engine.verify_every_h), or once a \
+week for a volume (volume.verify_every_h).
 
 Exit 0: all copies are equal (again). Exit 1: a difference remains, or the comparison is not complete. \
 Ctrl-C ends the waiting, not the comparison.

@@ -55,8 +55,8 @@ pub struct Content {
 impl Content {
     /// The entry in the first part of a table that stands for the table's definition, not for rows.
     pub const DEFINITION: u64 = 0;
-    /// The entry of a part that can't be read, because it is damaged, is missing or is another table. An error
-    /// that may pass, such as a lock, must never be shown like this: it would get the copy rebuilt.
+    /// The entry of a part that can't be read, because it is damaged, is missing or is another table. An
+    /// error that may pass, such as a lock, must never be shown like this: it would get the copy rebuilt.
     pub const UNREADABLE: u64 = 1;
 
     fn is_unreadable(&self) -> bool {

@@ -150,7 +150,8 @@ impl Reader for MysqlContentReader {
     type Part = RowRange;
 
     async fn version(&mut self) -> Result<String, EngineError> {
-        self.session.value("report its version", "select @@version").await
+        // 0.3.0 reads no indexes. A change of what is read needs another word here, too.
+        self.session.value("report its version", "select concat('indexes of ', @@version)").await
     }
 
     async fn log_position(&mut self) -> Result<u64, EngineError> {

@@ -445,8 +445,8 @@ mod tests {
         fs::create_dir(&engine.paths.data).unwrap();
         fs::write(&file, format!("{identity}\n")).unwrap();
         for damaged in [Some(&b"99\n"[..]), Some(&[0xA5; 8]), None] {
-            // The folder has no database, which the preparation finds out only later.
-            let _ = engine.prepare();
+            // The folder has no database, which is found out only later.
+            let _ = engine.claim_copy();
             assert_eq!(fs::read_to_string(&file).unwrap(), format!("{identity}\n"));
             damaged.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text)).unwrap();
             assert_eq!(engine.identity().unwrap(), Some(identity));

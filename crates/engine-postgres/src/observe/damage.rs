@@ -75,7 +75,8 @@ impl Damage {
 }
 
 impl Postgres {
-    /// Records damage that was found while the process `database` ran. After its end, the copy may be another.
+    /// Records damage that was found while the process `database` ran. After its end, the copy may be
+    /// another.
     pub(crate) fn mark_damaged(&self, database: u32, what: String) {
         let mut found = self.damage.found.lock().unwrap_or_else(PoisonError::into_inner);
         if found.is_none() && self.database_pid().is_ok_and(|running| running == database) {

@@ -27,8 +27,8 @@ const FIRST_USER_FILE: u32 = 16384;
 const MAX_RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The path, the kind, the name and the access method of each relation. A standby has only the init fork of an
-/// unlogged one. An index that is not ready may be what a failed build has left.
+/// The path, the kind, the name and the access method of each relation. A standby has only the init fork of
+/// an unlogged one. An index that is not ready may be what a failed build has left.
 const RELATIONS: &str = "select path || case relpersistence when 'u' then '_init' else '' end, \
     case relkind when 'i' then 'index' when 'S' then 'sequence' else 'table' end, \
     convert_to(nspname || '.' || relname, 'SQL_ASCII'), coalesce(amhandler::text, ''), relisshared \

@@ -8,9 +8,10 @@
 //! | `status_log.rs` | reads `pg_xact` and `pg_multixact` |
 //!
 //! Queries would show the buffers, which hide a damaged disk. They would also write hint bits, and with them
-//! a damaged page to the WAL. So each copy writes a checkpoint first, and then its files are read. A page whose
-//! LSN is before the checkpoint's redo point, the *horizon*, must be the same in all files. Any other page has
-//! been overwritten on all copies, because the first change after a checkpoint logs a full-page image.
+//! a damaged page to the WAL. So each copy writes a checkpoint first, and then its files are read. A page
+//! whose LSN is before the checkpoint's redo point, the *horizon*, must be the same in all files. Any other
+//! page has been overwritten on all copies, because the first change after a checkpoint logs a full-page
+//! image.
 
 mod listing;
 mod page;

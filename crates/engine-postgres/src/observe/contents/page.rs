@@ -34,7 +34,8 @@ pub(super) enum PageFormat {
     Brin,
     /// A table or a B-tree of a database whose catalog can't be asked.
     Catalog,
-    /// A sequence, whose standbys are ahead of the primary, or an extension's index. Only the LSN is compared.
+    /// A sequence, whose standbys are ahead of the primary, or an extension's index. Only the LSN is
+    /// compared.
     Logged,
     /// An extension's table, which may have any hints. It only counts that the page has content.
     Opaque,

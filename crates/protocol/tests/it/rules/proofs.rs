@@ -115,19 +115,23 @@ fn a_crashed_primary_waits_for_the_seals_of_proved_standbys_that_get_on() {
     let state = electing();
     let mut seen = copies(&state, &[(1, 12, Unproved), (2, 10, Proved), (3, 11, Proved)]);
     seen.get_mut(&name(3)).unwrap().seal.as_mut().unwrap().position = None;
-    let elected_at = |applying: &[usize]| {
+    let elected_at = |state: &ClusterState, applying: &[usize]| {
         let mut controller = Controller::default();
         let mut service = ServiceReport::default();
         service.received = Some((state.epoch, position(11)));
         controller.set_services([(name(3), service)].into());
         controller.set_applying(names(applying));
-        (0..600).map(|i| i * 100).find_map(|ms| match step(&mut controller, &state, &seen, at(ms)).pop()? {
+        (0..600).map(|i| i * 100).find_map(|ms| match step(&mut controller, state, &seen, at(ms)).pop()? {
             Change::Elect { primary, .. } => Some((primary, ms)),
             _ => None,
         })
     };
-    assert_eq!(elected_at(&[3]), None);
-    assert_eq!(elected_at(&[]), Some((name(1), 5000)));
+    assert_eq!(elected_at(&state, &[3]), None);
+    assert_eq!(elected_at(&state, &[]), Some((name(1), 5000)));
+    let mut chosen = state.clone();
+    let EpochState::Electing { prefer, accept_loss, .. } = &mut chosen.epoch_state else { unreachable!() };
+    (*prefer, *accept_loss) = (Some(name(1)), true);
+    assert_eq!(elected_at(&chosen, &[3]).map(|(primary, _)| primary), Some(name(1)));
 }
 
 #[test]
@@ -177,6 +181,20 @@ fn no_rebuild_waits_for_a_proof_while_commits_wait_for_it() {
     assert!(waits(&[(1, 10, Unproved), (2, 10, Proved)]));
     assert!(!waits(&[(1, 10, Unproved), (2, 10, Unproved)]));
     assert!(!waits(&[(1, 10, Unproved), (3, 10, Proved)]));
+    let mut with_clone = copies(&state, &[(1, 10, Unproved), (2, 10, Proved)]);
+    with_clone.get_mut(&name(2)).unwrap().is_clone = true;
+    assert!(!has_better_source(&state, &name(3), &borrowed(&with_clone)), "no proof would come");
+}
+
+#[test]
+fn a_promotion_that_has_dropped_log_does_not_win_with_its_epoch() {
+    let state = ClusterState { guarded_until: Some(position(100)), ..electing() };
+    for (offset, winner) in [(50, "n1"), (100, "n2")] {
+        let mut seen = copies(&state, &[(1, 100, Unproved), (2, 0, Unproved), (3, 90, Proved)]);
+        let seal = seen.get_mut(&name(2)).unwrap().seal.as_mut().unwrap();
+        seal.position = Some(Position { epoch: Epoch(2), offset });
+        assert!(outcome(&state, &seen).starts_with(winner), "{}", outcome(&state, &seen));
+    }
 }
 
 #[test]
