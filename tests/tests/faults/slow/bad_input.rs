@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use trine_tests::machine_lock::lock_machine;
-use trine_tests::{Cluster, DiskKind, Options, Scenario, namespace, postgres, scenario, wait_until};
+use trine_tests::scenario::wait_event;
+use trine_tests::{Cluster, DiskKind, Options, Scenario, checks, namespace, postgres, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(30);
 const FAILED: i32 = 1;
@@ -250,6 +251,8 @@ fn data_of_a_newer_major_version_is_left_alone() {
             s,
             |data| {
                 other_cluster(data)?;
+                // One such file alone would be damage.
+                fs::write(data.join("base/1/PG_VERSION"), "99\n")?;
                 Ok(fs::write(data.join("PG_VERSION"), "99\n")?)
             },
             &["99"],
@@ -300,32 +303,18 @@ fn full_disk_while_cloning() {
 }
 
 #[test]
-fn corrupt_state_files_are_named_and_never_replaced() {
+fn each_corrupt_state_file_heals_and_damaged_logs_are_kept() {
     scenario("corrupt-state", &Options::network(), |s| {
         let writer = s.writer()?;
         if s.cluster.primary()? == "n3" {
             s.cluster.trine_ok(&["switchover"])?;
             s.cluster.wait_healthy()?;
         }
+        let state = s.cluster.node("n3").dir.join("state");
+        wait_until("the floor", SOON, || Ok(state.join("floor.json").exists()))?;
         s.cluster.kill_node("n3")?;
-        let files: Vec<PathBuf> = contents(&s.cluster.node("n3").dir.join("state")).into_keys().collect();
-        ensure!(!files.is_empty(), "n3 has no state");
-        // `probe` contains no state: the agent writes this file to check that the disk still works.
-        // `nodes-on-machine` only remembers what the other nodes will say again.
         let is_event_file = |f: &PathBuf| f.extension().is_some_and(|e| e == "jsonl");
-        let (events, files): (Vec<_>, Vec<_>) = files.into_iter().partition(is_event_file);
-        for file in files.into_iter().filter(|f| !f.ends_with("probe") && !f.ends_with("nodes-on-machine")) {
-            let good = fs::read(&file)?;
-            if good.is_empty() {
-                continue;
-            }
-            fs::write(&file, vec![0xA5; good.len()])?;
-            let output = s.cluster.run_agent("n3")?;
-            let name = file.file_name().expect("a name").to_string_lossy();
-            refused(&output, FAILED, &[&name])?;
-            ensure!(fs::read(&file)? == vec![0xA5; good.len()], "{} was replaced", file.display());
-            fs::write(&file, good)?;
-        }
+        let events: Vec<PathBuf> = contents(&state).into_keys().filter(is_event_file).collect();
         writer.wait_acked(20)?;
         // The history of events is on the other nodes, too: the agent keeps the damaged file, and starts.
         let [events] = events.as_slice() else { bail!("n3 has not one file of events: {events:?}") };
@@ -341,7 +330,35 @@ fn corrupt_state_files_are_named_and_never_replaced() {
             fs::read(events.with_file_name(format!("damaged-{name}")))? == damaged,
             "the damaged file is lost"
         );
-        Ok(())
+        // Only the loss of the log costs the node its vote.
+        let heals = |name: &str| {
+            s.cluster.wait_healthy()?;
+            s.cluster.kill_node("n3")?;
+            let file = state.join(name);
+            let damaged = vec![0xA5_u8; fs::read(&file)?.len()];
+            fs::write(&file, &damaged)?;
+            s.cluster.start_node("n3")?;
+            wait_until(&format!("a new {name}"), SOON, || Ok(fs::read(&file)? != damaged))?;
+            s.cluster.wait_healthy()?;
+            writer.wait_acked(20).map(|()| damaged)
+        };
+        let vote = fs::read(state.join("consensus.json"))?;
+        for name in ["consensus.json", "consensus.count", "promise.json", "proof.json", "floor.json"] {
+            heals(name)?;
+            ensure!(fs::read(state.join("consensus.json"))? == vote, "{name} has cost n3 its vote");
+        }
+        let damaged = heals("consensus.redb")?;
+        wait_event(&s.cluster, &["n3 has set its damaged consensus log aside"], SOON)?;
+        ensure!(fs::read(state.join("consensus.json"))? != vote, "n3 has its old vote");
+        let is_kept = |file: &Path| {
+            file.to_string_lossy().ends_with("-consensus.redb")
+                && fs::read(file).is_ok_and(|now| now == damaged)
+        };
+        ensure!(
+            fs::read_dir(&state)?.flatten().any(|entry| is_kept(&entry.path())),
+            "the damaged log is lost"
+        );
+        checks::not_rebuilt(&s.cluster)
     });
 }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::mariadb::NodeSession;
+use trine_tests::namespace::run;
+use trine_tests::scenario::wait_event;
 use trine_tests::sql::SecretsFile;
 use trine_tests::{Options, Scenario, on_both, scenario, scenario_on, wait_for, wait_until};
 
@@ -19,6 +21,7 @@ on_both!(
         a_dump_with_its_log_switched_off_is_on_all_nodes;
     soak:
         what_was_written_past_the_log_is_named_and_can_be_saved,
+        a_primary_with_rows_of_its_own_is_outvoted_and_keeps_its_copy,
 );
 
 fn text(said: &Output) -> (Option<i32>, String, String) {
@@ -60,8 +63,8 @@ fn is_equal(s: &Scenario) -> Result<()> {
     s.cluster.wait_healthy().map(drop)
 }
 
-/// A superuser writes with `sql_log_bin = 0`, so the next failover would lose the rows. New copies of the
-/// standbys save them.
+/// A superuser writes a table and rows with `sql_log_bin = 0`, as a dump does. The next failover would lose
+/// them. New copies of the standbys save them.
 fn what_was_written_past_the_log_is_named_and_can_be_saved(database: TestDatabase) {
     scenario_on(database, "past-the-log", Options::local(), |s| {
         let writer = s.writer()?;
@@ -72,6 +75,7 @@ fn what_was_written_past_the_log_is_named_and_can_be_saved(database: TestDatabas
         local.rows("create table app.t (i int primary key)")?;
         is_equal(s)?;
         local.rows("set sql_log_bin = 0")?;
+        local.rows("create table app.dumped (i int primary key)")?;
         local.rows("insert into app.t values (1), (2), (3)")?;
         is_told(s, "table app.t (at least 3 rows more)", &primary)?;
         for standby in status.standbys() {
@@ -80,11 +84,44 @@ fn what_was_written_past_the_log_is_named_and_can_be_saved(database: TestDatabas
         }
         is_equal(s)?;
         for standby in status.standbys() {
-            let there = NodeSession::of(&s.cluster, &standby)?.value("select count(*) from app.t")?;
+            let copy = NodeSession::of(&s.cluster, &standby)?;
+            let there = copy.value("select count(*) from app.t left join app.dumped using (i)")?;
             ensure!(there == "3", "{standby} has {there} of the rows");
         }
         let now = s.cluster.wait_healthy()?;
         ensure!(now.epoch == status.epoch, "a comparison ended epoch {}", status.epoch);
+        writer.wait_acked(50)
+    });
+}
+
+/// Rows alone can't be told from damage.
+fn a_primary_with_rows_of_its_own_is_outvoted_and_keeps_its_copy(database: TestDatabase) {
+    scenario_on(database, "outvoted", Options::local(), |s| {
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        let (epoch, primary) = (cluster.wait_healthy()?.epoch, cluster.primary()?);
+        let local = NodeSession::of(cluster, &primary)?;
+        local.rows("create table app.t (i int primary key, note varchar(20))")?;
+        is_equal(s)?;
+        for statement in [
+            "set sql_log_bin = 0",
+            "insert into app.t values (1, 'past the log'), (2, ''), (3, '')",
+            "flush tables app.t for export",
+            "unlock tables",
+        ] {
+            local.rows(statement)?;
+        }
+        let said = cluster.trine(&["verify"])?;
+        ensure!(said.status.code() == Some(1), "{said:?}");
+        ensure!(cluster.wait_new_primary(epoch)?.primary.as_ref() != Some(&primary), "it leads again");
+        let verdict = format!("table app.t (at least 3 rows more) differs on {primary}, the primary");
+        wait_event(cluster, &[&verdict], SOON)?;
+        wait_event(cluster, &[&format!("{primary} has a fresh copy"), "old one as outvoted-"], 4 * SOON)?;
+        let mut entries = fs::read_dir(cluster.node(&primary).home())?.flatten();
+        let kept = entries.find(|entry| entry.file_name().to_string_lossy().starts_with("outvoted-"));
+        let table = kept.context("the old copy is gone")?.path().join("app/t.ibd");
+        run(Command::new("grep").args(["-q", "past the log"]).arg(table))?;
+        is_equal(s)?;
+        ensure!(NodeSession::of(cluster, &primary)?.value("select count(*) from app.t")? == "0");
         writer.wait_acked(50)
     });
 }
@@ -183,7 +220,7 @@ fn a_dump_with_its_log_switched_off_is_on_all_nodes(database: TestDatabase) {
     });
 }
 
-/// A page of a standby's table is damaged on its disk.
+/// A standby crashes, and its disk damages two pages. No checksum shows the page of zeros.
 #[test]
 fn postgres_a_damaged_page_is_found() {
     scenario("copies", &Options::local(), |s| {
@@ -193,14 +230,12 @@ fn postgres_a_damaged_page_is_found() {
         let (primary, standby) = (status.primary.clone().unwrap(), status.standbys()[0].clone());
         let leads = s.cluster.sql(&primary, "app")?;
         // Autovacuum could write whole pages to the log after the checkpoint. They would repair the damage.
-        for table in ["t", "of_app"] {
+        for table in ["t", "zeroed"] {
             leads.rows(&format!(
                 "create table public.{table} with (autovacuum_enabled = off) as \
                  select i, repeat('x', 100) as x from generate_series(1, 10000) i"
             ))?;
         }
-        // The tables of `app` are read in another way than those of other roles.
-        leads.rows("alter table public.of_app owner to app")?;
         is_equal(s)?;
         leads.rows("checkpoint")?;
         let redo = leads.value("select redo_lsn::text from pg_control_checkpoint()")?;
@@ -210,24 +245,29 @@ fn postgres_a_damaged_page_is_found() {
             let begins = format!("select 1 from pg_control_checkpoint() where redo_lsn >= '{redo}'");
             Ok(!reads.rows(&begins)?.is_empty())
         })?;
-        for table in ["t", "of_app"] {
+        // The copy would be made anew as soon as the comparison has read a damaged page.
+        s.cluster.trine_ok(&["pause", "--reason", "to look at the damage"])?;
+        for (table, bytes, at) in [("t", &b"!"[..], 5000), ("zeroed", &[0_u8; 8192][..], 0)] {
             let path = leads.value(&format!("select pg_relation_filepath('public.{table}')"))?;
             let file = s.cluster.node(&standby).data().join(path);
-            OpenOptions::new().write(true).open(&file)?.write_all_at(b"!", 8192 * 120 + 5000)?;
+            OpenOptions::new().write(true).open(&file)?.write_all_at(bytes, 8192 * 120 + at)?;
         }
         let ended = s.cluster.database(&standby)?;
         s.cluster.signal(ended, rustix::process::Signal::KILL)?;
-        wait_until("the database to be back", SOON, || {
-            Ok(s.cluster.database(&standby).is_ok_and(|d| d != ended))
+        let verdicts = ["t in app (block 120 has a wrong checksum)", "zeroed in app (at least 1 page fewer)"]
+            .map(|what| format!("table public.{what} differs on {standby}: its copy is rebuilt"));
+        for verdict in &verdicts {
+            wait_event(&s.cluster, &[verdict.as_str()], 2 * SOON)?;
+        }
+        s.cluster.wait_status("the damage to be a problem", SOON, |now| {
+            let problem = now.node(&standby).and_then(|node| node.problem.as_ref());
+            now.health == "degraded" && problem.is_some_and(|text| text.contains("its copy is damaged"))
         })?;
-        s.cluster.wait_healthy()?;
-        // The copy would be made anew as soon as the comparison has read a damaged page.
-        s.cluster.trine_ok(&["pause", "--reason", "to look at the damage"])?;
-        is_told(s, "table public.of_app in app", &standby)?;
-        let (_, said, _) = text(&s.cluster.trine(&["verify"])?);
-        ensure!(said.lines().any(|l| l.contains("public.t in app") && l.contains("differs on")), "{said}");
-        s.cluster.trine_ok(&["node", "rebuild", &standby])?;
+        let (code, out, err) = text(&s.cluster.trine(&["verify"])?);
+        ensure!(code == Some(1) && verdicts.iter().all(|verdict| out.contains(verdict)), "{out} {err}");
         s.cluster.trine_ok(&["resume"])?;
+        wait_event(&s.cluster, &[&format!("{standby} needs a whole new copy")], SOON)?;
+        ensure!(s.cluster.wait_healthy()?.epoch == status.epoch, "a standby's damage has ended the epoch");
         is_equal(s)
     });
 }

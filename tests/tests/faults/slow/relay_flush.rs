@@ -45,8 +45,18 @@ fn relay_files(cluster: &Cluster, node: &str) -> Result<BTreeSet<PathBuf>> {
     Ok(files.filter(|path| path.to_string_lossy().contains("/received.0")).collect())
 }
 
-/// Loses the primary, and the power of standbys that have applied nothing. Counts the lost rows.
-fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
+/// Makes a stopped node forget how far commits were acknowledged, so that a shorter log can be elected.
+fn remove_floor(cluster: &Cluster, node: &str) -> Result<()> {
+    let file = cluster.node(node).dir.join("state/floor.json");
+    if file.exists() {
+        fs::remove_file(file)?;
+    }
+    Ok(())
+}
+
+/// Loses the primary, and the power of standbys that have applied nothing. Counts the lost rows. With the
+/// floors, a loss may stop the election instead.
+fn rows_lost_in_a_power_cut(cluster: &Cluster, keeps_floors: bool) -> Result<usize> {
     if cluster.wait_healthy()?.primary.as_deref() != Some("n1") {
         cluster.trine_ok(&["switchover", "--to", "n1"])?;
     }
@@ -82,6 +92,9 @@ fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
         if bytes.len() % 4096 != 0 && !bytes.ends_with(&[0]) {
             fs::write(last, [&bytes, tail].concat())?;
         }
+        if !keeps_floors {
+            remove_floor(cluster, node)?;
+        }
     }
     STANDBYS.iter().try_for_each(|node| cluster.start_node(node))?;
     let primary = cluster.wait_new_primary(epoch)?.primary.context("no primary")?;
@@ -93,7 +106,7 @@ fn rows_lost_in_a_power_cut(cluster: &Cluster) -> Result<usize> {
 fn a_power_cut_loses_nothing(database: TestDatabase) {
     scenario_on(database, "flush", with_disks(), |s| {
         ensure!(NodeSession::of(&s.cluster, "n2")?.value("select @@sync_relay_log")? == "0");
-        ensure!(rows_lost_in_a_power_cut(&s.cluster)? == 0);
+        ensure!(rows_lost_in_a_power_cut(&s.cluster, true)? == 0);
         Ok(())
     });
 }
@@ -131,6 +144,8 @@ fn a_restart_keeps_what_follows_a_repeated_xid(database: TestDatabase) {
         for node in &standbys {
             let (file, at) = row_in(node)?;
             fs::File::options().write(true).open(file)?.set_len(at as u64 + 20)?;
+            // A transaction that a crash cuts off was never acknowledged.
+            remove_floor(cluster, node)?;
             cluster.start_node(node)?;
         }
         let primary = cluster.wait_new_primary(before.epoch)?.primary.context("no primary")?;
@@ -167,7 +182,7 @@ fn a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows(database: Te
         })?;
         wait_until("the restarts", SOON, || Ok(!databases.into_iter().any(Process::alive)))?;
         fs::write(&fault, "0")?;
-        ensure!(rows_lost_in_a_power_cut(cluster)? > 0, "the power cut proves nothing");
+        ensure!(rows_lost_in_a_power_cut(cluster, false)? > 0, "the power cut proves nothing");
         Ok(())
     });
 }
@@ -187,7 +202,7 @@ fn a_mixed_cluster_loses_nothing() -> Result<()> {
             let read = || NodeSession::of(cluster, node)?.value("select @@sync_relay_log");
             wait_until("the node's own way to flush", SOON, || Ok(read()? == setting))?;
         }
-        ensure!(rows_lost_in_a_power_cut(cluster)? == 0);
+        ensure!(rows_lost_in_a_power_cut(cluster, true)? == 0);
         Ok(())
     });
     Ok(())

@@ -197,6 +197,13 @@ fn standbys_that_are_stuck_give_up_their_log(database: TestDatabase) {
         }
         let fatal = "begin; insert into app.good values (2); insert into app.unlogged values (1); commit";
         fatal.split("; ").try_for_each(|statement| session.rows(statement).map(drop))?;
+        // A voter saves its floor once a second. After two changes, the floor is past that commit.
+        let floor = || std::fs::read(cluster.node(&status.standbys()[1]).dir.join("state/floor.json")).ok();
+        for row in [3, 4] {
+            let before = floor();
+            session.rows(&format!("insert into app.good values ({row})"))?;
+            wait_until("a higher floor", SOON, || Ok(floor() != before))?;
+        }
         locks.iter().try_for_each(|local| local.rows("unlock tables").map(drop))?;
         for standby in status.standbys() {
             wait_event(cluster, &[&format!("{standby}: it can't apply the primary's log")], SOON)?;
@@ -217,6 +224,12 @@ fn standbys_that_are_stuck_give_up_their_log(database: TestDatabase) {
             })?;
             let _ = std::fs::rename(node.data().join(".trine-received"), node.dir.join("saved"));
         }
+        cluster.wait_status("the election to stop at the floor", SOON, |now| {
+            now.primary.is_none() && now.alarms.iter().any(|alarm| alarm.contains("a disk has lost them"))
+        })?;
+        wait_until("the loss to be accepted", SOON, || {
+            cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"]).map(|_| true)
+        })?;
         cluster.wait_new_primary(status.epoch)?;
         ensure!(NodeSession::of(cluster, &cluster.primary()?)?.value("select a from app.good")? == "1");
         // The steps are for a primary whose disk is gone. Its copy could follow, and keep the unlogged table.

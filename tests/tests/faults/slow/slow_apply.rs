@@ -40,6 +40,9 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         let (status, lost) = (cluster.wait_healthy()?, cluster.primary()?);
         let standbys = status.standbys();
         let session = NodeSession::of(cluster, &lost)?;
+        // A fresh clone would be no witness. And without the pause, an outvoted copy is rebuilt at once.
+        wait_until("equal copies", SOON, || cluster.trine_ok(&["verify"]).map(|_| true))?;
+        cluster.trine_ok(&["pause", "--reason", "a test"])?;
         let own = session.value("select @@server_id")?;
         let odd = NodeSession::of(cluster, &standbys[0])?.value("select @@server_id")?;
         for statement in [
@@ -57,7 +60,11 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
             session.rows(statement)?;
         }
         let said = format!("{:?}", cluster.trine(&["verify"])?);
-        ensure!(said.contains(&format!("differs on {}:", standbys[0])), "{said}");
+        ensure!(said.contains(&format!("differs on {}: its copy is rebuilt", standbys[0])), "{said}");
+        cluster.wait_status("the verdict", SOON, |now| {
+            let problem = now.node(&standbys[0]).and_then(|node| node.problem.as_ref());
+            problem.is_some_and(|text| text.contains("its copy is damaged"))
+        })?;
         session.rows("update app.slow set i = app.held(i)")?;
         for standby in &standbys {
             let session = NodeSession::of(cluster, standby)?;
@@ -75,10 +82,13 @@ fn the_table_is_named_and_the_copy_that_differs_is_passed_over(database: TestDat
         let primary = cluster.wait_new_primary(status.epoch)?.primary;
         ensure!(primary.as_ref() == standbys.get(1), "{primary:?} is elected");
 
-        NodeSession::of(cluster, &standbys[1])?.rows("drop table app.odd")?;
+        cluster.trine_ok(&["resume"])?;
         cluster.start_node(&lost)?;
         release_applier(cluster, &lost)?;
-        cluster.wait_status("the end of the alarm", SOON, |s| s.is_healthy() && s.alarms.is_empty()).map(drop)
+        cluster.wait_status("the end of the alarm", 2 * SOON, |s| s.is_healthy() && s.alarms.is_empty())?;
+        let row = NodeSession::of(cluster, &standbys[0])?.value("select i from app.odd")?;
+        ensure!(row == "0", "the outvoted copy was not replaced");
+        Ok(())
     });
 }
 

@@ -24,7 +24,10 @@ fn a_damaged_page_is_an_alarm_and_restores_avoid_its_backup() -> Result<()> {
     let store = TestStore::create("pages")?;
     let cluster = Cluster::up("store-pages", &store.options(Options::local()))?;
     wait_restorable(&cluster).with_context(|| cluster.describe())?;
-    let (primary, node) = (cluster.primary()?, cluster.status()?.standbys().pop().context("no standby")?);
+    // The first backup would be suspect if it were of the damaged node.
+    let first = backups(&store, &cluster)?.remove(0);
+    let node = cluster.status()?.standbys().into_iter().find(|node| first["node"] != node.as_str());
+    let (primary, node) = (cluster.primary()?, node.context("no standby")?);
     let sql = cluster.sql(&primary, "app")?;
     sql.value("create table t with (autovacuum_enabled = off) as select generate_series(1, 1000) as n")?;
     let path = sql.value("select pg_relation_filepath('t')")?;
@@ -34,21 +37,37 @@ fn a_damaged_page_is_an_alarm_and_restores_avoid_its_backup() -> Result<()> {
     wait_until("the standby to apply the checkpoint", SOON, || Ok(standby.value(&has_applied)? == "t"))?;
     standby.value("checkpoint")?;
 
-    let file = File::options().read(true).write(true).open(cluster.node(&node).data().join(&path))?;
-    let (mut intact, at) = ([0; 100], 3 * 8192 - 100);
-    file.read_exact_at(&mut intact, at)?;
-    file.write_all_at(&[0xAB; 100], at)?;
+    // Otherwise the copy would be replaced while the backup ends.
+    cluster.trine_ok(&["pause", "--reason", "to look at the damage"])?;
+    let file = File::options().write(true).open(cluster.node(&node).data().join(&path))?;
+    file.write_all_at(&[0xAB; 100], 3 * 8192 - 100)?;
     let damage = format!("block 2 of {path} has a wrong checksum");
-    let refused = cluster.trine(&["backup", "--node", &node])?;
-    let said = String::from_utf8_lossy(&refused.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    ensure!(!refused.status.success() && said.contains(&damage), "{said}");
+    let fails = |arguments: &[&str], words: &str| {
+        let refused = cluster.trine(arguments)?;
+        let said = String::from_utf8_lossy(&refused.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        ensure!(!refused.status.success() && said.contains(words), "{said}");
+        Ok(())
+    };
+    fails(&["backup", "--node", &node], "copy is damaged")?;
+    cluster.wait_status("the damage to be a problem", SOON, |status| {
+        let problem = status.node(&node).and_then(|shown| shown.problem.as_ref());
+        status.health == "degraded" && problem.is_some_and(|text| text.contains(&damage))
+    })?;
+    // Only a backup with a name is made of such a copy.
+    fails(&["backup", "--name", "damaged", "--node", &node], &damage)?;
     let all = backups(&store, &cluster)?;
     ensure!(all.iter().map(|backup| backup["damage"].as_str()).eq([None, Some(damage.as_str())]), "{all:?}");
     wait_event(&cluster, &[&damage], SOON)?;
-    cluster.wait_status("the damage to be a problem", SOON, |status| status.health == "degraded")?;
     ensure!(store.restored_value(&cluster, "latest", "select sum(n) from t")? == "500500");
 
-    file.write_all_at(&intact, at)?;
+    cluster.trine_ok(&["resume"])?;
+    wait_event(&cluster, &[&format!("{node} needs a whole new copy"), &damage], SOON)?;
+    cluster.wait_status("the new copy", SOON, |status| {
+        let is_sound = |text: &String| !text.contains("its copy is damaged");
+        status.node(&node).is_some_and(|shown| shown.state == "running" && shown.problem.iter().all(is_sound))
+    })?;
+    let copy = || cluster.sql(&node, "app")?.value("select sum(n) from t");
+    wait_until("the rows of the new copy", SOON, || Ok(copy()? == "500500"))?;
     cluster.trine_ok(&["backup", "--node", &node])?;
     cluster.wait_healthy().map(drop)
 }

@@ -92,10 +92,8 @@ fn damage_on_the_primary_makes_another_one_lead() {
         // The former primary has applied the end of its log again, or was repaired or rebuilt.
         ensure!(said.contains("are equal"), "{said}");
         let events = s.cluster.trine_ok(&["events", "--json"])?;
-        ensure!(
-            events.contains("the primary among them: another node takes over"),
-            "no event says so: {events}"
-        );
+        let verdict = format!("differs on {primary}, the primary: another node takes over");
+        ensure!(events.contains(&verdict), "no event says so: {events}");
         for other in s.cluster.nodes().iter().filter(|node| node.name != primary) {
             ensure!(s.new_copies(&other.name)?.is_empty(), "{} was made anew", other.name);
         }

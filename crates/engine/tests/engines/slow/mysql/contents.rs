@@ -188,7 +188,8 @@ async fn no_function_of_app_runs_as_a_superuser(cluster: Cluster) {
     let mut app = primary.session("app", APP_PASSWORD).await.unwrap();
     for statement in [
         "create table app.a (i int)",
-        "insert into app.a values (1)",
+        // These rows take 9 s at the pace below, and a comparison reads those of 8 s without a pause.
+        &format!("insert into app.a values {}", ["(1)"; 20].join(", ")),
         "create table app.t (i int)",
         "create function app.f() returns int deterministic sql security invoker begin \
          if user() like 'trine%' then set global max_connect_errors = 77; end if; return 1; end",
