@@ -16,8 +16,6 @@ pub(super) mod kind {
     /// Says how the events after it are written.
     pub(crate) const FORMAT: u8 = 15;
     pub(crate) const XID: u8 = 16;
-    /// Comes before the rows that a statement has changed.
-    pub(crate) const TABLE_MAP: u8 = 19;
     pub(crate) const MYSQL_GTID: u8 = 33;
     pub(crate) const MYSQL_ANONYMOUS_GTID: u8 = 34;
     pub(crate) const MYSQL_PREVIOUS_GTIDS: u8 = 35;

@@ -29,7 +29,7 @@ fn a_crashed_primary_leads_again_only_if_its_crash_is_forgotten() {
 #[test]
 fn only_the_floor_notices_that_a_log_has_lost_its_end() {
     let steps = [
-        step(100, 3000, Fault::PowerOff(TargetNode::Node(2))),
+        step(1000, 2100, Fault::PowerOff(TargetNode::Node(2))),
         step(3000, 100, Fault::DiskLies(TargetNode::Node(1), DiskLie::Log)),
         step(3000, 8000, Fault::PowerOff(TargetNode::Node(0))),
     ];

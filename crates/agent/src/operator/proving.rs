@@ -95,7 +95,7 @@ impl Round {
             if let Some(odd) = of(name).find(|d| matches!(d.outcome, Remedy::Rebuild | Remedy::Primary)) {
                 (record.proof, record.wrong_ms) = (Proof::Damaged, self.begun_ms);
                 record.damage = Some(format!("{} differs from two equal copies", odd.what));
-                record.is_worth_keeping |= keeps && odd.outcome == Remedy::Primary;
+                record.is_worth_keeping |= keeps;
             } else if of(name).any(|d| d.outcome == Remedy::Repaired) {
                 record.wrong_ms = self.begun_ms;
             }

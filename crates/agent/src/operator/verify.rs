@@ -150,7 +150,12 @@ pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
     let (mut schedule, mut attempts) =
         (VerifySchedule::new(Epoch::ZERO, node.clock.now()), Attempts::default());
     loop {
-        let pause = if known_problems(node).is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let pause = match known_problems(node).is_empty() {
+            true => CHECK_INTERVAL,
+            // Each comparison of pages begins with a checkpoint.
+            false if node.config().volume.is_none() && is_physical(node) => QUICK_CHECK_INTERVAL,
+            false => RECHECK_INTERVAL,
+        };
         let mut call = timeout(pause, next_call(node, &attempts, || None)).await.ok();
         if !leads(node) {
             continue;
@@ -190,6 +195,11 @@ pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
         }
         schedule.last_comparison = Some(node.clock.now());
     }
+}
+
+/// Whether the copies can differ only by damage. A log of statements and rows can be bypassed.
+fn is_physical(node: &Node) -> bool {
+    node.engine.offset_unit() == OffsetUnit::Bytes
 }
 
 pub(super) fn known_problems(node: &Node) -> BTreeMap<NodeName, String> {
@@ -235,16 +245,17 @@ async fn recheck(node: &Arc<Node>, engine: &Verifying, suspects: &mut Vec<String
 
 /// Leaves those differences to a person that are no reason to give a copy up.
 fn weighed(node: &Node, round: &Round, mut seen: Verification) -> Verification {
-    // Clients have seen the primary's result of DDL. And rows beside a table that only the primary has are
-    // most likely those of a dump.
-    let spares_primary = !node.comparisons.differing.borrow().is_empty()
-        || node.engine.has_unchecked_ddl()
-        || seen.differences.iter().any(|d| d.outcome == Remedy::Person && d.nodes.contains(node.me()));
+    // Clients have seen the primary's result of DDL.
+    let spares_primary = !node.comparisons.differing.borrow().is_empty() || node.engine.has_unchecked_ddl();
+    // Rows beside a table that only one node has are most likely those of a dump.
+    let for_person = seen.differences.iter().filter(|d| d.outcome == Remedy::Person);
+    let with_dump: BTreeSet<NodeName> = for_person.flat_map(|d| d.nodes.clone()).collect();
     for difference in &mut seen.differences {
+        let has_dump = !difference.nodes.is_disjoint(&with_dump);
         let is_spared = match difference.outcome {
-            Remedy::Primary => spares_primary,
+            Remedy::Primary => has_dump || spares_primary,
             // An older version takes no verdict.
-            Remedy::Rebuild => !difference.nodes.iter().all(|name| round.has(name)),
+            Remedy::Rebuild => has_dump || !difference.nodes.iter().all(|name| round.has(name)),
             _ => false,
         };
         if is_spared {
@@ -256,8 +267,7 @@ fn weighed(node: &Node, round: &Round, mut seen: Verification) -> Verification {
 
 /// Tells the nodes what `seen` says about their copies. Returns the copies that it has proved.
 fn judge(node: &Node, round: &Round, seen: &Verification) -> Vec<String> {
-    // Only a log of statements and rows can be bypassed.
-    let verdicts = round.verdicts(seen, node.engine.offset_unit() != OffsetUnit::Bytes);
+    let verdicts = round.verdicts(seen, !is_physical(node));
     let proved = round.newly_proved(&verdicts).into_iter().map(str::to_owned).collect();
     verdicts.get(node.me()).inspect(|own| node.proof.adopt(own, node.clock.wall_ms()));
     node.comparisons.verdicts.send_modify(|all| all.extend(verdicts));

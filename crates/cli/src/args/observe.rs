@@ -156,8 +156,8 @@ definitions, and volumes by their files. If two equal copies differ from the thi
 rebuilt; if that is the primary, another node takes over first. Any other difference raises an alarm, and \
 `trine doctor` says what to do.
 
-The cluster also compares by itself, slowly: after a crash, and once a day (engine.verify_every_h), or once a \
-week for a volume (volume.verify_every_h).
+The cluster also compares by itself, slowly: after a crash, and once a day (engine.verify_every_h), or \
+once a week for a volume (volume.verify_every_h).
 
 Exit 0: all copies are equal (again). Exit 1: a difference remains, or the comparison is not complete. \
 Ctrl-C ends the waiting, not the comparison.

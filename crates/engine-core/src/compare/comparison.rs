@@ -105,9 +105,10 @@ impl<R: Reader> Comparison<'_, R> {
         let found = suspects.vote(self.me, &self.progress.borrow(), R::IS_PHYSICAL);
         let mut told = BTreeMap::<String, Nodes>::new();
         for odd in found {
-            // A user may have made the object without the log, and then only the primary has it.
-            let is_users = odd.outcome == Remedy::Primary && !R::IS_PHYSICAL;
-            for entry in odd.entries.keys() {
+            for (entry, (own, others)) in &odd.entries {
+                // A user may have made the object without the log, on this primary or on a former one.
+                let is_extra = odd.outcome == Remedy::Rebuild && own.is_some() && others.is_none();
+                let is_users = !R::IS_PHYSICAL && (odd.outcome == Remedy::Primary || is_extra);
                 let name = suspects.names.get(entry).cloned().unwrap_or_else(|| "something".to_owned());
                 self.report(name.clone(), &odd.nodes, if is_users { Remedy::Person } else { odd.outcome });
                 told.entry(name).or_default().extend(odd.nodes.clone());

@@ -203,10 +203,10 @@ async fn two_witnesses_outvote_a_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_person_decides_on_what_a_user_may_have_made_on_the_primary() {
+async fn a_person_decides_on_what_a_user_may_have_made_on_one_node() {
     let add = |data: &mut Data| drop(data.tables.insert("d".into(), vec![1]));
     Logical::new(3).with(1, add).finds(&["table d: Person n1"], ALL).await;
-    Logical::new(3).with(2, add).finds(&["table d: Rebuild n2"], ALL).await;
+    Logical::new(3).with(2, add).finds(&["table d: Person n2"], ALL).await;
     Logical::new(3).set(1, "a", 0, 1).finds(&["table a (has a different definition): Person n1"], ALL).await;
     Physical::new(3)
         .set(1, "a", 0, 1)

@@ -74,6 +74,8 @@ struct MysqlContentReader {
     damage: Arc<Damage>,
     /// The tables that are listed. `None`: all.
     only: Option<TableWords>,
+    /// Whether they are listed with their sizes. That opens each table, and takes too long for an answer.
+    measures: bool,
 }
 
 impl Mysql {
@@ -118,8 +120,12 @@ impl Mysql {
 
     /// Answers the primary's questions about the content of this node's copy.
     pub(super) async fn serve_comparison(&self, stream: BoxStream) -> io::Result<()> {
+        // Until then, a table's definition and triggers differ from those on the other nodes.
+        if self.may_lack_rows() {
+            return Err(io::Error::other("the MEMORY tables are not refilled yet"));
+        }
         let contents = self.content_reader().await.map_err(|e| io::Error::other(e.chain()))?;
-        serve(stream, contents).await
+        serve(stream, MysqlContentReader { measures: false, ..contents }).await
     }
 
     async fn content_reader(&self) -> Result<MysqlContentReader, EngineError> {
@@ -141,7 +147,13 @@ impl Mysql {
         session.run(ACTION, &set).await?;
         // With `serializable`, a transaction would lock the rows that it reads.
         session.run(ACTION, "set session transaction isolation level repeatable read").await?;
-        Ok(MysqlContentReader { session, dialect, damage: Arc::clone(&self.damage), only: None })
+        Ok(MysqlContentReader {
+            session,
+            dialect,
+            damage: Arc::clone(&self.damage),
+            only: None,
+            measures: true,
+        })
     }
 }
 
@@ -196,8 +208,13 @@ impl Reader for MysqlContentReader {
             let is_innodb = column::<String>(&row, 2).is_some_and(|engine| engine == "InnoDB");
             let whole =
                 |bytes, at_once| RowRange::whole(schema.clone(), table.clone(), bytes, at_once, is_innodb);
-            let sizes = self.sizes(&schema, &table).await;
-            let (bytes, row_bytes) = match self.unlock(sizes).await {
+            let sizes = if self.measures {
+                let sizes = self.sizes(&schema, &table).await;
+                self.unlock(sizes).await
+            } else {
+                Ok((0, 0))
+            };
+            let (bytes, row_bytes) = match sizes {
                 Ok(sizes) => sizes,
                 // If the error stays, the attempt to read the table reports it.
                 Err(e) if self.unreadable(&whole(0, 1), &e).is_some() || error_code(&e).is_some() => (0, 0),

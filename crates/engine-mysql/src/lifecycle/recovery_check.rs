@@ -4,15 +4,12 @@
 //! position claims rows that the copy lacks. If the binary log does, the copy would apply transactions twice.
 //!
 //! - The agent records the flushed LSN while the database runs, and the recovery must reach it.
-//! - MariaDB's InnoDB stores the binlog position of its last commit. The binary log must reach it, and each
-//!   later transaction there must have been found prepared.
-//! - MySQL's InnoDB stores only GTIDs. The binary log must have them. The other direction can't be seen,
-//!   because the start adds the GTIDs of the binary log to InnoDB's before anybody can look.
+//! - MariaDB's InnoDB stores the binlog position of its last commit. The binary log must reach it.
+//! - MySQL's InnoDB stores only GTIDs. The binary log must have them.
 //!
 //! The databases report these numbers only in their log, before any client can write to it. A number that is
 //! missing there leads to no verdict: the comparison of the copies still follows.
 
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,8 +23,6 @@ use trine_engine_core::guard::{blocking, tail};
 use trine_platform::if_found;
 
 use crate::backup::end_before;
-use crate::binlog_format::{HEADER, kind};
-use crate::binlog_reader::{Checked, EventFile};
 use crate::damage::{StartRecord, UncheckedStart};
 use crate::dialect::{Dialect, mariadb, mysql};
 use crate::log_end::count_of;
@@ -44,13 +39,6 @@ const LOG_IS_SHORT: &str = "the binary log has lost transactions that InnoDB has
 const LSN_INTERVAL: Duration = Duration::from_millis(100);
 /// How much of the log of a start is read, at most.
 const MAX_LOG_BYTES: u64 = 64 << 20;
-/// The place in a format event with the time of the server's start. Only the first file of a run has one.
-const STARTED_AT: usize = HEADER + 52;
-
-/// Whether InnoDB's position covers each commit: another engine may have its own commits, and the truncation
-/// of an undo tablespace drops positions.
-const STORES_ALL: &str = "select count(*) = 0 and not @@innodb_undo_log_truncate \
-    from information_schema.engines where xa = 'YES' and engine <> 'InnoDB'";
 
 impl Mysql {
     /// Notes the binlog position that InnoDB has in the new copy in `folder`, if it is known.
@@ -177,14 +165,7 @@ impl Mysql {
             nearest.is_some_and(|(path, length)| (number_of(path), length + more) < (Some(file), offset))
         };
         let is_own = if last.stored.is_some() { stored > last.stored } else { !is_beyond(before.cut) };
-        if is_own && is_beyond(0) {
-            return Ok((Some(LOG_IS_SHORT), record));
-        }
-        let (logs, prepared) = (self.paths.logs(), prepared_count(log));
-        let has_more = blocking(move || has_more_commits(&logs, (file, offset), prepared)).await;
-        // The position of a source may be within an event.
-        let is_lost = has_more.unwrap_or(false) && session.value::<bool>(ACTION, STORES_ALL).await?;
-        Ok((is_lost.then_some(DATA_IS_SHORT), record))
+        Ok(((is_own && is_beyond(0)).then_some(LOG_IS_SHORT), record))
     }
 
     /// Records the flushed LSN of the running database until it ends, unless this is under way.
@@ -246,35 +227,4 @@ fn recovered_lsn(line: &str) -> Option<u64> {
 pub(crate) fn stored_position(line: &str) -> Option<(String, u64)> {
     let (name, offset) = line.split_once(" Last binlog file ")?.1.split_once(", position ")?;
     Some((name.trim_matches('\'').to_owned(), offset.parse().ok()?))
-}
-
-/// How many prepared transactions MariaDB's recovery has found. It names each of them twice.
-fn prepared_count(log: &str) -> usize {
-    let named =
-        |how| log.lines().filter(|line| line.contains("InnoDB: Transaction ") && line.contains(how)).count();
-    named("XA prepared state").max(named("prepared state after recovery"))
-}
-
-/// Whether the run before the present one has logged more than `limit` commits of rows after a position.
-/// Those of earlier runs may have been committed by a recovery, which stores no position.
-fn has_more_commits(logs: &Path, (number, offset): (u32, u64), limit: usize) -> io::Result<bool> {
-    let (files, mut commits) = (binlogs_in(logs)?, 0);
-    for path in files.iter().rev().skip(1).take_while(|path| number_of(path) >= Some(number)) {
-        let (mut file, mut has_rows) = (EventFile::open(path, Checked::All)?, false);
-        let Some(format) = file.format_event()? else { return Ok(false) };
-        if number_of(path) == Some(number) {
-            file.seek(offset)?;
-        }
-        while let Some(event) = file.next_event()? {
-            commits += usize::from(has_rows && event.kind == kind::XID);
-            has_rows = event.kind == kind::TABLE_MAP || (has_rows && event.kind != kind::MARIADB_GTID);
-            if commits > limit {
-                return Ok(true);
-            }
-        }
-        if format.get(STARTED_AT..STARTED_AT + 4) != Some(&[0; 4]) {
-            break;
-        }
-    }
-    Ok(false)
 }

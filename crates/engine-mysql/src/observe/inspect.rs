@@ -212,7 +212,8 @@ impl Mysql {
             let held = self.gate.of(database).and_then(|gate| gate.alarm());
             seen.alarm = self.foreign_acks_alarm().or(held).or(stalled);
         } else {
-            let status = self.replication_status(&mut session).await?.unwrap_or_default();
+            let status = self.replication_status(&mut session).await?;
+            let (has_channel, status) = (status.is_some(), status.unwrap_or_default());
             let received = status.received.number.max(last);
             self.follow_epochs(&mut session, log_end::epoch_of(last)).await;
             seen.role = Some(Role::Standby);
@@ -249,8 +250,10 @@ impl Mysql {
                     if log_end::epoch_of(received) == log_end::epoch_of(last) { received - last } else { 0 };
                 seen.applying = self.applier_work(&mut session, left).await.unwrap_or_default();
             }
-            // Only progress ends a fault: this status may be older than the fault, or of another channel.
-            self.running().replay_fault.take_if(|fault| fault.log.start < last);
+            // This status may be older than the fault, or of another channel. So only progress ends a fault,
+            // or a person who gives up the relay log.
+            let is_given_up = !has_channel && !has_saved_log();
+            self.running().replay_fault.take_if(|fault| fault.log.start < last || is_given_up);
             self.note_applier_error(&mut session, &status).await?;
             if !seen.streaming {
                 seen.receiver_error = status.applier_error.or(status.receiver_error);

@@ -148,7 +148,8 @@ impl Postgres {
     /// file counts as needed as long as its folder is.
     pub(super) async fn is_in_catalog(&self, session: &PgSession, path: &str) -> Result<bool, EngineError> {
         const PERSISTENCE: &str = "select from pg_class \
-            where oid = pg_filenode_relation($1, $2) and relpersistence::text = $3";
+            where oid = pg_filenode_relation($1, $2) and relpersistence::text = $3 \
+            and pg_relation_filepath(oid) = $4";
         let in_database;
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         let Some((tablespace, number, persistence)) = relation_of(path) else {
@@ -164,7 +165,9 @@ impl Postgres {
             in_database = self.new_session_in(&name).await?;
             &in_database
         };
-        let found = session.client.query_opt(PERSISTENCE, &[&tablespace, &number, &persistence]).await;
+        // A client can put any spelling of a relation's number into an error.
+        let main = path.trim_end_matches("_init");
+        let found = session.client.query_opt(PERSISTENCE, &[&tablespace, &number, &persistence, &main]).await;
         Ok(found.map_err(EngineError::sql(ACTION))?.is_some())
     }
 }

@@ -18,7 +18,7 @@ use trine_platform::if_found;
 
 use super::page::PageFormat;
 use super::status_log::{self, SEGMENT_BYTES};
-use super::{ACTION, FileKind, FilePart, PgContentReader, bytes_of, unreadable};
+use super::{ACTION, ComparedFile, FilePart, PgContentReader, bytes_of, unreadable};
 use crate::observe::damage::{DATABASES, locate, text};
 
 /// The files that `initdb` makes have lower numbers than this.
@@ -38,16 +38,16 @@ const RELATIONS: &str = "select path || case relpersistence when 'u' then '_init
 
 type Table = ComparedTable<FilePart>;
 
-fn table(name: String, path: String, kind: FileKind) -> Table {
+fn table(name: String, path: String, kind: ComparedFile) -> Table {
     ComparedTable { name, bytes: 0, whole: FilePart { path, kind } }
 }
 
-fn file(path: String, kind: FileKind) -> Table {
+fn file(path: String, kind: ComparedFile) -> Table {
     table(format!("file {path}"), path, kind)
 }
 
-const fn pages(format: PageFormat) -> FileKind {
-    FileKind::Pages { format, from: 0, to: 0 }
+const fn pages(format: PageFormat) -> ComparedFile {
+    ComparedFile::Pages { format, from: 0, to: 0 }
 }
 
 /// Whether the database has refused for a reason that load, a lock, a restart or a password does not explain.
@@ -59,13 +59,13 @@ pub(super) fn is_lasting(error: &EngineError) -> bool {
 
 impl PgContentReader {
     pub(super) async fn list(&self) -> Result<Vec<Table>, EngineError> {
-        let mut tables = vec![file("global/pg_filenode.map".to_owned(), FileKind::Small)];
+        let mut tables = vec![file("global/pg_filenode.map".to_owned(), ComparedFile::Small)];
         let mut closed = Vec::new();
         for database in self.session.client.query(DATABASES, &[]).await.map_err(EngineError::sql(ACTION))? {
             let (folder, name): (String, _) = (database.get(0), text(&database, 1));
             let small = ["pg_filenode.map", "PG_VERSION"];
-            tables.extend(small.map(|name| file(format!("{folder}/{name}"), FileKind::Small)));
-            let login = table(format!("database {name}"), folder.clone(), FileKind::Database);
+            tables.extend(small.map(|name| file(format!("{folder}/{name}"), ComparedFile::Small)));
+            let login = table(format!("database {name}"), folder.clone(), ComparedFile::Database);
             match if database.get(2) { Some(self.relations(&name).await) } else { None } {
                 Some(Ok(relations)) => {
                     tables.extend(relations.iter().map(|row| relation(row, &name)).chain([login]))
@@ -93,11 +93,11 @@ impl PgContentReader {
                 let needed = paths.filter(|path| numbers.are_in(path));
                 tables.extend(
                     needed
-                        .map(|path| Table { bytes: SEGMENT_BYTES, ..file(path, FileKind::Status(numbers)) }),
+                        .map(|path| Table { bytes: SEGMENT_BYTES, ..file(path, ComparedFile::Status(numbers)) }),
                 );
             }
             for table in &mut tables {
-                if let FileKind::Pages { to, .. } = &mut table.whole.kind {
+                if let ComparedFile::Pages { to, .. } = &mut table.whole.kind {
                     *to = rules.count_pages(&data, &table.whole.path)?;
                     table.bytes = bytes_of(*to);
                 }

@@ -56,12 +56,12 @@ const FIRST_ENTRY: u64 = 2;
 pub(crate) struct FilePart {
     /// The path in the data directory. For a relation, that of its first segment.
     path: String,
-    kind: FileKind,
+    kind: ComparedFile,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum FileKind {
+enum ComparedFile {
     /// The pages of a relation from `from` up to, but not including, `to`.
     Pages { format: PageFormat, from: u32, to: u32 },
     /// A segment of `pg_xact` or `pg_multixact`.
@@ -166,14 +166,14 @@ impl PgContentReader {
             (self.postgres.paths.data.clone(), self.rules, part.clone());
         blocking(move || {
             let Some(file) = if_found(open_in(&data, &path))? else { return Ok(None) };
-            if let FileKind::Pages { format, from, to } = kind {
+            if let ComparedFile::Pages { format, from, to } = kind {
                 return rules.read(&data, &path, format, from..to).map(Some);
             }
             let mut bytes = Vec::new();
             file.take(status_log::SEGMENT_BYTES).read_to_end(&mut bytes)?;
             let mut content = Content { bytes: bytes.len() as u64, ..Content::default() };
             match kind {
-                FileKind::Status(numbers) => numbers.add_to(&mut content, &path, &bytes),
+                ComparedFile::Status(numbers) => numbers.add_to(&mut content, &path, &bytes),
                 _ => content.add(FIRST_ENTRY, xxh3_64(&bytes)),
             }
             Ok(Some(content))
@@ -186,7 +186,7 @@ impl PgContentReader {
         if !self.dropped.contains(&part.path) {
             match self.postgres.is_in_catalog(&self.session, &part.path).await {
                 Ok(false) => drop(self.dropped.insert(part.path.clone())),
-                Ok(true) if matches!(part.kind, FileKind::Pages { .. }) => {
+                Ok(true) if matches!(part.kind, ComparedFile::Pages { .. }) => {
                     return Ok(self.note_damage(part, unreadable("the file is missing")));
                 }
                 Err(error) if !listing::is_lasting(&error) => return Err(error),
@@ -194,7 +194,7 @@ impl PgContentReader {
             }
         }
         let entries = match part.kind {
-            FileKind::Pages { from, to, .. } => relation::entry(from)..relation::entry(to),
+            ComparedFile::Pages { from, to, .. } => relation::entry(from)..relation::entry(to),
             _ => FIRST_ENTRY..FIRST_ENTRY + 1,
         };
         Ok(Content { overwritten: entries.chain([Content::UNREADABLE]).collect(), ..Content::default() })
@@ -286,7 +286,7 @@ impl Reader for PgContentReader {
 
     /// A path outlasts a rename. The small files that all tables depend on come first.
     fn item(table: &ComparedTable<FilePart>) -> String {
-        format!("{} {}", u8::from(matches!(table.whole.kind, FileKind::Pages { .. })), table.whole.path)
+        format!("{} {}", u8::from(matches!(table.whole.kind, ComparedFile::Pages { .. })), table.whole.path)
     }
 
     fn label(table: &ComparedTable<FilePart>) -> String {
@@ -295,8 +295,8 @@ impl Reader for PgContentReader {
 
     fn resume(whole: &FilePart, rest: FilePart) -> FilePart {
         match (whole.kind, rest.kind) {
-            (FileKind::Pages { format, to, .. }, FileKind::Pages { from, .. }) => {
-                FilePart { kind: FileKind::Pages { format, from: from.min(to), to }, ..rest }
+            (ComparedFile::Pages { format, to, .. }, ComparedFile::Pages { from, .. }) => {
+                FilePart { kind: ComparedFile::Pages { format, from: from.min(to), to }, ..rest }
             }
             _ => whole.clone(),
         }
@@ -304,15 +304,15 @@ impl Reader for PgContentReader {
 
     async fn read_first(&mut self, mut part: FilePart) -> Result<PartRead<FilePart>, EngineError> {
         let mut rest = None;
-        if let FileKind::Pages { format, from, to: end } = part.kind {
+        if let ComparedFile::Pages { format, from, to: end } = part.kind {
             let to = end.min(from.saturating_add(PAGES_PER_READ));
-            part.kind = FileKind::Pages { format, from, to };
-            let kind = FileKind::Pages { format, from: to, to: end };
+            part.kind = ComparedFile::Pages { format, from, to };
+            let kind = ComparedFile::Pages { format, from: to, to: end };
             rest = (to < end).then(|| FilePart { path: part.path.clone(), kind });
         }
         match self.rows(&part).await {
             Ok(content) => Ok(PartRead::Read { part, content, rest }),
-            Err(error) if part.kind == FileKind::Database && listing::is_lasting(&error) => {
+            Err(error) if part.kind == ComparedFile::Database && listing::is_lasting(&error) => {
                 Ok(PartRead::NotRead(error.chain()))
             }
             Err(error) => Err(error),
@@ -320,7 +320,7 @@ impl Reader for PgContentReader {
     }
 
     async fn rows(&mut self, part: &FilePart) -> Result<Content, EngineError> {
-        if part.kind == FileKind::Database {
+        if part.kind == ComparedFile::Database {
             return self.try_login(&part.path).await;
         }
         match self.read_file(part).await {

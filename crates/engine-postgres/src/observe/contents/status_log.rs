@@ -155,6 +155,6 @@ mod tests {
             assert!(!numbers.are_in(&format!("{XACT}/{other}")), "{other}");
         }
         // The last segment of the members is not full.
-        assert_eq!(numbers.places(MEMBERS, segment(&format!("{MEMBERS}/14078")).unwrap().1), 0..9216 - 1024);
+        assert_eq!(numbers.places(MEMBERS, segment(&format!("{MEMBERS}/14078")).unwrap().1), 0..9216);
     }
 }

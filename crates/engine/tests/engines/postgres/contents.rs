@@ -112,7 +112,8 @@ async fn an_error_of_a_client_only_says_where_to_look() {
     n2.clone_of(&n1).await;
     join(&n1, &[&n2]).await;
     assert!(!n1.engine.is_verification_due().await);
-    let forged = format!("could not open file \"{}\" \"base/5/99999\"", path.display());
+    let others = "base/5/99999 base/5/01259 pg_tblspc/1/x/5/1259";
+    let forged = format!("could not open file \"{}\" {others}", path.display());
     for raise in ["raise sqlstate 'XX002'".to_owned(), format!("raise '{forged}'")] {
         n2.sql_as("app", &n2.config.app_password, &format!("do $$ begin {raise}; end $$")).await.unwrap_err();
         wait_until("a comparison is due", || async {

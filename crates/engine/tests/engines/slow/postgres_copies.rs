@@ -111,10 +111,12 @@ async fn kinds_of_files(other: &Client) -> Vec<(String, PathBuf)> {
             case relkind when 'i' then 'index' when 'S' then 'sequence' else 'table' end, \
             relnamespace::regnamespace, relname, case when not relisshared then ' in other' end), \
         pg_relation_filepath(oid) || case relname when 'mapped' then '_vm' else '' end from pg_class \
-        where relname in ('t', 's', 'mapped', 'pg_description', 'pg_shdescription', 'pg_toast_' || 't'::regclass::oid) \
+        where relname in ('t', 's', 'mapped', 'pg_description', 'pg_shdescription', \
+            'pg_toast_' || 't'::regclass::oid) \
         or relname like 't\\_%' and relname <> 't_pkey' \
-        union all select 'file ' || path, path from pg_database, unnest(array['base/' || oid || '/pg_filenode.map', \
-            'pg_xact/0000', 'pg_multixact/offsets/0000', 'pg_multixact/members/0000']) path where datname = 'other'";
+        union all select 'file ' || path, path from pg_database, \
+            unnest(array['base/' || oid || '/pg_filenode.map', 'pg_xact/0000', \
+            'pg_multixact/offsets/0000', 'pg_multixact/members/0000']) path where datname = 'other'";
     let rows = other.query(FILES, &[]).await.unwrap();
     rows.iter().map(|row| (row.get(0), row.get::<_, &str>(1).into())).collect()
 }
@@ -198,11 +200,14 @@ const LOAD: [&str; 6] = [
      | begin | update t set n = -n where i < 60 | rollback",
     "select fill(# * 53 % 4000, # * 53 % 4000 + 40) | select count(*) from t where n = # % 5000 \
      | set enable_seqscan = off | select count(*) from t where n < 2000 \
-     | select count(*) from t where p <@ box '(0,0),(50,3000)' | update mapped set i = i where i = # * 227 % 5000",
-    "begin | select from locked where i < 20 for key share | select from mapped where i = # * 311 % 5000 for share \
+     | select count(*) from t where p <@ box '(0,0),(50,3000)' \
+     | update mapped set i = i where i = # * 227 % 5000",
+    "begin | select from locked where i < 20 for key share \
+     | select from mapped where i = # * 311 % 5000 for share \
      | savepoint a | update locked set i = i where i = # % 20 | commit",
     "vacuum t | insert into shrinks select generate_series(1, 4000) | delete from shrinks | vacuum shrinks \
-     | vacuum freeze mapped | analyze t | insert into unlogged select generate_series(1, 500) | truncate unlogged",
+     | vacuum freeze mapped | analyze t \
+     | insert into unlogged select generate_series(1, 500) | truncate unlogged",
     "create table d# as select * from t limit 300 | create index on d# using gist (p) \
      | create index concurrently on d# (n) | alter table d# set unlogged | alter table d# set logged \
      | vacuum full d# | create temp table x as select 1 | drop table x | alter table d# rename to e \

@@ -57,31 +57,28 @@ async fn lost_redo_is_damage(cluster: Cluster) {
     for node in &nodes {
         match cluster.is_mysql() {
             // A checkpoint would make the sector needless.
-            true => node.root().await.run("set global innodb_idle_flush_pct = 0, global innodb_max_dirty_pages_pct_lwm = 0, global innodb_adaptive_flushing = 0").await,
+            true => {
+                for name in ["idle_flush_pct", "max_dirty_pages_pct_lwm", "adaptive_flushing"] {
+                    node.root().await.run(&format!("set global innodb_{name} = 0")).await;
+                }
+            }
             false => older.push(fs::read(node.data().join("ib_logfile0")).unwrap()),
         }
     }
     insert(&nodes[0], "late").await;
     nodes[1].catch_up(&nodes[0]).await;
     for (at, node) in nodes.iter().enumerate() {
-        // The primary of MariaDB shows that the binlog position is enough, and its standby that the LSN is.
-        if cluster.is_mysql() || at == 1 {
-            let (schema, name) = match cluster.is_mysql() {
-                true => ("performance_schema", "Innodb_redo_log_flushed_to_disk_lsn"),
-                false => ("information_schema", "Innodb_lsn_flushed"),
-            };
-            let asked =
-                format!("select variable_value from {schema}.global_status where variable_name = '{name}'");
-            let lsn: u64 = node.root().await.value(&asked).await.parse().unwrap();
-            node.engine.inspect().await;
-            let recorded = || fs::read_to_string(node.data().join("trine.lsn")).ok()?.trim().parse().ok();
-            wait_until("the LSN is recorded", || async { recorded() >= Some(lsn) }).await;
-        }
+        let (schema, name) = match cluster.is_mysql() {
+            true => ("performance_schema", "Innodb_redo_log_flushed_to_disk_lsn"),
+            false => ("information_schema", "Innodb_lsn_flushed"),
+        };
+        let asked =
+            format!("select variable_value from {schema}.global_status where variable_name = '{name}'");
+        let lsn: u64 = node.root().await.value(&asked).await.parse().unwrap();
+        node.engine.inspect().await;
+        let recorded = || fs::read_to_string(node.data().join("trine.lsn")).ok()?.trim().parse().ok();
+        wait_until("the LSN is recorded", || async { recorded() >= Some(lsn) }).await;
         node.kill_and_wait().await;
-        match at {
-            0 => assert_eq!(node.data().join("trine.lsn").exists(), cluster.is_mysql()),
-            _ => fs::remove_file(node.data().join("trine.start")).unwrap(),
-        }
         match older.get(at) {
             Some(older) => fs::write(node.data().join("ib_logfile0"), older).unwrap(),
             None => drop(zero_sector(&node.data().join("#innodb_redo"), "#ib_redo", "late-40-")),
@@ -151,10 +148,13 @@ async fn no_crash_is_damage(cluster: Cluster) {
              truncate app.c; analyze table app.t; update app.plain set i = 2; create user u"
         ),
         format!(
-            "xa start 'a'; {row}; xa end 'a'; xa commit 'a' one phase; xa start 'b'; {row}; xa end 'b'; xa prepare 'b'"
+            "xa start 'a'; {row}; xa end 'a'; xa commit 'a' one phase; \
+             xa start 'b'; {row}; xa end 'b'; xa prepare 'b'"
         ),
         "xa commit 'b'; set sql_log_bin = 0; create table app.own (i int); insert into app.own values (1)"
             .to_owned(),
+        // MariaDB's InnoDB stores no position for this commit.
+        "create table app.d select * from app.t".to_owned(),
         "load".to_owned(),
     ];
     for (round, epoch) in rounds.iter().zip(3..) {
@@ -178,7 +178,6 @@ async fn no_crash_is_damage(cluster: Cluster) {
             wait_until("the load runs", || async { applied().await > enough }).await;
         }
         let crash = async |node: &Node| {
-            // The second recovery finds no transaction prepared that the first one has committed.
             for _ in 0..if round == "load" { 2 } else { 1 } {
                 node.engine.inspect().await;
                 node.kill_and_wait().await;
