@@ -58,6 +58,11 @@ pub(super) async fn make_backup(
 ) -> Result<Manifest, BackupError> {
     let node = &cx.node;
     node.store.is_backing_up.send_replace(true);
+    // An agent that has just started has no order yet.
+    if node.store.order.borrow().is_none() {
+        request_order(node).await;
+        let _ = timeout(SAMPLE_TIMEOUT, node.store.order.subscribe().wait_for(Option::is_some)).await;
+    }
     let store = present_store(node)?;
     // A directory that is not mounted lists no backups, so a backup seems to be due.
     store.check_present().await?;

@@ -14,7 +14,6 @@ use crate::node::Core;
 ///
 /// # Errors
 /// The store is not open, or fails: a text for people.
-#[allow(dead_code)]
 pub(crate) async fn mark_backups(node: &Arc<Core>, during_ms: Range<u64>) -> Result<(), String> {
     let config = node.config();
     if config.store.is_none() || node.store.source.is_none() {

@@ -93,7 +93,10 @@ impl Postgres {
             Ok(done) => done,
             Err(_) => {
                 let end = match session {
-                    Some(session) => self.log_end(session).await?,
+                    Some(session) => {
+                        self.check_received_log(session).await?;
+                        self.log_end(session).await?
+                    }
                     None => self.closed_log().await?.end,
                 };
                 if let Some(why) = missing_log(end, upstream, history) {

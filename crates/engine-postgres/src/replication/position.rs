@@ -13,6 +13,7 @@ use trine_protocol::{Epoch, Moment, Position, SMALLEST_PAGE};
 
 use super::early_receiver::MIN_BACKLOG;
 use crate::Postgres;
+use crate::control_data::lsn;
 use crate::session::PgSession;
 use crate::timeline::{self, TimelineHistory};
 
@@ -205,8 +206,21 @@ impl Postgres {
         if end.is_multiple_of(SMALLEST_PAGE) {
             return Ok(Sealed::at(at(now.replayed)).with_unfinished_record(at(end)));
         }
-        tracing::error!(now.replayed, end, "the WAL is damaged: its replay stops before its last record");
+        let what = format!("the WAL can't be replayed from {} to {}", lsn(now.replayed), lsn(end));
+        self.mark_damaged(self.database_pid()?, what);
         Ok(Sealed::with_reset_log(at(now.replayed)))
+    }
+
+    /// Looks for damage if the replay waits for WAL that it has received. PostgreSQL would read the same bad
+    /// record for ever, and not ask its primary for it again.
+    pub(crate) async fn check_received_log(&self, session: &PgSession) -> Result<(), EngineError> {
+        let now = self.replay_state(session).await?;
+        let has_record = |end: u64| end > now.replayed && !end.is_multiple_of(SMALLEST_PAGE);
+        if now.waiting && now.received.is_some_and(has_record) {
+            self.cut_replication().await?;
+            let _ = self.sealed_position(session).await?;
+        }
+        Ok(())
     }
 
     /// The end of a sealed standby's log, and its history up to the last whole record. Two copies diverge

@@ -112,9 +112,13 @@ fn a_damaged_copy_of_innodb_is_rebuilt(database: TestDatabase) {
             OpenOptions::new().write(true).open(cluster.node(&standby).data().join("app/large.ibd"))?;
         file.write_all_at(&[0xA5; 16], 20 * 16384 + 4000)?;
         cluster.start_node(&standby)?;
+        let is_rebuild = |event: &serde_json::Value| {
+            let text = event["text"].as_str().unwrap_or_default();
+            text.starts_with(&format!("{standby} needs a whole new copy")) && text.contains("large")
+        };
         wait_until("the damage to be found", SOON, || {
             let _ = read();
-            Ok(cluster.events()?.iter().any(|event| event.to_string().contains("wrong checksum")))
+            Ok(cluster.events()?.iter().any(is_rebuild))
         })?;
         wait_until("a good copy", 4 * SOON, || Ok(read()? == "600000"))
     });

@@ -136,8 +136,8 @@ mod sample {
     }
 }
 
-#[test]
-fn a_failover_to_a_standby_with_damage_in_its_unreplayed_wal_loses_nothing() {
+/// Flips a bit in the WAL that a running standby has not replayed yet.
+fn damage_unreplayed_wal(then: fn(&Cluster) -> Result<()>) {
     with_store(Postgres, |cluster, store| {
         give_role(cluster, false)?;
         let (sound, mut ledger) = (SoundCopies::beside(cluster, &[LIAR])?, RowLedger::create(cluster)?);
@@ -152,11 +152,23 @@ fn a_failover_to_a_standby_with_damage_in_its_unreplayed_wal_loses_nothing() {
         let has_it = format!("select pg_last_wal_receive_lsn() >= '{end}'");
         wait_until("the WAL to arrive", SOON, || Ok(sql.value(&has_it)? == "t"))?;
         earlier.damage(Lie::Flip)?;
-        // The command may end with another primary.
-        cluster.trine(&["failover", "--to", LIAR])?;
+        then(cluster)?;
         ledger.write()?;
         judge(cluster, &ledger, &sound)?;
         ledger.check_restore(store)
+    });
+}
+
+#[test]
+fn a_failover_to_a_standby_with_damage_in_its_unreplayed_wal_loses_nothing() {
+    // The command may end with another primary.
+    damage_unreplayed_wal(|cluster| cluster.trine(&["failover", "--to", LIAR]).map(drop));
+}
+
+#[test]
+fn a_standby_whose_replay_meets_damaged_wal_heals() {
+    damage_unreplayed_wal(|cluster| {
+        cluster.sql(LIAR, "app")?.rows("select pg_wal_replay_resume()").map(drop)
     });
 }
 

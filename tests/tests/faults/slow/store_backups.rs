@@ -56,7 +56,8 @@ fn a_damaged_page_is_an_alarm_and_restores_avoid_its_backup() -> Result<()> {
     // Only a backup with a name is made of such a copy.
     fails(&["backup", "--name", "damaged", "--node", &node], &damage)?;
     let all = backups(&store, &cluster)?;
-    ensure!(all.iter().map(|backup| backup["damage"].as_str()).eq([None, Some(damage.as_str())]), "{all:?}");
+    let names_it = all.iter().map(|backup| backup["damage"].as_str().map(|text| text.starts_with(&damage)));
+    ensure!(names_it.eq([None, Some(true)]), "{all:?}");
     wait_event(&cluster, &[&damage], SOON)?;
     ensure!(store.restored_value(&cluster, "latest", "select sum(n) from t")? == "500500");
 

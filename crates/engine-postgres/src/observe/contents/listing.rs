@@ -77,35 +77,36 @@ impl PgContentReader {
         }
         let logs = status_log::needed(&self.session).await?;
         let (data, rules) = (self.postgres.paths.data.clone(), self.rules);
-        let complete = move || {
-            for (folder, login) in closed {
-                let numbers: Vec<u32> =
-                    names_in(&data, &folder)?.iter().filter_map(|n| n.parse().ok()).collect();
-                // The login fails, and so says that the users' tables are left out.
-                tables.extend(numbers.iter().any(|number| *number >= FIRST_USER_FILE).then_some(login));
-                let known = numbers.iter().filter(|number| **number < FIRST_USER_FILE);
-                tables.extend(
-                    known.map(|number| file(format!("{folder}/{number}"), pages(PageFormat::Catalog))),
-                );
-            }
-            for (folder, numbers) in logs.by_folder(&data) {
-                let paths = names_in(&data, folder)?.into_iter().map(|name| format!("{folder}/{name}"));
-                let needed = paths.filter(|path| numbers.are_in(path));
-                tables.extend(
-                    needed
-                        .map(|path| Table { bytes: SEGMENT_BYTES, ..file(path, ComparedFile::Status(numbers)) }),
-                );
-            }
-            for table in &mut tables {
-                if let ComparedFile::Pages { to, .. } = &mut table.whole.kind {
-                    *to = rules.count_pages(&data, &table.whole.path)?;
-                    table.bytes = bytes_of(*to);
+        let complete =
+            move || {
+                for (folder, login) in closed {
+                    let numbers: Vec<u32> =
+                        names_in(&data, &folder)?.iter().filter_map(|n| n.parse().ok()).collect();
+                    // The login fails, and so says that the users' tables are left out.
+                    tables.extend(numbers.iter().any(|number| *number >= FIRST_USER_FILE).then_some(login));
+                    let known = numbers.iter().filter(|number| **number < FIRST_USER_FILE);
+                    tables.extend(
+                        known.map(|number| file(format!("{folder}/{number}"), pages(PageFormat::Catalog))),
+                    );
                 }
-            }
-            // Without a catalog, an empty file can't be told from one that waits for its removal.
-            tables.retain(|table| table.whole.kind != pages(PageFormat::Catalog));
-            Ok(tables)
-        };
+                for (folder, numbers) in logs.by_folder(&data) {
+                    let paths = names_in(&data, folder)?.into_iter().map(|name| format!("{folder}/{name}"));
+                    let needed = paths.filter(|path| numbers.are_in(path));
+                    tables.extend(needed.map(|path| Table {
+                        bytes: SEGMENT_BYTES,
+                        ..file(path, ComparedFile::Status(numbers))
+                    }));
+                }
+                for table in &mut tables {
+                    if let ComparedFile::Pages { to, .. } = &mut table.whole.kind {
+                        *to = rules.count_pages(&data, &table.whole.path)?;
+                        table.bytes = bytes_of(*to);
+                    }
+                }
+                // Without a catalog, an empty file can't be told from one that waits for its removal.
+                tables.retain(|table| table.whole.kind != pages(PageFormat::Catalog));
+                Ok(tables)
+            };
         blocking(complete).await.map_err(EngineError::io("list", &self.postgres.paths.data))
     }
 

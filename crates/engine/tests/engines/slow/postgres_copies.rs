@@ -129,9 +129,11 @@ async fn each_fault_is_found(bin: &str, has_checksums: bool) {
     let (n1, other) = (&nodes[0], connect(&nodes[0], "other").await.unwrap());
     let mut versions = Vec::new();
     for round in 0..2 {
+        // Most of a page's changes must be data, not hints.
+        let text = round.to_string().repeat(500);
         let changes = format!(
             "select fill(1, 1500 << {round}), setval('s', 100 << {round}); \
-             comment on table t is '{round}'; comment on database other is '{round}'"
+             comment on table t is '{text}'; comment on database other is '{text}'"
         );
         let map = ["vacuum mapped", "delete from mapped where i % 100 = 0"][round];
         for statement in [&changes, LOCK, map, "vacuum t", "vacuum full pg_proc"] {

@@ -164,7 +164,10 @@ async fn no_crash_is_damage(cluster: Cluster) {
             let xid = format!("'{epoch}-{writer}'");
             let statement = match writer {
                 0 => format!("{row}; flush binary logs; do sleep(0.05)"),
-                1 => format!("xa start {xid}; {row}; xa end {xid}; xa prepare {xid}; xa commit {xid}"),
+                // A standby of MariaDB can lose an XA transaction in a crash by itself.
+                1 if cluster.is_mysql() => {
+                    format!("xa start {xid}; {row}; xa end {xid}; xa prepare {xid}; xa commit {xid}")
+                }
                 _ => row.to_owned(),
             };
             writers.spawn(async move { while root.try_run(&statement).await.is_ok() {} });
