@@ -64,10 +64,18 @@ impl LyingDisk {
         let mut go_on = || {
             cluster.start_node(LIAR)?;
             let agent = cluster.agent(LIAR).ok();
-            let status = cluster.wait_status("the damaged node to run", HEALTHY_WITHIN, |status| {
-                let liar = status.node(LIAR).filter(|node| node.agent_pid == agent);
-                status.primary.is_some() && liar.is_some_and(|node| node.state == "running")
-            })?;
+            let wait_running = |limit| {
+                cluster.wait_status("the damaged node to run", limit, |status| {
+                    let liar = status.node(LIAR).filter(|node| node.agent_pid == agent);
+                    status.primary.is_some() && liar.is_some_and(|node| node.state == "running")
+                })
+            };
+            // InnoDB's recovery can loop for ever on a damaged undo log, and the manual leaves that to a
+            // person.
+            if self.file == DiskFile::Undo && wait_running(SOON / 4).is_err() {
+                cluster.trine_ok(&["node", "rebuild", LIAR])?;
+            }
+            let status = wait_running(HEALTHY_WITHIN)?;
             // A refusal is as right as a success.
             for command in commands.iter().filter(|_| status.primary.as_deref() != Some(LIAR)) {
                 if cluster.trine(&[command, "--to", LIAR, "--timeout", "20"])?.status.success() {

@@ -81,11 +81,11 @@ pub(crate) fn change_object(storage: &dyn Storage, op: &Op<'_>, tree: &Tree) -> 
         Op::Repair { ino, offset, data } if tree.size(*ino).is_some() => {
             storage.write(CopyFile::Object(*ino), *offset, data)?;
         }
-        Op::Reserve { ino, offset, len, growth, .. } => {
-            // A copy without this space has the same content, and must not fill its disk with a part of it.
-            if storage.disk_space().is_ok_and(|space| space.fits_reserve(len.div_ceil(2), true)) {
-                let _ = storage.reserve(CopyFile::Object(*ino), *offset, *len, *growth);
-            }
+        // A copy without this space has the same content, and must not fill its disk with a part of it.
+        Op::Reserve { ino, offset, len, growth, .. }
+            if storage.disk_space().is_ok_and(|space| space.fits_reserve(len.div_ceil(2), true)) =>
+        {
+            let _ = storage.reserve(CopyFile::Object(*ino), *offset, *len, *growth);
         }
         _ => {}
     }

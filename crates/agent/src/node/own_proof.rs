@@ -151,7 +151,7 @@ impl Saved<OwnProof> {
     }
 
     pub(crate) fn note_marked(&self, marked: &Range<u64>) {
-        self.update(|own| drop(own.unmarked.take_if(|range| range == marked)));
+        self.update(|own| own.unmarked = own.unmarked.take().filter(|range| range != marked));
     }
 }
 

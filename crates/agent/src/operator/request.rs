@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use trine_api::{Accepted, ApiError, ErrorCode};
 use trine_protocol::{
     Actor, ApplyOutcome, Change, ClusterState, Command, Disruption, DisruptionPermit, ElectionWait,
-    EventKind, Evidence, FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Readiness,
+    EventKind, Evidence, FeatureLevel, NO_PRIMARY, NodeName, Obstacle, OperatorRequest, Proof, Readiness,
     RestraintChange, admit, awaits_proof, unproved_text,
 };
 use trine_transport::CallRefused;
@@ -118,6 +118,10 @@ async fn await_proof(node: &Node, to: Option<&NodeName>) -> Result<(), ApiError>
             return Err(ApiError::not_yet(unproved_text(to)));
         }
         sleep(REPORT_DELAY / 10).await;
+    }
+    let proof = node.cluster_view.borrow().reports.get(to).map(|full| full.report.proof);
+    if proof == Some(Proof::Damaged) && super::status(node).writable {
+        return Err(ApiError::failed(format!("the copy of {to} is damaged: wait until it is rebuilt")));
     }
     Ok(())
 }

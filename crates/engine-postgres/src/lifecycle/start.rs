@@ -17,7 +17,7 @@ use trine_engine_core::guard::{blocking, process_tree};
 use trine_engine_core::{CopyId, CopyState, EngineError, ProcessState, copy_state_after};
 
 use super::adopt::LAST_START;
-use super::start_errors::{RECOVERY_MARKER, StartFailure, classify_failure};
+use super::start_errors::{RECOVERY_MARKER, StartFailure, blame_data, classify_failure};
 use crate::binaries::data_major;
 use crate::config::LiveSettings;
 use crate::config::limits::{self, Limits};
@@ -158,7 +158,7 @@ impl Postgres {
             Ok(None) => Err(self.start_failed().await),
             Err(e) if e.refused_login().is_some() => Err(e),
             Err(e) => match e.refused_session().map(|said| format!("FATAL:  {said}")) {
-                Some(said) => Err(self.refused_setting(&said).unwrap_or(e)),
+                Some(said) => Err(self.refused_setting(&said).unwrap_or_else(|| blame_data(e))),
                 None => Err(e),
             },
         }

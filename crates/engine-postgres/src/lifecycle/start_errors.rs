@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, write_readable};
+use trine_engine_core::common::login_check::is_server_fault;
 use trine_engine_core::common::misspelling::suggestion;
 use trine_engine_core::common::parameters::{Parameters, refusal};
 use trine_engine_core::common::safe_fs;
@@ -60,6 +61,19 @@ pub(crate) enum StartFailure {
     Environment,
     /// The log creates a tablespace that can't exist on this node.
     Tablespace(String),
+}
+
+/// Makes a failed start of a refused first session, if the server can't read its own files for it.
+pub(super) fn blame_data(error: EngineError) -> EngineError {
+    let EngineError::Sql { source, .. } = &error else { return error };
+    let Some(said) = source.as_db_error().filter(|_| is_server_fault(&error)) else { return error };
+    // A new copy brings no library and no configuration file.
+    let is_environment = said.file() == Some("dfmgr.c") || said.code().code().starts_with("F0");
+    let why = said.to_string();
+    if is_environment || ENVIRONMENT_ERRORS.iter().any(|text| why.contains(text)) {
+        return error;
+    }
+    EngineError::StartFailed { why, log: String::new() }
 }
 
 /// Finds the reason for a failed start in the log lines since the start.
