@@ -189,7 +189,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
     lines.push(String::new());
     lines.extend(table(s, colors, width));
     for n in &s.nodes {
-        if let Some(p) = &n.progress {
+        if let Some(p) = n.progress.as_ref().filter(|p| !p.what.is_empty()) {
             lines.extend(print::wrap(&format!("{}: {}", n.name, progress::describe_copy(p)), width, 4));
         }
         // A problem that is a trouble, too, is shown only once, below.

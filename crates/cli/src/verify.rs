@@ -126,6 +126,7 @@ fn print_result(args: &VerifyArgs, v: &VerificationStatus, source: Option<&Sourc
         let bytes = print::bytes(v.total_bytes);
         let how = if v.differences.is_empty() { "equal" } else { "equal again" };
         match v.copies {
+            0 | 1 if v.total_bytes == 0 => print::line("there is no other copy to compare with"),
             0 | 1 => print::line(format!("{bytes} are readable; there was no other copy to compare with")),
             copies => print::line(format!("{copies} copies of {bytes} are {how}")),
         }

@@ -38,7 +38,7 @@ pub(crate) struct DiskRecord {
     pub(crate) store: String,
     /// The epochs in which the data was promoted. Empty: no client has used the data.
     pub(crate) epochs: Vec<Epoch>,
-    /// Whether the store is known to have more log than the data.
+    /// Whether the store is known to have more log than the data, or the data is damaged.
     pub(crate) is_outdated: bool,
 }
 

@@ -283,12 +283,25 @@ impl SoloInstance {
             let _stops_agent = stop.clone().drop_guard();
             tokio::select! {
                 ended = self.allow_promotions(keeper, promotions, old_disk) => ended,
+                ended = self.wait_damaged(keeper) => ended,
                 () = keeper.wait_lost() => Ok(()),
                 () = stop.cancelled() => Ok(()),
             }
         };
         let (agent, supervision) = tokio::join!(agent, supervision);
         supervision.and(agent.map_err(SoloError::from))
+    }
+
+    /// Returns if the disk is damaged. A restore that has never led stays, because the next one would be
+    /// alike.
+    async fn wait_damaged(&self, keeper: &ClaimKeeper) -> Result<(), SoloError> {
+        loop {
+            keeper.copy_given_up.notified().await;
+            if self.folder.record()?.is_some_and(|record| !record.epochs.is_empty()) {
+                tracing::warn!("the data on this disk is damaged: the database is restored");
+                return self.folder.change_record(|record| record.is_outdated = true);
+            }
+        }
     }
 
     /// Allows each promotion once the store and the disk know its epoch. Returns if the disk is outdated.

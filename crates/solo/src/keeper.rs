@@ -42,6 +42,8 @@ pub(crate) struct ClaimKeeper {
     max_lag: Option<Duration>,
     state: watch::Sender<KeeperState>,
     renew_now: Notify,
+    /// Notified when the agent has given its copy up.
+    pub(crate) copy_given_up: Notify,
     promotions: mpsc::UnboundedSender<PromotionRequest>,
 }
 
@@ -87,6 +89,7 @@ impl ClaimKeeper {
             max_lag,
             state,
             renew_now: Notify::new(),
+            copy_given_up: Notify::new(),
             promotions,
         });
         tokio::spawn(keeper.clone().renew(store, holder, lease));
@@ -224,6 +227,10 @@ impl StoreClaim for ClaimKeeper {
 
     async fn wait_lost(&self) {
         let _ = self.state.subscribe().wait_for(|state| state.is_lost).await;
+    }
+
+    fn give_up_copy(&self) {
+        self.copy_given_up.notify_one();
     }
 
     async fn allow_promotion(&self, epoch: Epoch, position: Position) {

@@ -31,6 +31,9 @@ pub trait StoreClaim: Send + Sync + fmt::Debug + 'static {
     /// Returns when the copy, whose log ends at `position`, may be promoted in `epoch`. This may be never.
     async fn allow_promotion(&self, epoch: Epoch, position: Position);
 
+    /// The copy can never lead, so the instance should restore the database from the store.
+    fn give_up_copy(&self);
+
     /// Returns when clients may be served. The store can restore the log up to `stored`. The result says for
     /// people where the data has come from.
     async fn allow_clients(&self, stored: Position) -> String;

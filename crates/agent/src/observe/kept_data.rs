@@ -60,9 +60,9 @@ async fn check_folder(node: &Node, disk: &Arc<dyn Disk>, max_bytes: u64) -> Resu
     let before = recorded.clone();
     recorded.retain(|name| kept.iter().any(|k| k.name == *name));
     for new in kept.iter().filter(|k| !before.contains(&k.name)) {
-        let (path, size) = (new.path.display(), new.bytes >> 20);
+        let (path, size) = (new.path.display(), new.bytes.div_ceil(1 << 20));
         let text = format!(
-            "{}'s copy had data that the primary does not have. This data is in {path} ({size} MiB): check \
+            "{}'s copy had data that the primary may not have. This data is in {path} ({size} MiB): check \
              it, then delete it",
             node.me()
         );

@@ -273,6 +273,8 @@ mod tests {
 
     #[async_trait::async_trait]
     impl StoreClaim for FakeClaim {
+        fn give_up_copy(&self) {}
+
         fn first_epoch(&self) -> Epoch {
             Epoch(1)
         }

@@ -355,11 +355,11 @@ async fn verify(
 /// log yet.
 fn not_compared(node: &Node, seen: &Verification) -> Option<String> {
     let config = node.config();
-    let members = config.members.iter().map(|m| &m.name);
+    let members = config.members.iter().map(|m| &m.name).filter(|name| *name != node.me());
     let missing: Vec<String> =
         members.filter(|name| !seen.compared.contains(name)).map(ToString::to_string).collect();
-    let is_done = !seen.compared.is_empty() && !missing.is_empty();
-    is_done.then(|| format!("it does not include {}: see `trine status`, then retry", missing.join(", ")))
+    (!missing.is_empty())
+        .then(|| format!("it does not include {}: see `trine status`, then retry", missing.join(", ")))
 }
 
 /// Records an event for each new difference. Leaves out differences that are `known` and wait for a person.

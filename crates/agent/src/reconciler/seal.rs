@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::{ProcessState, Role};
+use trine_engine_core::{EngineError, ProcessState, Role};
 use trine_protocol::{ClusterState, CopyState, Epoch, EpochState, NodeName};
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
@@ -71,12 +71,20 @@ pub(super) async fn seal(
         wait_stopped(node).await;
     }
     let_others_open(node).await;
-    node.start_database(engine).await.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
+    let check = |error: &EngineError| {
+        if let (Some(claim), EngineError::NeedsRebuild(_)) = (&node.claim, error) {
+            claim.give_up_copy();
+        }
+    };
+    node.start_database(engine)
+        .await
+        .inspect_err(check)
+        .map_err(costly_error(CostlyStep::Start, START_FAILED))?;
     if seen.received > seen.replayed {
         let received = engine.seal_before_replay().await.map_err(engine_error("can't seal the database"))?;
         node.update_reconciler(|r| r.received = received.map(|position| (epoch, position)));
     }
-    let sealed = engine.seal().await;
+    let sealed = engine.seal().await.inspect_err(check);
     if sealed.is_err() {
         crate::store::report_replay_error(node, &node.inspect().await).await;
     }

@@ -164,7 +164,7 @@ async fn check_newest(
     let damage = backups.last().and_then(describe_damage);
     let newest = backups.into_iter().rfind(|backup| backup.name.is_none());
     let suspect = newest.as_ref().filter(|backup| backup.suspect_since_ms.is_some()).and_then(Manifest::flaw);
-    let suspect = suspect.map(|flaw| format!("no other node has made a new base backup yet: {flaw}"));
+    let suspect = suspect.map(|flaw| format!("the newest base backup is suspect: {flaw}"));
     node.store.set_problem(StoreTask::Damage, suspect.or(damage));
     let Some(backup) = newest else { return Ok((None, None)) };
     let loss = auditor.check(store, &backup, &order.history, order.stored.unwrap_or(0)).await?;

@@ -169,11 +169,15 @@ impl Schedule {
         let Some(found) = audit::look(&cx.node).await? else { return Ok(()) };
         let (every, now_ms) = (cx.config().backup_every, clock.wall_ms());
         let unit = OffsetUnit::of_store(open.store.descriptor());
+        // No other node could replace a suspect backup.
+        let is_alone = cx.node.state().members.len() == 1 && cx.node.damage().is_none();
         let is_due = |last: &Manifest| {
             let (age, base) = (Duration::from_millis(now_ms.abs_diff(last.started_ms)), BaseExtent::of(last));
             let log_bytes = unit.estimate_bytes(&order.history, base.end, stored);
             match cx.config().backup_window {
-                _ if last.suspect_since_ms.is_some() && last.node != cx.node.me().as_str() => true,
+                _ if last.suspect_since_ms.is_some() && (last.node != cx.node.me().as_str() || is_alone) => {
+                    true
+                }
                 Some(window) => window.is_due(last.started_ms, every, now_ms),
                 None => age >= every || base.is_outgrown(log_bytes, age, every),
             }

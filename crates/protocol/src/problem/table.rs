@@ -93,7 +93,7 @@ table! {
     DiskSpace "disk-space" Node Critical 0 degrades: "Free some space on NODE, or give it a larger disk."
     DiskMissing "disk-missing" Node Warning 0 degrades: "Mount the disk on NODE, which then goes on."
     Disk "disk-fails" Node Warning 60 degrades:
-        "Check the disk of NODE that the text names. NODE rejoins when it works again, or is replaced."
+        "Check the disk of NODE that the text names. The node rejoins when it works again, or is replaced."
     GoalFails "goal-fails" Node Warning 60: "Solve what the text names. The agent tries again by itself."
     CannotLead "cannot-lead" Node Warning 60: "Solve what the text names. Only another node can lead now."
     Database "database" Node Warning 0 degrades: "The text says what the database of NODE needs."
@@ -107,7 +107,8 @@ table! {
         "If a copy is under way, wait. Otherwise read the end of log/database.log on NODE. A rebuild gives \
          NODE a new copy."
     ReplayStuck "replay-stuck" Node Warning 0 degrades:
-        "Look for a paused replay on NODE, or for a long query there that holds it up."
+        "If the text has an error of the database, see docs/emergencies.md. Otherwise look for a paused \
+         replay on NODE, or for a long query there that holds it up."
     Lag "lag" Node Warning 180 degrades: "Look for a slow disk on NODE, or for a bulk write."
     CopiesDiffer "copies-differ" Node Critical 0 degrades:
         "Run `trine doctor`: it says which tables differ. Decide which copy is right before a rebuild."

@@ -176,6 +176,35 @@ fn a_frozen_instance_is_fenced_and_comes_back_without_its_own_rows() {
 }
 
 #[test]
+fn an_instance_with_a_damaged_binlog_restores_and_replaces_its_suspect_backup() {
+    solo_scenario("solo-damage", Options::network().with(TestDatabase::Mariadb), |group| {
+        let mut instance = group.start("n1")?;
+        group.wait_serving("n1")?;
+        let dsn = group.writers("n1")?;
+        let writer = group.writer(&dsn)?;
+        writer.wait_acked(200)?;
+        let report = writer.stop()?;
+        wait_stored(group, "n1")?;
+        group.kill("n1")?;
+        instance.wait()?;
+        let data = group.dir("n1").join("node/data");
+        let index = fs::read_to_string(data.join("binlog.index"))?;
+        let binlog =
+            fs::File::options().write(true).open(data.join(index.lines().last().context("no log")?))?;
+        binlog.set_len(binlog.metadata()?.len() - 4096)?;
+
+        let mut instance = group.start("n1")?;
+        group.wait_event("n1", "earlier data is kept in")?;
+        group.wait_serving("n1")?;
+        let lost = lost(&report, &group.ids(&dsn)?);
+        ensure!(lost.is_empty(), "lost: {lost:?}");
+        group.wait_event("n1", "base backup")?;
+        group.wait_said("n1", &["status"], " healthy ")?;
+        group.stop(&mut instance)
+    });
+}
+
+#[test]
 fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one() {
     solo_scenario("solo-disk", Options::network(), |group| {
         let mut instance = group.start("n1")?;
