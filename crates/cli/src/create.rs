@@ -86,9 +86,7 @@ impl ClusterPlan {
     ) -> CliResult<Self> {
         // Not in `config_text`, with which a group of one writes its file again at each start.
         let defaults = match &*trine_config::engine_name(wanted.engine) {
-            "postgres" => "engine.statistics = true",
-            "mariadb" => "engine.statistics = true\nendpoint.account_hosts = true",
-            "mysql" => "endpoint.account_hosts = true",
+            "postgres" | "mariadb" => "engine.statistics = true",
             _ => "",
         };
         let (mut overrides, mut nodes) = (defaults.parse().unwrap_or_default(), Vec::new());

@@ -142,9 +142,8 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "your own certificate for the endpoints, with its chain, in PEM. By default that of the node"),
     key("endpoint.key_file", Path, "", FileOnly, "the key of endpoint.cert_file, in PEM"),
     key("endpoint.client_ca_file", Path, "", FileOnly, "the authorities of clients' certificates, in PEM"),
-    key("endpoint.account_hosts", Switch, "false", Live,
-        "whether the hosts of MariaDB's and MySQL's accounts count. Otherwise each client is at localhost. \
-         New clusters get true"),
+    key("endpoint.account_hosts", Switch, "true", Live,
+        "whether the hosts of MariaDB's and MySQL's accounts count. Otherwise each client is at localhost"),
     key("endpoint.proxy_protocol", Switch, "false", Live,
         "whether clients come through a proxy that sends a PROXY header"),
     key("endpoint.proxy_from", Texts, "", Live,

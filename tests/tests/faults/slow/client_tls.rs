@@ -1,0 +1,1 @@
+//! TLS between clients and the endpoints.

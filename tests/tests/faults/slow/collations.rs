@@ -1,0 +1,1 @@
+//! Copies whose libraries sort text in another way.

@@ -1,0 +1,1 @@
+//! What ordinary sessions of MariaDB and MySQL must not be able to do to a copy.

@@ -1,0 +1,1 @@
+//! No session of PostgreSQL is told of something that a failover takes back.

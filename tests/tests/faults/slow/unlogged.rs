@@ -1,0 +1,1 @@
+//! PostgreSQL's unlogged tables in planned work.
