@@ -7,11 +7,11 @@ use crate::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates,
     DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
-    GrantRequest, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NodeHealth,
-    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
-    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
-    SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
-    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
+    GrantRequest, Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
+    NodeHealth, NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request,
+    RestorePreview, RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves,
+    SettingsPlan, SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
+    SwitchoverRequest, TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -370,6 +370,27 @@ pub trait Control: NodeHealth {
     /// [`ApiError`]: the request is not valid, or too few voters answer.
     async fn change_token(&self, _: TokenRequest, _: Actor) -> Result<ChangedToken, ApiError> {
         Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Whether this node knows that a login to the console has ended.
+    fn has_logged_out(&self, _login: &str) -> bool {
+        false
+    }
+
+    /// Ends a login to the console. Waits for consensus, and for the other nodes.
+    ///
+    /// # Errors
+    /// [`ApiError`]: too few voters answer.
+    async fn log_out(&self, _: Logout) -> Result<(), ApiError> {
+        Err(ApiError::wrong_use("this node is not a member of a cluster"))
+    }
+
+    /// Waits until this node knows all that consensus has decided so far.
+    ///
+    /// # Errors
+    /// [`ApiError`]: too few voters answer.
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        Ok(())
     }
 
     /// Records an event for something that `actor` has done without a decision of consensus.

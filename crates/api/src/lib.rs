@@ -29,7 +29,7 @@ mod stream;
 mod tls;
 mod unread_answers;
 
-pub use access::{TOKEN_PREFIX, TokenRecord, replica_token};
+pub use access::{Logout, TOKEN_PREFIX, TokenRecord, replica_token};
 pub use client::{Client, ClientError, api_url};
 pub use control::Control;
 pub use health::{

@@ -9,6 +9,7 @@ use http::request::Parts;
 
 use crate::TokenRole;
 use crate::access::Holder;
+use crate::answers::refusal_response;
 use crate::http_server::Caller;
 use crate::server_state::{ServerState, require_role};
 
@@ -53,8 +54,9 @@ impl FromRequestParts<Arc<ServerState>> for ViewerOrAdmin {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
+        let is_sure = state.access.learn_logouts(&parts.headers).await.is_ok();
         admit(parts, state, TokenRole::Viewer).await?;
-        Ok(Self { is_admin: parts.extensions.get().map(Holder::role) == Some(TokenRole::Admin) })
+        Ok(Self { is_admin: is_sure && parts.extensions.get().map(Holder::role) == Some(TokenRole::Admin) })
     }
 }
 
@@ -79,6 +81,7 @@ impl FromRequestParts<Arc<ServerState>> for ReplicaCaller {
 
     async fn from_request_parts(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Self, Response> {
         let caller = caller(parts, state).await?;
+        learn_logouts(parts, state).await?;
         state.require_replica_token(&caller, &parts.headers).map_or(Ok(Self), Err)
     }
 }
@@ -86,12 +89,20 @@ impl FromRequestParts<Arc<ServerState>> for ReplicaCaller {
 /// Leaves the token's holder in the request, for the handler's later arguments.
 async fn admit(parts: &mut Parts, state: &Arc<ServerState>, needed: TokenRole) -> Result<(), Response> {
     let caller = caller(parts, state).await?;
+    if needed > TokenRole::Viewer {
+        learn_logouts(parts, state).await?;
+    }
     let Some(holder) = state.authenticate(&caller, &parts.headers) else {
         return Err(state.refuse_stranger(&parts.headers));
     };
     let refusal = require_role(&holder, needed);
     parts.extensions.insert(holder);
     refusal.map_or(Ok(()), Err)
+}
+
+/// A node without a majority may have missed a logout. So a session is only a viewer there.
+async fn learn_logouts(parts: &Parts, state: &ServerState) -> Result<(), Response> {
+    state.access.learn_logouts(&parts.headers).await.map_err(|refusal| refusal_response(&refusal))
 }
 
 async fn caller(parts: &mut Parts, state: &Arc<ServerState>) -> Result<Caller, Response> {

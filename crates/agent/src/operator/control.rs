@@ -8,7 +8,7 @@ use trine_api::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates, Control,
     DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
-    GrantRequest, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
+    GrantRequest, Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
     NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
     RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
     SettingsRequest, SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
@@ -334,6 +334,18 @@ impl Control for NodeControl {
 
     async fn change_token(&self, request: TokenRequest, actor: Actor) -> Result<ChangedToken, ApiError> {
         super::tokens::change(&self.0, request, actor).await
+    }
+
+    fn has_logged_out(&self, login: &str) -> bool {
+        Logout::is_in(&self.0.state().specification.records, login)
+    }
+
+    async fn log_out(&self, logout: Logout) -> Result<(), ApiError> {
+        super::tokens::log_out(&self.0, &logout).await
+    }
+
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        super::request::read_state(&self.0).await.map(drop)
     }
 
     fn record_deed(&self, actor: Actor, text: String) {

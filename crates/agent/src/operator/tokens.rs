@@ -1,11 +1,13 @@
-//! Creates and revokes named tokens.
+//! Creates and revokes named tokens, and ends logins to the console.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use rand::distr::{Alphanumeric, SampleString as _};
 use tokio::time::timeout;
-use trine_api::{ApiError, ChangedToken, ErrorCode, TOKEN_PREFIX, TokenRecord, TokenRequest, TokenView};
+use trine_api::{
+    ApiError, ChangedToken, ErrorCode, Logout, TOKEN_PREFIX, TokenRecord, TokenRequest, TokenView,
+};
 use trine_consensus::Consensus;
 use trine_protocol::{Actor, Change, ClusterState, NodeName, SpecificationEdit};
 
@@ -27,20 +29,38 @@ pub(super) async fn change(
     actor: Actor,
 ) -> Result<ChangedToken, ApiError> {
     let (TokenRequest::Create { dry_run, .. } | TokenRequest::Revoke { dry_run, .. }) = request;
+    let (changed, away) = commit(node, Some(actor), |state| {
+        let known = TokenRecord::all_of(&state.specification.records);
+        let (edit, changed) = plan(&known, &request, node.clock.wall_ms()).map_err(ApiError::wrong_use)?;
+        if !dry_run {
+            return Ok((Some(edit), changed));
+        }
+        let change = Change::Revise(SpecificationEdit { after: state.specification.revision, ..edit });
+        check_change(node, state, change).map_err(ApiError::failed)?;
+        Ok((None, ChangedToken { token: None, ..changed }))
+    })
+    .await?;
+    Ok(ChangedToken { away, ..changed })
+}
+
+pub(super) async fn log_out(node: &Node, logout: &Logout) -> Result<(), ApiError> {
+    let edit = |state: &ClusterState| logout.edit(&state.specification.records, node.clock.wall_ms());
+    commit(node, None, |state| Ok((edit(state).map_err(ApiError::failed)?, ()))).await.map(drop)
+}
+
+/// Makes the edit that `plan` names, if any. Also returns the members that do not confirm it.
+async fn commit<T>(
+    node: &Node,
+    actor: Option<Actor>,
+    plan: impl Fn(&ClusterState) -> Result<(Option<SpecificationEdit>, T), ApiError>,
+) -> Result<(T, Vec<NodeName>), ApiError> {
     loop {
         let state = read_state(node).await?;
         let after = state.specification.revision;
-        let known = TokenRecord::all_of(&state.specification.records);
-        let (edit, changed) = plan(&known, &request, node.clock.wall_ms()).map_err(ApiError::wrong_use)?;
-        if dry_run {
-            let change = Change::Revise(SpecificationEdit { after, ..edit });
-            check_change(node, &state, change).map_err(ApiError::failed)?;
-            return Ok(ChangedToken { token: None, ..changed });
-        }
-        let refusal = match revise(node, Some(actor.clone()), &state, edit).await {
-            Ok(revision) => {
-                return Ok(ChangedToken { away: lacking(node, &state, revision).await, ..changed });
-            }
+        let (edit, planned) = plan(&state)?;
+        let Some(edit) = edit else { return Ok((planned, Vec::new())) };
+        let refusal = match revise(node, actor.clone(), &state, edit).await {
+            Ok(revision) => return Ok((planned, lacking(node, &state, revision).await)),
             Err(refusal) => refusal,
         };
         // Scripts create tokens side by side: another revision in between is no reason to fail.

@@ -1,6 +1,10 @@
-//! Who may do what. A caller has a token, or a session cookie, or neither.
+//! Who may do what. A caller has a token, or a session of the console, or neither.
+//!
+//! A session is no cookie, because browsers send cookies to every server of a host, whatever its port. The
+//! page keeps it in the storage of its origin, and sends it in [`SESSION_HEADER`].
 
 mod failed_logins;
+mod logout;
 mod origin;
 mod session;
 mod signer;
@@ -13,16 +17,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::sync::OnceCell;
 use tracing::{info, warn};
 use trine_platform::{Clock, RateLimitedLog};
 use trine_protocol::{Moment, NodeName};
 
-use crate::{Control, ServerConfig};
+use crate::{ApiError, Control, ServerConfig};
 
 use failed_logins::FailedLogins;
+pub use logout::Logout;
 pub(crate) use origin::{is_cross_site, is_same_origin};
 use session::{MAX_CLOCK_SKEW, Session};
 use signer::Signer;
@@ -35,20 +41,18 @@ use used_ids::UsedIds;
 const CODE_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// The minimum time between two log messages about strangers.
 pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// How many cookies with the cluster's name are tried. Each costs a search through the tokens.
-const MAX_COOKIES: usize = 4;
-/// The purposes of signatures.
-const SESSION: &str = "session";
-const CODE: &str = "code";
+/// Carries the session to the node, and a new or renewed one back.
+pub(crate) const SESSION_HEADER: HeaderName = HeaderName::from_static("trine-session");
+/// The purposes of signatures. Versions that ignore logouts have others, and so accept none of these.
+const SESSION: &str = "page session";
+const CODE: &str = "page code";
 const REPLICA: &str = "replica";
 
-/// Checks tokens, session cookies and login codes.
+/// Checks tokens, sessions and login codes.
 pub(crate) struct Access {
     pub(crate) tokens: Tokens,
     node: NodeName,
-    /// The name of the cookie. Cookies ignore ports, so the name contains the cluster's identity.
-    cookie: String,
-    is_https: bool,
+    control: Arc<dyn Control>,
     host_names: Vec<String>,
     clock: Arc<dyn Clock>,
     /// When this server started, by both clocks.
@@ -56,6 +60,7 @@ pub(crate) struct Access {
     /// The number of sessions and codes that this server has issued.
     issued: AtomicU64,
     used: UsedIds,
+    has_looked_for_logouts: OnceCell<()>,
     failed_logins: FailedLogins,
     failure_log: RateLimitedLog,
 }
@@ -111,17 +116,16 @@ pub(crate) enum LoginError {
 
 impl Access {
     pub(crate) fn new(control: Arc<dyn Control>, config: &ServerConfig) -> Self {
-        let prefix: String = config.cluster_id.chars().take(8).collect();
         Self {
-            tokens: Tokens::new(control, config),
+            tokens: Tokens::new(Arc::clone(&control), config),
             node: config.node.clone(),
-            cookie: format!("trine_{prefix}"),
-            is_https: config.tls.is_some(),
+            control,
             host_names: config.host_names.clone(),
             clock: Arc::clone(&config.clock),
             started: (config.clock.now(), config.clock.wall_ms()),
             issued: AtomicU64::new(0),
             used: UsedIds::default(),
+            has_looked_for_logouts: OnceCell::new(),
             failed_logins: FailedLogins::default(),
             failure_log: RateLimitedLog::new(LOG_INTERVAL),
         }
@@ -139,21 +143,33 @@ impl Access {
 
     /// The session that the request belongs to. A page of another site has none.
     pub(crate) fn session(&self, headers: &HeaderMap) -> Option<Login> {
+        self.signed_session(headers).filter(|login| self.counts(&login.session))
+    }
+
+    /// Like [`session`](Self::session), but the session may have ended.
+    fn signed_session(&self, headers: &HeaderMap) -> Option<Login> {
         if is_cross_site(headers) || !self.is_known_host(headers) {
             return None;
         }
-        // With HTTP/2, each cookie may have a header of its own.
-        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-        let named = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
-            let (name, value) = cookie.trim().split_once('=')?;
-            (name == self.cookie).then_some(value)
-        });
-        named.take(MAX_COOKIES).find_map(|value| {
-            let (holder, text) = self.tokens.open(SESSION, value)?;
-            let session = Session::parse(text)?;
-            let counts = session.is_valid(self.now_ms()) && !self.used.contains(&session.id());
-            counts.then_some(Login { holder, session })
-        })
+        let (holder, text) = self.tokens.open(SESSION, headers.get(SESSION_HEADER)?.to_str().ok()?)?;
+        Some(Login { holder, session: Session::parse(text)? })
+    }
+
+    fn counts(&self, session: &Session) -> bool {
+        session.is_valid(self.now_ms()) && !self.control.has_logged_out(session.login())
+    }
+
+    /// Learns of all logouts so far, if the request depends on a session. Fails without a majority.
+    pub(crate) async fn learn_logouts(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let is_session = self.session(headers).is_some() && self.token_holder(headers).is_none();
+        if is_session { self.control.catch_up().await } else { Ok(()) }
+    }
+
+    /// Before the first session, looks for the logouts that this node has missed while it was down.
+    pub(crate) async fn learn_missed_logouts(&self, headers: &HeaderMap) {
+        if !self.has_looked_for_logouts.initialized() && self.session(headers).is_some() {
+            self.has_looked_for_logouts.get_or_init(async || drop(self.control.catch_up().await)).await;
+        }
     }
 
     /// Whether people may log in under the host name of this request.
@@ -162,20 +178,28 @@ impl Access {
     }
 
     /// Checks a login, and starts a session.
-    pub(crate) fn log_in(&self, from: IpAddr, credential: &Credential) -> Result<Login, LoginError> {
+    pub(crate) fn log_in(
+        &self,
+        from: IpAddr,
+        headers: &HeaderMap,
+        credential: &Credential,
+    ) -> Result<Login, LoginError> {
         let from = from.to_canonical();
-        let mut holder = None;
+        let mut found = None;
         let checked = self.failed_logins.attempt(from, self.clock.now(), || {
-            holder = match credential {
-                Credential::Token(token) => self.tokens.holder_of(token.as_bytes()),
+            found = match credential {
+                Credential::Token(token) => {
+                    self.tokens.holder_of(token.as_bytes()).map(|found| (found, None))
+                }
                 Credential::Code(code) => self.use_code(code),
             };
-            holder.is_some()
+            found.is_some()
         });
-        let error = match (checked.map(|_| holder), credential) {
-            (Ok(Some(holder)), _) => {
-                let (session, token) = (Session::start(self.next_name(), self.now_ms()), holder.name());
-                info!(%from, token, session = session.id(), "a person has logged in to the console");
+        let error = match (checked.map(|_| found), credential) {
+            (Ok(Some((holder, handed_over))), _) => {
+                let session = handed_over.unwrap_or_else(|| self.start_session(headers));
+                let (token, login) = (holder.name(), session.login());
+                info!(%from, token, login, "a person has logged in to the console");
                 return Ok(Login { holder, session });
             }
             (Ok(None), Credential::Token(_)) => LoginError::Token,
@@ -190,46 +214,55 @@ impl Access {
         Err(error)
     }
 
-    /// Ends the session of the request. Returns `false` if there is none.
-    ///
-    /// Only this node remembers that the session has ended. A copy of the cookie would count on the other
-    /// nodes until it expires.
-    pub(crate) fn log_out(&self, from: IpAddr, headers: &HeaderMap) -> bool {
-        let Some(Login { session, .. }) = self.session(headers).filter(|_| is_same_origin(headers)) else {
-            return false;
+    /// A page that logs in again continues its earlier login, which may live on at other nodes. So one logout
+    /// ends both.
+    fn start_session(&self, headers: &HeaderMap) -> Session {
+        let earlier = self.signed_session(headers).map(|earlier| earlier.session.login().to_owned());
+        let earlier = earlier.filter(|login| !self.control.has_logged_out(login));
+        let new = || format!("{}-{}", self.next_name(), self.now_ms());
+        Session::start(earlier.unwrap_or_else(new), self.now_ms())
+    }
+
+    /// Ends the login of the request on all nodes. It may count there although it is too idle for this one.
+    pub(crate) async fn log_out(&self, from: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {
+        let Some(login) = self.signed_session(headers).filter(|_| is_same_origin(headers)) else {
+            return Ok(());
         };
-        info!(from = %from.to_canonical(), session = session.id(), "a person has logged out of the console");
-        self.used.add(session.id(), session.expires_ms(), self.now_ms())
+        self.control.log_out(Logout::of(&login)).await?;
+        let (from, login) = (from.to_canonical(), login.session.login());
+        info!(%from, login, "a person has logged out of the console");
+        Ok(())
     }
 
-    /// The header that gives the browser the cookie of a session. `None`: the header that removes the cookie.
-    pub(crate) fn cookie(&self, login: Option<&Login>) -> Option<HeaderValue> {
-        let seal = |login: &Login| self.tokens.seal(&login.holder, SESSION, &login.session.to_text());
-        let value = login.map(seal).unwrap_or_default();
-        let age_ms = login.map_or(0, |login| login.expires_ms().saturating_sub(self.now_ms()));
-        let secure = if self.is_https { "; Secure" } else { "" };
-        let (name, age_s) = (&self.cookie, age_ms / 1000);
-        let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={age_s}{secure}");
-        HeaderValue::try_from(cookie).ok()
+    /// The value of [`SESSION_HEADER`].
+    pub(crate) fn sealed(&self, login: &Login) -> Option<HeaderValue> {
+        HeaderValue::try_from(self.tokens.seal(&login.holder, SESSION, &login.session.to_text())).ok()
     }
 
-    /// The header with a newer cookie for the session of the request, if one is due.
-    pub(crate) fn renewed_cookie(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    /// A newer value for the session of the request, if one is due.
+    pub(crate) fn renewed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let Login { holder, session } = self.session(headers)?;
-        self.cookie(Some(&Login { holder, session: session.renewed(self.now_ms())? }))
+        self.sealed(&Login { holder, session: session.renewed(self.now_ms())? })
     }
 
-    /// Returns a code with which one person can log in as `holder` on the node `on`, once and soon.
-    pub(crate) fn login_code(&self, holder: &Holder, on: Option<&NodeName>) -> String {
-        let on = on.unwrap_or(&self.node);
-        self.tokens.seal(holder, CODE, &format!("{on}.{}.{}", self.now_ms(), self.next_name()))
+    /// Returns a code with which one person can log in as `holder` on the node `on`, once and soon. A code
+    /// that a session asks for hands this session over, and ends with it.
+    pub(crate) fn login_code(&self, holder: &Holder, headers: &HeaderMap, on: Option<&NodeName>) -> String {
+        let (on, now_ms) = (on.unwrap_or(&self.node), self.now_ms());
+        let session = self.signed_session(headers).map(|login| login.session.seen_at(now_ms).to_text());
+        let parts = [format!("{on}.{now_ms}.{}", self.next_name())].into_iter().chain(session);
+        self.tokens.seal(holder, CODE, &parts.collect::<Vec<_>>().join("."))
     }
 
     /// Uses a login code up. `None`: the code does not count here now.
-    fn use_code(&self, code: &str) -> Option<Holder> {
+    fn use_code(&self, code: &str) -> Option<(Holder, Option<Session>)> {
         let (holder, text) = self.tokens.open(CODE, code)?;
-        let mut parts = text.split('.');
+        let mut parts = text.splitn(4, '.');
         let (on, issued_ms) = (parts.next()?, parts.next()?.parse::<u64>().ok()?);
+        let session = match parts.nth(1) {
+            Some(text) => Some(Session::parse(text).filter(|session| self.counts(session))?),
+            None => None,
+        };
         let now_ms = self.now_ms();
         let expires_ms = issued_ms.saturating_add(millis(CODE_LIFETIME));
         // This server does not know which codes were used before its own start. Later, all of them have
@@ -240,7 +273,7 @@ impl Access {
             && issued_ms <= now_ms.saturating_add(millis(MAX_CLOCK_SKEW))
             && now_ms < expires_ms;
         (on == self.node.as_str() && is_current && self.used.add(text.to_owned(), expires_ms, now_ms))
-            .then_some(holder)
+            .then_some((holder, session))
     }
 
     /// A name that no other session or code of the same millisecond has.

@@ -31,7 +31,7 @@ fn is_origin_here(headers: &HeaderMap) -> bool {
 /// Whether people may log in under the host name of this request: an address, `localhost` or one of `names`.
 ///
 /// The owner of any other name could first lead this name to this server, where a person logs in, and then to
-/// a server of the owner, which gets the cookie.
+/// a server of the owner, which reads the session from the page's storage.
 pub(super) fn is_known_host(headers: &HeaderMap, names: &[String]) -> bool {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let name = host.split(':').next().unwrap_or_default().trim_end_matches('.');

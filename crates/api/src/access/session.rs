@@ -5,45 +5,43 @@ use std::time::Duration;
 use super::millis;
 
 /// How long a session lasts.
-const MAX_AGE: Duration = Duration::from_secs(12 * 3600);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(12 * 3600);
 /// How long a session lasts without a request.
 const MAX_IDLE: Duration = Duration::from_secs(30 * 60);
 /// How far the clocks of two nodes may differ. A session from further in the future is refused.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
-/// After this time, a request renews the cookie.
+/// After this time, a request renews the session.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
 
-/// A session. The browser's cookie contains it, with a signature, so every node knows it without a common
-/// store.
+/// A session. The page keeps it, with a signature, so every node knows it without a majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
-    /// Different for all sessions that begin in the same millisecond.
-    name: String,
-    /// All times are in milliseconds since the Unix epoch, by the clock of the node that has set the cookie.
+    /// What a logout ends. The sessions that a page hands over to other nodes have the same.
+    login: String,
+    /// All times are in milliseconds since the Unix epoch, by the clock of the node that has signed it.
     started_ms: u64,
     seen_ms: u64,
 }
 
 impl Session {
-    pub(super) fn start(name: String, now_ms: u64) -> Self {
-        Self { name, started_ms: now_ms, seen_ms: now_ms }
+    pub(super) fn start(login: String, now_ms: u64) -> Self {
+        Self { login, started_ms: now_ms, seen_ms: now_ms }
     }
 
     /// Parses the text of [`Session::to_text`].
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('.');
-        let (name, started, seen) = (parts.next()?, parts.next()?, parts.next()?);
-        Some(Self { name: name.to_owned(), started_ms: started.parse().ok()?, seen_ms: seen.parse().ok()? })
+        let (login, started, seen) = (parts.next()?, parts.next()?, parts.next()?);
+        Some(Self { login: login.to_owned(), started_ms: started.parse().ok()?, seen_ms: seen.parse().ok()? })
     }
 
-    /// The session as text. The name must not contain a dot.
+    /// The session as text. The login must not contain a dot.
     pub(super) fn to_text(&self) -> String {
-        format!("{}.{}.{}", self.name, self.started_ms, self.seen_ms)
+        format!("{}.{}.{}", self.login, self.started_ms, self.seen_ms)
     }
 
-    /// The identity of the session. Later cookies of the same session have the same identity.
-    pub(super) fn id(&self) -> String {
-        format!("{}.{}", self.name, self.started_ms)
+    pub(super) fn login(&self) -> &str {
+        &self.login
     }
 
     /// The time at which the session ends at the latest, in milliseconds since the Unix epoch.
@@ -51,7 +49,7 @@ impl Session {
         self.started_ms.saturating_add(millis(MAX_AGE))
     }
 
-    /// Whether the cookie counts now.
+    /// Whether the session counts now.
     pub(super) fn is_valid(&self, now_ms: u64) -> bool {
         let latest = now_ms.saturating_add(millis(MAX_CLOCK_SKEW));
         now_ms < self.expires_ms()
@@ -59,10 +57,14 @@ impl Session {
             && self.started_ms.max(self.seen_ms) <= latest
     }
 
-    /// The session after a request at this time. `None`: the cookie is new enough.
+    /// The session after a request at this time. `None`: it is new enough.
     pub(super) fn renewed(&self, now_ms: u64) -> Option<Self> {
         let is_due = now_ms.saturating_sub(self.seen_ms) >= millis(RENEW_AFTER);
-        is_due.then(|| Self { seen_ms: now_ms, ..self.clone() })
+        is_due.then(|| self.seen_at(now_ms))
+    }
+
+    pub(super) fn seen_at(&self, now_ms: u64) -> Self {
+        Self { seen_ms: now_ms, ..self.clone() }
     }
 }
 

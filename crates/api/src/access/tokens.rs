@@ -9,7 +9,7 @@ use super::token_record::{TokenRecord, hash};
 use super::{constant_time_eq, replica_token};
 use crate::{Control, ServerConfig, TokenRole, TokenView};
 
-/// Ends the token's name in a cookie or a login code.
+/// Ends the token's name in a session or a login code.
 const NAME_END: char = '~';
 
 /// Whose token a caller has shown, or has logged in with.

@@ -1,7 +1,7 @@
-//! What must not be accepted again: used login codes, and sessions that their owners have ended.
+//! What must not be accepted again: used login codes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 /// The identities that this node no longer accepts, each until it would expire anyway. Only signed identities
 /// come here, so strangers can't fill this list.
@@ -11,17 +11,9 @@ pub(super) struct UsedIds(Mutex<BTreeMap<String, u64>>);
 impl UsedIds {
     /// Adds an identity, which expires at `until_ms`. Returns `false` if the identity is already in the list.
     pub(super) fn add(&self, id: String, until_ms: u64, now_ms: u64) -> bool {
-        let mut ids = self.ids();
+        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         ids.retain(|_, until| *until > now_ms);
         ids.insert(id, until_ms).is_none()
-    }
-
-    pub(super) fn contains(&self, id: &str) -> bool {
-        self.ids().contains_key(id)
-    }
-
-    fn ids(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -33,8 +25,8 @@ mod tests {
     fn an_id_is_kept_until_it_expires() {
         let used = UsedIds::default();
         assert!(used.add("a".to_owned(), 10, 0));
-        assert!(!used.add("a".to_owned(), 10, 9) && used.contains("a"));
+        assert!(!used.add("a".to_owned(), 10, 9));
         assert!(used.add("b".to_owned(), 20, 10));
-        assert!(!used.contains("a"));
+        assert!(used.add("a".to_owned(), 20, 10));
     }
 }

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Extension, State};
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use crate::access::Holder;
 use crate::answers::{Reply, respond};
 use crate::inputs::Params;
-use crate::permission::{Admin, Reader, Viewer};
-use crate::server_state::{ServerState, lacking_role};
+use crate::permission::{Admin, Reader, Viewer, ViewerOrAdmin};
+use crate::server_state::ServerState;
 use crate::{
     ApiError, AvailabilityReport, ClientAccess, DatabaseSettingsView, Events, Findings, FullStatus, Month,
-    RolloutStatus, TokenRole,
+    RolloutStatus,
 };
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
@@ -99,12 +98,10 @@ pub(super) async fn doctor(_: Viewer, State(s): State<Arc<ServerState>>) -> Repl
 }
 
 pub(super) async fn settings(
-    _: Viewer,
-    Extension(holder): Extension<Holder>,
+    ViewerOrAdmin { is_admin }: ViewerOrAdmin,
     State(s): State<Arc<ServerState>>,
 ) -> Reply<DatabaseSettingsView> {
-    let (mut view, is_admin) =
-        (s.control.database_settings(), lacking_role(&holder, TokenRole::Admin).is_none());
+    let mut view = s.control.database_settings();
     let hidden =
         view.parameters.iter_mut().filter(|(name, _)| !is_admin && DatabaseSettingsView::is_custom(name));
     hidden.for_each(|(_, value)| "…".clone_into(value));

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 use trine_protocol::NodeName;
 
-use crate::access::{Credential, Holder, Login, LoginError, is_cross_site};
-use crate::answers::{Reply, error_response};
+use crate::access::{Credential, Holder, Login, LoginError, SESSION_HEADER, is_cross_site};
+use crate::answers::{Reply, error_response, respond};
 use crate::http_server::Caller;
 use crate::inputs::{JsonBody, NoBody};
 use crate::openapi::Described;
@@ -37,7 +37,7 @@ pub(super) struct LinkRequest {
     node: Option<NodeName>,
 }
 
-/// A session that has begun. Its cookie comes with the answer.
+/// A session that has begun. The answer has it in the header `Trine-Session`.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct NewSession {
     /// When the session ends, in milliseconds since the Unix epoch.
@@ -83,18 +83,19 @@ impl FromRequestParts<Arc<ServerState>> for Visitor {
     }
 }
 
-/// Starts a session, and sets its cookie.
+/// Starts a session.
 pub(super) async fn log_in(
     _: Visitor,
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
     JsonBody(credential): JsonBody<Credential>,
 ) -> Reply<NewSession> {
-    match s.access.log_in(caller.address, &credential) {
+    match s.access.log_in(caller.address, &headers, &credential) {
         Ok(session) => {
             caller.pending.mark_authenticated();
             Reply::ok(&NewSession { expires_ms: session.expires_ms() })
-                .with_header(header::SET_COOKIE, s.access.cookie(Some(&session)))
+                .with_header(SESSION_HEADER, s.access.sealed(&session))
         }
         Err(error @ LoginError::Delayed { seconds }) => {
             let refusal = ApiError::failed(error.to_string());
@@ -109,7 +110,7 @@ pub(super) async fn log_in(
 }
 
 /// Makes a link that logs one person in, once, with the caller's token. If the serving node dies, the
-/// console's page goes on with such a link at another node, because a cookie belongs to one host.
+/// console's page goes on with such a link at another node, because a page's storage belongs to one origin.
 pub(super) async fn login_link(
     _: Viewer,
     Extension(holder): Extension<Holder>,
@@ -135,37 +136,35 @@ pub(super) async fn login_link(
         return Reply::refused(&refusal);
     };
     info!(from = %caller.address.to_canonical(), address, "a login link for the console was made");
-    let url = format!("{address}/#login={}", s.access.login_code(&holder, node.as_ref()));
+    let url = format!("{address}/#login={}", s.access.login_code(&holder, &headers, node.as_ref()));
     Reply::ok(&LoginLink { url })
 }
 
-/// Ends the session, and removes its cookie.
+/// Ends the login on all nodes.
 pub(super) async fn log_out(
     State(s): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Reply<SessionView> {
-    let has_ended = s.access.log_out(caller.address, &headers);
-    let response = session_response(&s, &headers);
-    if has_ended { response.with_header(header::SET_COOKIE, s.access.cookie(None)) } else { response }
+    respond(async { s.access.log_out(caller.address, &headers).await.map(|()| view(&s, &headers)) }).await
 }
 
 /// Says whether the caller is logged in. Everybody may ask.
 pub(super) async fn session(State(s): State<Arc<ServerState>>, headers: HeaderMap) -> Reply<SessionView> {
-    session_response(&s, &headers)
+    Reply::ok(&view(&s, &headers))
 }
 
-fn session_response(s: &ServerState, headers: &HeaderMap) -> Reply<SessionView> {
+fn view(s: &ServerState, headers: &HeaderMap) -> SessionView {
     let holder = s.access.holder(headers);
-    Reply::ok(&SessionView {
+    SessionView {
         logged_in: holder.is_some(),
         role: holder.as_ref().map(Holder::role),
         name: holder.as_ref().and_then(Holder::name).map(str::to_owned),
         expires_ms: s.access.session(headers).as_ref().map(Login::expires_ms),
         cluster: s.cluster.clone(),
         cluster_id: s.cluster_id.clone(),
-    })
+    }
 }
 
 fn forbidden(message: &str) -> Response {

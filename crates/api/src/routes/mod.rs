@@ -32,6 +32,7 @@ use serde_json::Value;
 use trine_console::FILES;
 
 use crate::ApiError;
+use crate::access::SESSION_HEADER;
 use crate::answers::{Reply, error_response};
 use crate::http_server::Caller;
 use crate::permission::Reader;
@@ -169,9 +170,10 @@ async fn wrong_method(
     })
 }
 
-/// Adds the headers that every answer has, and a newer cookie if the session needs one.
+/// Adds the headers that every answer has, and a renewed session if one is due.
 async fn complete_response(State(s): State<Arc<ServerState>>, request: Request, next: Next) -> Response {
-    let cookie = s.access.renewed_cookie(request.headers());
+    s.access.learn_missed_logouts(request.headers()).await;
+    let renewed = s.access.renewed(request.headers());
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     for (name, value) in [
@@ -181,9 +183,9 @@ async fn complete_response(State(s): State<Arc<ServerState>>, request: Request, 
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    // A login and a logout set a cookie of their own.
-    if let Some(cookie) = cookie.filter(|_| !headers.contains_key(header::SET_COOKIE)) {
-        headers.insert(header::SET_COOKIE, cookie);
+    // A login sets a session of its own.
+    if let Some(renewed) = renewed {
+        headers.entry(SESSION_HEADER).or_insert(renewed);
     }
     response
 }

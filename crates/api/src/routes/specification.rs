@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Extension, State};
+use axum::extract::State;
 
-use crate::access::Holder;
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
-use crate::permission::{Admin, Viewer};
-use crate::server_state::{ServerState, lacking_role};
-use crate::{DatabaseSettingsView, SettingsPlan, SettingsRequest, SpecificationView, TokenRole};
+use crate::permission::{Admin, ViewerOrAdmin};
+use crate::server_state::ServerState;
+use crate::{DatabaseSettingsView, SettingsPlan, SettingsRequest, SpecificationView};
 
 pub(super) async fn show(
-    _: Viewer,
-    Extension(holder): Extension<Holder>,
+    ViewerOrAdmin { is_admin }: ViewerOrAdmin,
     State(s): State<Arc<ServerState>>,
 ) -> Reply<SpecificationView> {
-    let is_admin = lacking_role(&holder, TokenRole::Admin).is_none();
     respond(async {
         let mut view = s.control.specification().await?;
         for setting in view.settings.iter_mut().filter(|_| !is_admin) {

@@ -24,11 +24,11 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trine_api::{
     Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
-    Findings, HealthView, MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview,
+    Findings, HealthView, Logout, MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview,
     Request, RestorePreview, RestoreQuery, ServerConfig, ServingRole, Status, TokenRecord, Uris,
 };
 use trine_platform::{Clock, Network, RelayThreads, TcpNetwork};
-use trine_protocol::{Actor, Moment};
+use trine_protocol::{Actor, Moment, Records};
 use trine_transport::Authority;
 
 use crate::server::{self, SOON, TOKEN};
@@ -58,6 +58,10 @@ struct Cluster {
     named: Mutex<Vec<TokenRecord>>,
     events: watch::Sender<u64>,
     name: Mutex<String>,
+    /// The records that consensus has. `None`: the node reaches no majority.
+    decided: Mutex<Option<Arc<Mutex<Records>>>>,
+    /// The records that the node has.
+    known: Mutex<Records>,
 }
 
 impl NodeHealth for Cluster {
@@ -140,6 +144,25 @@ impl Control for Cluster {
         self.named.lock().unwrap().clone()
     }
 
+    fn has_logged_out(&self, login: &str) -> bool {
+        Logout::is_in(&self.known.lock().unwrap(), login)
+    }
+
+    async fn log_out(&self, logout: Logout) -> Result<(), ApiError> {
+        self.catch_up().await?;
+        let mut known = self.known.lock().unwrap();
+        let edit = logout.edit(&known, 0).map_err(ApiError::failed)?.unwrap_or_default();
+        known.extend(edit.records.into_iter().filter_map(|(key, value)| Some((key, value?))));
+        self.decided.lock().unwrap().as_ref().unwrap().lock().unwrap().clone_from(&known);
+        Ok(())
+    }
+
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        let decided = self.decided.lock().unwrap().clone().ok_or(ApiError::no_majority("too few voters"))?;
+        self.known.lock().unwrap().clone_from(&decided.lock().unwrap());
+        Ok(())
+    }
+
     fn metrics(&self, _accept: &str) -> MetricsText {
         MetricsText { content_type: "text/plain", text: "x".repeat(METRICS_SIZE) }
     }
@@ -161,6 +184,7 @@ impl Node {
         let cluster = Arc::new(Cluster {
             events: watch::channel(2).0,
             name: Mutex::new("demo".to_owned()),
+            decided: Mutex::new(Some(Arc::default())),
             ..Cluster::default()
         });
         let config = ServerConfig {
@@ -175,6 +199,12 @@ impl Node {
         let server = ApiServer::new(cluster.clone(), config);
         tokio::spawn(server.run(listener, RelayThreads::inline(), stop.clone()));
         Self { at, clock, cluster, _stop: stop.drop_guard() }
+    }
+
+    /// From now on, this node shares consensus with `other`. `None`: it is cut off.
+    fn reach(&self, other: Option<&Self>) {
+        let decided = other.and_then(|other| other.cluster.decided.lock().unwrap().clone());
+        *self.cluster.decided.lock().unwrap() = decided;
     }
 
     fn pass(&self, seconds: u64) {
@@ -204,9 +234,9 @@ impl Node {
         self.ask("POST /v1/login", PAGE, credential).await
     }
 
-    /// Logs in with the token, and returns the header with the cookie.
-    async fn cookie(&self) -> String {
-        cookie_of(&self.log_in(&format!(r#"{{"token":"{TOKEN}"}}"#)).await).unwrap()
+    /// Logs in with the token, and returns the header with the session.
+    async fn session(&self) -> String {
+        session_of(&self.log_in(&format!(r#"{{"token":"{TOKEN}"}}"#)).await).unwrap()
     }
 
     /// The code of a new login link for the node `on`.
@@ -222,10 +252,9 @@ impl Node {
 const PAGE: &str =
     "Host: console.example\r\nSec-Fetch-Site: same-origin\r\nOrigin: http://console.example\r\n";
 
-/// The cookie that an answer sets, as a header of the next request.
-fn cookie_of(answer: &str) -> Option<String> {
-    let line = answer.lines().find_map(|line| line.strip_prefix("set-cookie: "))?;
-    Some(format!("Cookie: other=1; {}\r\n", line.split(';').next()?))
+/// The session that an answer brings, as a header of the next request.
+fn session_of(answer: &str) -> Option<String> {
+    answer.lines().find(|line| line.starts_with("trine-session: ")).map(|line| format!("{line}\r\n"))
 }
 
 fn status_of(answer: &str) -> u16 {
@@ -236,41 +265,43 @@ fn status_of(answer: &str) -> u16 {
 async fn a_session_counts_on_every_node_until_it_ends() {
     let (one, two) = (Node::start("n1", "c1", None).await, Node::start("n2", "c1", None).await);
     let answer = one.log_in(&format!(r#"{{"token":"{TOKEN}"}}"#)).await;
-    assert!(answer.contains("; Path=/; HttpOnly; SameSite=Strict; Max-Age=43200\r\n"), "{answer}");
+    assert!(!answer.contains("set-cookie"), "other servers of this host would get it: {answer}");
     let expires = (1_000_000 + 12 * 3600) * 1000;
     assert!(answer.contains(&format!(r#"{{"expires_ms":{expires}}}"#)), "{answer}");
-    let mut cookie = cookie_of(&answer).unwrap();
-    let is_in = async |node: &Node, cookie: &str| {
-        let answer = node.ask("GET /v1/session", &format!("{PAGE}{cookie}"), "").await;
+    let mut session = session_of(&answer).unwrap();
+    let is_in = async |node: &Node, session: &str| {
+        let answer = node.ask("GET /v1/session", &format!("{PAGE}{session}"), "").await;
         assert!(answer.contains(r#""cluster":"demo","cluster_id":"c1""#), "{answer}");
-        (answer.contains(r#""logged_in":true"#), cookie_of(&answer))
+        (answer.contains(r#""logged_in":true"#), session_of(&answer))
     };
-    assert_eq!(is_in(&two, &cookie).await, (true, None), "the cookie is new enough");
+    assert_eq!(is_in(&two, &session).await, (true, None), "the session is new enough");
     // Each request renews the session, but not for ever.
     for _ in 0..35 {
         one.pass(20 * MINUTE);
-        let (logged_in, renewed) = is_in(&one, &cookie).await;
+        let (logged_in, renewed) = is_in(&one, &session).await;
         assert!(logged_in);
-        cookie = renewed.unwrap();
+        session = renewed.unwrap();
     }
     one.pass(20 * MINUTE);
-    assert_eq!(is_in(&one, &cookie).await, (false, None));
-    // Any change of a cookie makes it worthless.
-    let cookie = one.cookie().await;
-    let (head, value) = cookie.trim_end().rsplit_once('=').unwrap();
+    assert_eq!(is_in(&one, &session).await, (false, None));
+    // Any change of a session makes it worthless.
+    let session = one.session().await;
+    let (head, value) = session.trim_end().rsplit_once(' ').unwrap();
     for at in 0..value.len() {
         let mut forged = value.as_bytes().to_vec();
         forged[at] = if forged[at] == b'1' { b'2' } else { b'1' };
-        let forged = format!("{head}={}\r\n", String::from_utf8(forged).unwrap());
+        let forged = format!("{head} {}\r\n", String::from_utf8(forged).unwrap());
         assert_eq!(is_in(&one, &forged).await, (false, None), "{forged}");
     }
     for forged in ["", ".", "n1-0.1.1", "n1-0.1.1."] {
-        assert!(!is_in(&one, &format!("{head}={forged}\r\n")).await.0, "{forged}");
+        assert!(!is_in(&one, &format!("{head} {forged}\r\n")).await.0, "{forged}");
     }
-    assert!(is_in(&one, &cookie).await.0);
-    let answer = one.ask("POST /v1/logout", &format!("{PAGE}{cookie}"), "").await;
-    assert!(answer.contains("trine_c1=; ") && answer.contains("Max-Age=0"), "{answer}");
-    assert_eq!(is_in(&one, &cookie).await, (false, None));
+    assert!(is_in(&one, &session).await.0);
+    let in_jar = format!("Cookie: trine_c1={value}\r\n");
+    assert!(!is_in(&one, &in_jar).await.0);
+    let answer = one.ask("POST /v1/logout", &format!("{PAGE}{session}"), "").await;
+    assert!(answer.contains(r#""logged_in":false"#), "{answer}");
+    assert_eq!(is_in(&one, &session).await, (false, None));
 }
 
 #[tokio::test]
@@ -308,7 +339,7 @@ async fn guessing_is_slow_and_only_the_own_page_logs_in() {
         "Host: console.example\r\nSec-Fetch-Site: same-site\r\n",
     ] {
         let answer = node.ask("POST /v1/login", headers, &right).await;
-        assert!(status_of(&answer) == 403 && cookie_of(&answer).is_none(), "{answer}");
+        assert!(status_of(&answer) == 403 && session_of(&answer).is_none(), "{answer}");
     }
     for wrong in [r#"{"token":1}"#, r#"{"password":"x"}"#, "", "x"] {
         assert_eq!(status_of(&node.log_in(wrong).await), 400, "{wrong}");
@@ -378,7 +409,7 @@ async fn a_stream_goes_on_where_the_last_one_ended() {
 async fn a_stream_ends_with_its_session() {
     let node = Node::start("n1", "c1", None).await;
     for by_logout in [true, false] {
-        let session = format!("{PAGE}{}", node.cookie().await);
+        let session = format!("{PAGE}{}", node.session().await);
         let mut stream = node.open("GET /v1/stream", &session, "").await;
         read_until(&mut stream, &["event: status"]).await;
         if by_logout {

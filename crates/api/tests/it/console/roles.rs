@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use trine_api::{Client, Request, TokenRecord, TokenRole, TokenView, replica_token};
 use trine_platform::Clock;
 
-use super::{MINUTE, Node, PAGE, cookie_of, read_until, status_of};
+use super::{MINUTE, Node, PAGE, read_until, session_of, status_of};
 use crate::server::{SOON, TOKEN};
 use Rights::{Admin, Anybody, Local, Operator, Viewer};
 
@@ -114,7 +114,7 @@ impl Node {
     }
 
     async fn page(&self, credential: &str) -> String {
-        format!("{PAGE}{}", cookie_of(&self.log_in(credential).await).unwrap())
+        format!("{PAGE}{}", session_of(&self.log_in(credential).await).unwrap())
     }
 
     fn revoke(&self, name: &str) {
@@ -161,11 +161,11 @@ async fn the_lists_have_each_route_and_request_with_its_described_role() {
 
 /// The headers of all kinds of callers.
 async fn callers(node: &Node) -> Vec<(String, Rights)> {
-    let idle = node.cookie().await;
+    let idle = node.session().await;
     node.pass(30 * MINUTE);
     let other = Node::start("n1", "c2", None).await;
     other.pass(30 * MINUTE);
-    let (own, foreign) = (node.cookie().await, other.cookie().await.replace("trine_c2", "trine_c1"));
+    let (own, foreign) = (node.session().await, other.session().await);
     let elsewhere = "Host: console.example\r\nSec-Fetch-Site: cross-site\r\nOrigin: http://evil.example\r\n";
     let mut all = vec![
         ("Host: console.example\r\n".to_owned(), Anybody),
@@ -272,9 +272,48 @@ async fn streams_and_links_end_with_their_token() {
 }
 
 #[tokio::test]
+async fn a_logout_ends_all_that_follows_from_its_login_and_no_other_login() {
+    let node = Node::start("n1", "c1", None).await;
+    let (first, other) = (node.session().await, format!("{PAGE}{}", node.session().await));
+    let first = format!("{PAGE}{first}");
+    let handed_over = node.page(&node.link(&first).await).await;
+    let unused = node.link(&handed_over).await;
+    let again = node.ask("POST /v1/login", &first, &json!({ "token": TOKEN }).to_string()).await;
+    let again = format!("{PAGE}{}", session_of(&again).unwrap());
+    assert_eq!(node.status("POST /v1/logout", &again, "").await, 200);
+    for ended in [&first, &handed_over, &again] {
+        assert_eq!(node.status("GET /v1/status", ended, "").await, 401);
+    }
+    assert_eq!(status_of(&node.log_in(&unused).await), 401);
+    let anew = node.ask("POST /v1/login", &first, &json!({ "token": TOKEN }).to_string()).await;
+    for alive in [other, format!("{PAGE}{}", session_of(&anew).unwrap())] {
+        assert_eq!(node.status("GET /v1/endpoints", &alive, "").await, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_may_have_missed_a_logout_lets_a_session_only_look() {
+    let (one, two) = (Node::start("n1", "c1", None).await, Node::start("n2", "c1", None).await);
+    let session = format!("{PAGE}{}", one.session().await);
+    two.reach(None);
+    assert_eq!(two.status("POST /v1/logout", &session, "").await, 503);
+    assert_eq!(one.status("POST /v1/logout", &session, "").await, 200);
+    for (line, needed) in ROUTES.iter().filter(|(_, needed)| *needed > Viewer) {
+        assert_eq!(two.status(line, &session, "").await, 503, "{line} {needed:?}");
+    }
+    assert_eq!(two.status("GET /v1/status", &session, "").await, 200);
+    assert_eq!(two.status("GET /v1/endpoints", &bearer(TOKEN), "").await, 200);
+    two.reach(Some(&one));
+    assert_eq!(two.status("GET /v1/endpoints", &session, "").await, 401);
+    let restarted = Node::start("n3", "c1", None).await;
+    restarted.reach(Some(&one));
+    assert_eq!(restarted.status("GET /v1/status", &session, "").await, 401);
+}
+
+#[tokio::test]
 async fn a_rotated_token_and_its_replica_token_last_for_their_time() {
     let node = Node::start("n1", "c1", None).await;
-    let (session, now_ms) = (format!("{PAGE}{}", node.cookie().await), node.clock.wall_ms());
+    let (session, now_ms) = (format!("{PAGE}{}", node.session().await), node.clock.wall_ms());
     *node.cluster.token.lock().unwrap() = Some("newer".into());
     node.cluster.named.lock().unwrap().push(TokenRecord::retired("old", TOKEN, "c1", now_ms, now_ms + 1000));
     let answers = async |token: &str| {
