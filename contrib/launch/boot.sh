@@ -18,7 +18,9 @@ fetch_variables() {
 
 # `trine init` checks and merges the settings.
 make_draft() {
-    write "$etc/settings.toml" "$config" 644
+    write "$etc/settings.toml" "$config"
+    # Parameters may be secret.
+    chmod 600 "$etc/settings.toml" "$etc/launch.json"
     rm -rf "$draft"
     local output
     if output=$(trine init --out "$draft" --node-dir "$dir" "${node_args[@]}" 2>&1); then

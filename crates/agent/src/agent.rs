@@ -141,6 +141,9 @@ async fn run_on_this_machine(
     };
     let missing = missing?.map(Arc::new);
     IncarnationSwitch::finish_pending(&config)?;
+    trine_platform::make_private(&config.file);
+    trine_platform::protect_node_folder(&config.dir);
+    trine_platform::protect_node_folder(&config.data_home());
     let known = crate::observe::known_disks(&config);
     config.incarnation = config.read_incarnation()?;
     // The engine needs it, too. A group of one has made its configuration without the node's folder.

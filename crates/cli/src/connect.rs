@@ -37,7 +37,11 @@ pub(crate) fn to_cluster(target: &ClusterArgs) -> CliResult<Connection> {
         // The node's token goes only to its own cluster.
         return to_urls(target, &urls, node.filter(|node| api_address::are_members(&urls, node)).as_ref());
     }
-    let place = place?.ok_or_else(|| {
+    let without_files = |failure: Failure| match target.names_files() {
+        true => failure,
+        false => failure.add_hint("or set TRINE_API, TRINE_CA and TRINE_TOKEN"),
+    };
+    let place = place.map_err(without_files)?.ok_or_else(|| {
         place::no_cluster().add_hint(
             "from another machine, set TRINE_API, TRINE_CA and TRINE_TOKEN, or use --api, --ca and \
              --token-file",

@@ -160,7 +160,7 @@ impl ClusterPlan {
             create_certificates(&authority, name, &node.config.certified_addresses(), &dir.join("tls"))?;
             let path = dir.join(SECRETS_FILE);
             self.secrets.create(&path).map_err(|e| io_failure("write", &path, &e))?;
-            create_file(&dir.join(CONFIG_FILE), &node.text, 0o644)?;
+            create_file(&dir.join(CONFIG_FILE), &node.text, 0o600)?;
             complete_store_key(&out.join("ca"), &node.config, &dir)?;
         }
         if let Some(seed) = self.seed() {
@@ -335,8 +335,9 @@ pub(crate) fn replace_text(path: &Path, text: &str) -> CliResult {
     let mut fresh = path.to_owned();
     fresh.as_mut_os_string().push(".new");
     let replace = || {
-        fs::write(&fresh, text)?;
-        fs::File::open(&fresh)?.sync_all()?;
+        let mode = if_found(fs::metadata(path))?.map_or(0o644, |old| old.permissions().mode() & 0o777);
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&fresh)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
         rename_durably(&fresh, path)
     };
     replace().map_err(|e| io_failure("write", path, &e))

@@ -143,8 +143,8 @@ fn replace_settings(dir: &Path, text: &str) -> CliResult {
     let (path, proven) = (dir.join(CONFIG_FILE), dir.join(PROVEN_CONFIG_FILE));
     let old = read_if_any(&path)?;
     if old.as_deref() != Some(text) {
-        old.filter(|_| !proven.exists()).map_or(Ok(()), |old| put(&proven, &old, 0o644))?;
-        put(&path, text, 0o644)?;
+        old.filter(|_| !proven.exists()).map_or(Ok(()), |old| put(&proven, &old, 0o600))?;
+        put(&path, text, 0o600)?;
     }
     drop(fs::remove_file(dir.join(REFUSAL_FILE)));
     Ok(())

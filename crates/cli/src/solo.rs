@@ -164,7 +164,7 @@ fn write_files(config: &Config, text: &str, solo: &SoloSecrets) -> CliResult {
     let authority = authority.map_err(|e| Failure::with_cause("can't use the CA in the store", &e))?;
     create::create_certificates(&authority, &config.node, &config.certified_addresses(), &tls)?;
     solo.secrets.create(&secrets).map_err(|e| io_failure("write", &secrets, &e))?;
-    create_file(&config.file, text, 0o644)
+    create_file(&config.file, text, 0o600)
 }
 
 /// Creates a client for the agent of the instance in `dir`. If there is no agent, the error says why.

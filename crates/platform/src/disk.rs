@@ -126,13 +126,14 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Opens `folder`, and creates it if it is missing.
+    /// Opens `folder`, creates it if it is missing, and closes it to other users.
     ///
     /// # Errors
     /// [`DiskError`]: the folder can't be created or read.
     pub fn open(folder: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let folder = folder.into();
         fs::create_dir_all(&folder).map_err(failed("create", &folder))?;
+        crate::make_private(&folder.join("."));
         // Removes the temporary files of interrupted writes.
         for entry in fs::read_dir(&folder).map_err(failed("list", &folder))?.flatten() {
             if entry.file_name().to_string_lossy().contains(UNFINISHED) {

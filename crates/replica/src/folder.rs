@@ -106,6 +106,7 @@ impl ReplicaFolder {
             Err(Errno::AGAIN | Errno::ACCESS) => return Err(ReplicaError::FolderInUse(dir.to_owned())),
             Err(error) => return Err(ReplicaError::file("lock", &path)(error.into())),
         }
+        trine_platform::protect_node_folder(&path);
         // The status is that of an earlier process.
         let _ = fs::remove_file(path.join(STATUS));
         Ok(Self { state: FileDisk::open(path.join("state"))?, path, _lock: lock })

@@ -83,6 +83,7 @@ impl SoloFolder {
         if found.uid() != geteuid().as_raw() || found.mode() & 0o022 != 0 {
             return Err(SoloError::ForeignFolder(dir.to_owned()));
         }
+        trine_platform::protect_node_folder(dir);
         let path = dir.join(LOCK);
         let lock = File::create(&path).map_err(SoloError::file("create", &path))?;
         match fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive) {

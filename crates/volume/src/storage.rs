@@ -204,6 +204,7 @@ impl DirectoryStorage {
             fs::create_dir_all(folder.join("journal"))?;
         }
         fs::create_dir_all(folder.join("objects"))?;
+        trine_platform::make_private(&folder.join("."));
         File::open(&folder)?.sync_all()?;
         // The folder's own name must be durable too. Without this name, nothing in the folder can be found.
         match folder.parent() {

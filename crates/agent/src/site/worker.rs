@@ -68,7 +68,9 @@ pub(super) async fn supervise(node: &Arc<Core>, effects: &dyn Effects) {
 /// Returns when the worker has ended.
 async fn run(node: &Arc<Core>, effects: &dyn Effects, began: Job) -> io::Result<()> {
     let config = node.config();
-    let log = std::fs::OpenOptions::new().create(true).append(true).open(config.dir.join("log/move.log"))?;
+    let path = config.dir.join("log/move.log");
+    let log = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
+    trine_platform::make_private(&path);
     let mut command = Command::from(own_program::command(own_program::PATH));
     command.args(["follow-server", "--config"]).arg(&config.file).process_group(0);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;

@@ -121,7 +121,7 @@ fn stand_in(node: Option<&Path>) -> io::Result<TempDir> {
     // The database's user may have no access to TMPDIR.
     let folder = TempDir::with_prefix_in("trine-check-", "/tmp")?;
     let Some(node) = node else { return Ok(folder) };
-    fs::create_dir(folder.path().join("conf"))?;
+    safe_fs::make_folder(&folder.path().join("conf"), 0o700, None)?;
     // PostgreSQL looks for postgresql.auto.conf there, whatever the umask is.
     safe_fs::make_folder(&folder.path().join("data"), 0o755, None)?;
     let home = trine_platform::data_home(node);

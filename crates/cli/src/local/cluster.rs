@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -238,7 +239,7 @@ impl LocalNode {
         }
         let log = self.log();
         trine_platform::rotate_log(&log).map_err(|e| io_failure("move", &log, &e))?;
-        let open = OpenOptions::new().create(true).append(true).open(&log);
+        let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&log);
         let out = open.map_err(|e| io_failure("open", &log, &e))?;
         let log_from = out.metadata().map_or(0, |m| m.len());
         let err = out.try_clone().map_err(|e| io_failure("open", &log, &e))?;

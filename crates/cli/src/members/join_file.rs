@@ -159,7 +159,9 @@ impl JoinFile {
         let files = names.filter_map(|name| Some((name, self.files.get(name)?)));
         for (name, text) in files.chain([(CONFIG_FILE, &config)]).filter(|(name, _)| !dir.join(name).exists())
         {
-            let is_secret = name.ends_with("key") || name.starts_with("secrets") || name == SPECIFICATION;
+            let is_secret = name.ends_with("key")
+                || name.starts_with("secrets")
+                || [SPECIFICATION, CONFIG_FILE].contains(&name);
             create_file(&dir.join(name), text, if is_secret { 0o600 } else { 0o644 })?;
         }
         Ok(Config::load(&dir.join(CONFIG_FILE))?)

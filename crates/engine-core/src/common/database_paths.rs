@@ -1,12 +1,14 @@
 //! The folders and files that every engine with a database process of its own has on a node.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use trine_platform::{KnownDisk, data_home, log_disk, temp_disk};
 
 use super::account::Account;
 use super::identity_file::IdentityFile;
+use super::safe_fs;
 use crate::EngineError;
 
 /// The maximum length of a unix socket's path in bytes. `sun_path` has one more byte for the terminating
@@ -34,7 +36,7 @@ pub struct DatabasePaths {
     pub old: PathBuf,
     /// A data directory that is being adopted. It may be the only copy, so it is never removed.
     pub adopting: PathBuf,
-    /// The settings files.
+    /// The settings files. Only the agent and the database can enter this folder.
     pub conf: PathBuf,
     /// The agent's own sockets and locks.
     pub run: PathBuf,
@@ -90,6 +92,11 @@ impl DatabasePaths {
         for folder in [&paths.conf, &paths.run, &below("log")] {
             fs::create_dir_all(folder).map_err(EngineError::io("make the folder", folder))?;
         }
+        // Parameters may be secret. The database reads them as a member of its group, and can't change them.
+        let keeper = fs::metadata(&paths.conf).map_err(EngineError::io("look at", &paths.conf))?.uid();
+        let group = account.owner().map(|(_, gid)| (keeper, gid));
+        safe_fs::make_folder(&paths.conf, if group.is_some() { 0o750 } else { 0o700 }, group)
+            .map_err(EngineError::io("protect", &paths.conf))?;
         for folder in [&paths.sockets, &paths.admin] {
             account.make_dir(folder)?;
         }
@@ -104,7 +111,7 @@ impl DatabasePaths {
         // The database's user must be able to reach its own folders, but must not see what else is in the
         // node's folder.
         if account.is_other() {
-            for folder in [&paths.dir, &paths.run, &paths.conf] {
+            for folder in [&paths.dir, &paths.run] {
                 account.allow_traversal(folder)?;
             }
             account.check_traversal(&paths.dir)?;

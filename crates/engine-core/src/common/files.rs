@@ -50,7 +50,7 @@ pub fn remove_file(file: &Path) -> Result<(), EngineError> {
     if_found(safe_fs::remove(file)).map(drop).map_err(EngineError::io("remove", file))
 }
 
-/// Writes a whole file that every user can read. The write is atomic: the file has either the old or the new
+/// Writes a whole file that all can read who may enter its folder. The file has either the old or the new
 /// content. The write need not survive a power loss.
 pub fn write_readable(path: &Path, text: &str) -> Result<(), EngineError> {
     safe_fs::write(path, text.as_bytes(), 0o644, None, false).map_err(EngineError::io("write", path))
