@@ -133,7 +133,7 @@ def until_success(*command: str) -> str:
 
 
 def measure() -> None:
-    until_success(TRINE, "store", "create-key", "store.key")
+    until_success(TRINE, "store", "init", *STORE)
     start_agent("idle", "--solo")
     uri = json.loads(until_success(TRINE, "endpoints", "--dir", "idle", "--json"))["writer"]
     psql = ["psql", "-XqAt", uri, "-c"]
@@ -162,7 +162,7 @@ def measure() -> None:
 
 
 def measure_busy() -> None:
-    until_success(TRINE, "store", "create-key", "store.key")
+    until_success(TRINE, "store", "init", *STORE)
     start_agent("first", "--solo")
     uri = json.loads(until_success(TRINE, "endpoints", "--dir", "first", "--json"))["writer"]
     psql = ["psql", "-XqAt", uri, "-c"]

@@ -32,7 +32,7 @@ find_uri() {
 }
 
 mkdir store
-"$trine" store create-key store.key >/dev/null 2>&1
+"$trine" store init --store "$work/store" --key-file store.key >/dev/null
 start 0
 await find_uri
 await write

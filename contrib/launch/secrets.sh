@@ -22,7 +22,7 @@ exchange_store_key() {
         [ "$role" = replica ] || put_secret store-key "$ours"
     elif has_more_keys "$theirs" "$ours"; then
         write "$key_file.new" "$theirs"
-        # This binds a key to its database, or fails. With an unbound key, an agent could create an empty one.
+        # This binds a key to its database, or fails.
         [ "$role" != solo ] ||
             trine store init --store="$store" --cluster="$cluster" --key-file="$key_file.new" >/dev/null
         mv "$key_file.new" "$key_file"

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -30,6 +31,8 @@ pub struct SoloGroup {
     pub machines: Cluster,
     /// The store.
     pub store: TestStore,
+    /// The first start runs `trine store init`, unless this is done.
+    pub founding: Once,
     options: Options,
 }
 
@@ -40,7 +43,7 @@ pub struct SoloGroup {
 pub fn solo_scenario(name: &str, options: Options, body: impl FnOnce(&mut SoloGroup) -> Result<()>) {
     let _lock = lock_machine().expect("the tests' directory");
     let (machines, store) = (Cluster::create(name, &options).unwrap(), TestStore::create(name).unwrap());
-    let mut group = SoloGroup { machines, store, options };
+    let mut group = SoloGroup { machines, store, founding: Once::new(), options };
     let outcome = catch_unwind(AssertUnwindSafe(|| body(&mut group)));
     for name in ["n1", "n2", "n3"] {
         let _ = group.kill(name);
@@ -71,11 +74,21 @@ impl SoloGroup {
         fs::read_to_string(self.dir(name).with_extension("log")).unwrap_or_default()
     }
 
+    fn init_store(&self) -> Result<()> {
+        fs::remove_file(self.store.key_file())?;
+        let mut c = self.machines.command();
+        c.args(["store", "init", "--store", &self.store.url, "--key-file"]).arg(self.store.key_file());
+        namespace::run(c.envs(S3_CREDENTIALS)).map(drop)
+    }
+
     /// Starts an instance with these further arguments. Does not wait.
     ///
     /// # Errors
     /// The process can't be started.
     pub fn start_with(&self, name: &str, more: &[&str]) -> Result<Child> {
+        let mut founded = Ok(());
+        self.founding.call_once(|| founded = self.init_store());
+        founded?;
         let log = File::options().create(true).append(true).open(self.dir(name).with_extension("log"))?;
         let mut c = self.machines.node_namespace(name).command(trine_binary()?.as_os_str());
         c.args(["agent", "--session", "--solo", "--store", &self.store.url, "--key-file"])

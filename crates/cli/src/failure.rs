@@ -135,6 +135,7 @@ impl From<StoreError> for Failure {
             }
             StoreError::Held { .. }
             | StoreError::NoDescriptor(_)
+            | StoreError::NoPlace(_)
             | StoreError::OtherPlace { .. }
             | StoreError::CopyInUse(_) => Self::not_safe(message),
             _ => Self::failed(message),

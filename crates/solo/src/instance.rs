@@ -132,7 +132,7 @@ impl SoloInstance {
         }
     }
 
-    /// Tests the store, and begins the series if it is missing.
+    /// Tests the store, and begins the series in a place that is reserved for it.
     async fn check_store(&self) -> Result<(), SoloError> {
         let (config, volume) = (&self.config, self.config.volume.as_ref());
         if let Some(disk) = self.folder.record()? {
@@ -161,12 +161,6 @@ impl SoloInstance {
         let settings = config.store.as_ref().ok_or(SoloError::NoStore)?;
         let (bucket, keys) = (settings.url.bucket()?, load_store_keys(&settings.key_file)?);
         GroupPlace { bucket: &*bucket, series: &new.series, keys: &keys }.check().await?;
-        if keys.binding().is_none() {
-            tracing::warn!(
-                "with this key file, a wrong --store or --cluster creates an empty database: bind it with \
-                 `trine store init`"
-            );
-        }
         new.check_may_begin(&*bucket).await?;
         let (store, features) = match Store::open_or_create(bucket, new, keys, false).await {
             Err(StoreError::Unconditional) => return Err(SoloError::Unconditional),

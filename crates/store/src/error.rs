@@ -173,6 +173,12 @@ pub enum StoreError {
     /// An object can't be encoded, compressed or encrypted.
     #[error("can't encode {0} for the store")]
     Encode(String),
+    /// The storage lacks this folder of a group of one.
+    #[error(
+        "the store has no folder {0}/: mount the store, and check --store and --cluster. For a new, empty \
+         database, run `trine store init` with a key file that does not exist yet"
+    )]
+    NoPlace(String),
     /// The keys are bound to another place.
     #[error("the key file is bound to the folder {series}/, {why}")]
     OtherPlace {

@@ -43,20 +43,24 @@ impl GroupPlace<'_> {
         }
     }
 
-    /// Checks that the keys are bound to this place, or to none. Writes nothing.
+    /// Checks that the place exists, and that the keys are bound to no other. Writes nothing.
     ///
     /// # Errors
-    /// [`StoreError::OtherPlace`], [`StoreError::NoDescriptor`], [`StoreError::WrongKey`], or the storage
-    /// fails.
+    /// [`StoreError::NoPlace`], [`StoreError::OtherPlace`], [`StoreError::NoDescriptor`],
+    /// [`StoreError::WrongKey`], or the storage fails.
     pub async fn check(self) -> Result<(), StoreError> {
         Descriptor::check_not_missing(self.bucket, self.series).await?;
         // The reservation ends after the descriptor is written, so it is read first.
         let is_reserved = self.is_reserved().await?;
-        let Some((bound, instance)) = self.keys.binding() else { return Ok(()) };
+        let found = Descriptor::read(self.bucket, self.series).await?;
+        let Some((bound, instance)) = self.keys.binding() else {
+            let exists = is_reserved || found.is_some();
+            return exists.then_some(()).ok_or_else(|| StoreError::NoPlace(self.series.to_owned()));
+        };
         let is_own = |found: &Descriptor| {
             found.sign(self.keys).is_some() && instance.is_none_or(|own| own == found.instance)
         };
-        let why = match Descriptor::read(self.bucket, self.series).await? {
+        let why = match found {
             _ if bound != self.series => format!("not to {}/: check --cluster", self.series),
             Some(found) if is_own(&found) => return Ok(()),
             Some(_) => "but this store has another database there: check the store's URL".to_owned(),
@@ -72,14 +76,14 @@ impl GroupPlace<'_> {
 }
 
 impl Store {
-    /// Whether a group of one may create a database here. Bound keys need a [reservation](GroupPlace).
+    /// Whether a group of one may create a database here. This needs a [reservation](GroupPlace).
     ///
     /// # Errors
     /// The storage fails.
     pub async fn allows_new_database(&self) -> Result<bool, StoreError> {
         let place =
             GroupPlace { bucket: self.bucket(), series: &self.descriptor().series, keys: self.keys() };
-        Ok(place.keys.binding().is_none() || place.is_reserved().await?)
+        place.is_reserved().await
     }
 
     /// Ends the reservation, so that no empty database follows the present one, whatever the store loses.

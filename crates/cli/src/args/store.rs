@@ -24,8 +24,8 @@ every day, with other credentials. The settings come from [store] in the trine.t
 const INIT_HELP: &str = "\
 Create the place of a group of one in a store, and a key file that is bound to it.
 
-With this key file, `trine agent --solo` refuses a bare mount point, another prefix and another name. It \
-creates no empty database there. If the group and its key file exist, the command binds this file.";
+Only in this place does `trine agent --solo` create a database. It refuses a bare mount point, another \
+prefix and another name. If the group and its key file exist, the command binds this file.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
