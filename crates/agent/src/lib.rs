@@ -96,7 +96,7 @@ pub use replacement::unusable_spares;
 pub use restart::RestartReason;
 pub use rollout::{PROVEN_CONFIG_FILE, REFUSAL_FILE};
 pub use site::{SOURCE_FILE, site_in};
-pub use store::{CatalogView, VERIFIER_VERSION, VerifyFolder, used_series};
+pub use store::{CatalogView, REPLACEMENT_INTERVAL, VERIFIER_VERSION, VerifyFolder, used_series};
 pub use trine_config::{
     AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
     Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,

@@ -136,6 +136,12 @@ impl Keyring {
         Some(hex(hmac::sign(&key, text).as_ref()))
     }
 
+    /// The same keys, of which `id` encrypts.
+    pub(crate) fn encrypting_with(&self, id: &str) -> Self {
+        let current = self.keys().find(|key| hex(&key.id()) == id).unwrap_or(&self.current).clone();
+        Self { older: self.keys().cloned().collect(), current, binding: None }
+    }
+
     fn keys(&self) -> impl Iterator<Item = &Key> {
         self.older.iter().chain([&self.current])
     }

@@ -18,7 +18,7 @@
 //! | `boundaries/ID` | what lies before this boundary has expired |
 //! | `access/EPOCH-N` | the [`AccessRules`] of a primary. Only the newest ones count |
 //! | `claims/NUMBER`, `secrets/solo[-N]` | only in a group of one: who may lead, and the passwords |
-//! | `sites/NUMBER`, `sites/visits/ID/N` | only with a second site: a [`StoredClaim`], a [`SiteVisit`] |
+//! | `sites/NUMBER`, `sites/visits/ID/N` | with sites or a replacement: a [`StoredClaim`], a [`SiteVisit`] |
 //! | `place` | only until a group of one has served: its [`GroupPlace`] may get a new database |
 //!
 //! # Invariants

@@ -1,4 +1,4 @@
-//! The chain of claims with which the sites of one series take turns.
+//! The chain of claims with which the sites of one series take turns, and a restore replaces a cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,6 +68,14 @@ pub struct StoredClaim {
     pub access: SiteAccess,
 }
 
+impl StoredClaim {
+    /// Whether the cluster has allowed other sites. Otherwise the chain has begun with a replacement.
+    #[must_use]
+    pub fn has_sites(&self) -> bool {
+        self.access != SiteAccess::default()
+    }
+}
+
 /// The end of the chain.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -106,6 +114,24 @@ impl Store {
     ) -> Result<Option<StoredClaim>, StoreError> {
         let chain = self.site_chain(known).await?;
         chain.unreadable.map_or(Ok(chain.newest), Err)
+    }
+
+    /// Like [`newest_site_claim`](Self::newest_site_claim), but spares the listing if a bucket lacks the
+    /// first claim. A listing costs a dozen reads.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn poll_site_claim(
+        &self,
+        known: Option<StoredClaim>,
+    ) -> Result<Option<StoredClaim>, StoreError> {
+        if known.is_none() && !self.bucket().may_vanish() {
+            match self.read_raw(&name(1), None).await {
+                Err(error) if error.is_missing() => return Ok(None),
+                read => read?,
+            };
+        }
+        self.newest_site_claim(known).await
     }
 
     /// Like [`newest_site_claim`](Self::newest_site_claim), but tells a claim that can't be read from an
@@ -187,6 +213,49 @@ impl Store {
             Err(StoreError::Conflict(_)) => Ok(None),
             created => created.map(|()| Some(stored)),
         }
+    }
+
+    /// Adds the claim that `next` puts after the newest one, until it has none. Does so in each chain that
+    /// the cluster of this series may watch: it may have begun another series, or have left a shared one.
+    ///
+    /// # Errors
+    /// The storage fails, or a series of this cluster needs another key.
+    pub async fn claim_cluster(
+        &self,
+        next: impl Fn(Option<&SiteClaim>) -> Option<SiteClaim>,
+    ) -> Result<(), StoreError> {
+        let own = &self.descriptor().series;
+        let others =
+            self.all_series().await?.into_iter().map(|other| other.series).filter(|other| other != own);
+        for series in others.chain([own.clone()]) {
+            let is_kin = series.split('.').next() == own.split('.').next();
+            let read = async {
+                let store = self.open_other(&series).await?;
+                Ok((store.newest_site_claim(None).await?, store))
+            };
+            let (mut newest, store) = match read.await {
+                // It is another cluster's.
+                Err(
+                    StoreError::WrongKey { .. } | StoreError::NewerFormat(_) | StoreError::Damaged { .. },
+                ) if !is_kin => continue,
+                read => read?,
+            };
+            let is_watched = |c: &StoredClaim| c.claim.is_of(own) || is_kin && c.claim.is_restore;
+            while (series == *own || newest.as_ref().map_or(is_kin, is_watched))
+                && let Some(claim) = next(newest.as_ref().map(|newest| &newest.claim))
+            {
+                // A site stops for a claim that it can't read, and its passwords need the newest key.
+                let has_sites = newest.as_ref().is_some_and(StoredClaim::has_sites);
+                let writer = if has_sites { store.clone() } else { store.with_first_key() };
+                let (last, access) =
+                    newest.as_ref().map(|c| (c.number, c.access.clone())).unwrap_or_default();
+                newest = match writer.add_site_claim_after(last, claim, access).await? {
+                    None => store.newest_site_claim(newest).await?,
+                    added => added,
+                };
+            }
+        }
+        Ok(())
     }
 
     /// The newest visit of each cluster, by its id, with its number. `None`: this one can't be read.

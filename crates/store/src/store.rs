@@ -107,6 +107,11 @@ impl Store {
         Self { is_ahead: true, ..self.clone() }
     }
 
+    /// The same store, for objects that each node must read, whichever later keys it has.
+    pub(crate) fn with_first_key(&self) -> Self {
+        Self { keys: Arc::new(self.keys.encrypting_with(&self.descriptor.key_id)), ..self.clone() }
+    }
+
     pub(crate) fn with_cache(self, cache: ObjectCache) -> Self {
         Self { cache: Some(Arc::new(cache)), ..self }
     }

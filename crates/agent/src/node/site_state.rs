@@ -12,6 +12,10 @@ use super::Core;
 pub(crate) struct SiteState {
     /// The record in this node's folder at the agent's start.
     pub(crate) inherited: Option<Site>,
+    /// The record for the claim of a restore that this node has read, until consensus has it.
+    pub(crate) replaced: watch::Sender<Option<Site>>,
+    /// Whether the store has said since the agent's start if there is such a claim, or has had its time.
+    pub(crate) has_asked: watch::Sender<bool>,
     pub(crate) disk: Option<Arc<dyn trine_platform::Disk>>,
     /// The newest claim that this node has read. It never gets older.
     pub(crate) claim: watch::Sender<Option<StoredClaim>>,
@@ -36,7 +40,8 @@ impl Core {
     /// The record of the source. A new cluster has it from its first moment on, before consensus has it.
     pub(crate) fn site(&self) -> Option<Site> {
         let state = self.state();
-        state.site().or_else(|| self.site.inherited.clone().filter(|_| state.specification.is_unused()))
+        let inherited = || self.site.inherited.clone().filter(|_| state.specification.is_unused());
+        state.site().or_else(inherited).or_else(|| self.site.replaced.borrow().clone())
     }
 
     /// Whether no source keeps clients from the primary.

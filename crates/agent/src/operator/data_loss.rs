@@ -38,7 +38,7 @@ pub(crate) async fn accept(
     to: Option<NodeName>,
     consent: Consent,
 ) -> Result<Accepted, ApiError> {
-    let Some(site) = node.state().site().filter(|site| site.source == SiteSource::Store) else {
+    let Some(site) = node.site().filter(|site| site.source == SiteSource::Store) else {
         return accept_for(node, actor, to, consent, None).await;
     };
     let is_read = Chain::read(node, &site, false).await.is_ok();

@@ -35,8 +35,9 @@ pub(super) async fn force(
         (SiteStage::Leading, SiteStanding::Unknown) => !request.ignore_store,
         _ => site.ignores_store,
     };
-    let site =
-        state.site().filter(|site| site.source == SiteSource::Store && !(has_majority && is_plain(site)));
+    // Without a majority, only this node may know that a restore has replaced the cluster.
+    let site = state.site().or_else(|| node.site.replaced.borrow().clone());
+    let site = site.filter(|site| site.source == SiteSource::Store && !(has_majority && is_plain(site)));
     let Some(site) = site else { return change(node, request, actor).await.map(Into::into) };
     let failure = if request.ignore_store { None } else { try_store(node, &site).await.err() };
     let ignores_store = request.ignore_store || failure.is_some();

@@ -87,7 +87,7 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
     let Some(site) = state.site() else {
         return match request.action {
             Allow => {
-                let new = first_site(node, &state)?;
+                let new = first_site(node, &state).await?;
                 record(node, &state, Some(&new), request, actor).await.map(|()| new.text().to_owned())
             }
             Demote => {
@@ -101,7 +101,7 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
     let has_sites = site.source == SiteSource::Store;
     let (new, effect) = match (request.action, site.stage) {
         (Allow, Leading) if site.shared.is_some() => {
-            let new = first_site(node, &state)?;
+            let new = first_site(node, &state).await?;
             (Some(new.clone()), new.text().to_owned())
         }
         (Demote, Leading) if has_sites && site.shared.is_none() => {
@@ -112,6 +112,9 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
             demotion(&permit, &state, &site)
         }
         (Promote, Promoting) if site.ignores_store => return Ok(site.text().to_owned()),
+        (Promote, Replaced) if request.accept_data_loss && site.is_only_replaced() => {
+            return undo_replacement(node, &state, &site, request).await;
+        }
         (Promote, Replaced) if request.accept_data_loss => {
             let (new, effect) = promotion(node, &state, &site, request).await?;
             let own = "The commits that only this site has are set aside. To lead with them instead, add \
@@ -124,7 +127,7 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
         (Promote, Leading) if node.standing(&site) != SiteStanding::Confirmed => {
             return force_term(node, &site, request);
         }
-        (Follow, Replaced) => {
+        (Follow, Replaced) if !site.by_restore => {
             let effect = "the nodes follow, and set a copy aside that has what the leading site lacks";
             (Some(site.in_stage(Following)), effect.to_owned())
         }
@@ -156,12 +159,22 @@ pub(super) async fn record(
     if request.dry_run { Ok(()) } else { propose(node, Some(actor), change).await.map(drop) }
 }
 
-fn first_site(node: &Node, state: &ClusterState) -> Result<Site, ApiError> {
+async fn first_site(node: &Node, state: &ClusterState) -> Result<Site, ApiError> {
     if node.config().store.is_none() || node.claim.is_some() {
         return Err(ApiError::wrong_use("only a cluster with a store can have a second site: set store.url"));
     }
-    match node.store.open.borrow().as_ref() {
-        Some(open) if open.is_conditional => Ok(Site::first(state, crate::store::series_name(state))),
+    let open = node.store.open.borrow().clone();
+    match open {
+        Some(open) if open.is_conditional => {
+            let mut first = Site::first(state, crate::store::series_name(state));
+            // A replacement that was undone has left claims.
+            let newest =
+                open.store.newest_site_claim(None).await.map_err(|e| ApiError::failed(error_chain(&e)))?;
+            if let Some(own) = newest.filter(|newest| newest.claim.is_of(&state.cluster_id)) {
+                first.term = first.term.max(own.claim.term);
+            }
+            Ok(first)
+        }
         Some(_) => {
             Err(ApiError::wrong_use("this storage overwrites objects, so sites can't take turns in it"))
         }
@@ -322,6 +335,22 @@ async fn call_off(node: &Node, state: &ClusterState, site: &Site) -> Result<Stri
     }
     // The next request finds out which of the two has won.
     Err(ApiError::not_safe("the demotion has not ended yet"))
+}
+
+/// Takes the term back from a restore. The record ends when the leader has read the new claim.
+async fn undo_replacement(
+    node: &Node,
+    state: &ClusterState,
+    site: &Site,
+    request: &SiteRequest,
+) -> Result<String, ApiError> {
+    let (Chain { store, .. }, _) = newest_claim(node, site).await?;
+    let next = |newest: Option<&SiteClaim>| newest.filter(|c| c.is_restore).map(|c| site.take_over(state, c));
+    if !request.dry_run {
+        store.claim_cluster(next).await.map_err(|error| ApiError::failed(error_chain(&error)))?;
+    }
+    Ok("this cluster takes writes again. It lacks the commits of the restored cluster, and does not stop it"
+        .to_owned())
 }
 
 /// Lets a site go on that can't see in the store whether it still leads.

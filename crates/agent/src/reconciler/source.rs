@@ -42,6 +42,21 @@ pub(super) async fn divert(
         return hold(node, goal, "this version of trine can't read whether the cluster follows: upgrade it")
             .await;
     }
+    if state.site().is_none()
+        && node.serving.epoch().is_none()
+        && matches!(goal, Goal::Seal { .. } | Goal::Lead { .. })
+    {
+        // The failover from a primary that this agent has followed waits for no store.
+        let must_ask = node.config().store.is_some()
+            && node.store.source.is_some()
+            && node.last_streaming.borrow().is_none();
+        if must_ask && !*node.site.has_asked.borrow() {
+            return wait("asking the store whether a restore has replaced the cluster");
+        }
+        if node.site.replaced.borrow().is_some() {
+            return wait("waiting for consensus");
+        }
+    }
     let site = node.site().filter(|site| site.source.is_physical() && !matches!(goal, Goal::Idle(_)));
     let Some(site) = site else { return Ok(None) };
     if site.source != SiteSource::Store {

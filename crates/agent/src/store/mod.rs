@@ -52,6 +52,7 @@ pub use catalog_view::CatalogView;
 pub use connection::used_series;
 pub(crate) use coordinator::{next_sample, ship_last_log};
 pub(crate) use fetch::{BackupFolder, FetchError, plan_latest, store_threads};
+pub use namesakes::REPLACEMENT_INTERVAL;
 pub(crate) use queries::{list_backups, preview_restore};
 pub(crate) use replay_gap::{back_up_after_gap, report_replay_error, report_replay_gap};
 pub(crate) use schedule::request_backup;
@@ -101,6 +102,7 @@ pub(crate) async fn run_store(node: Arc<Core>, threads: RelayThreads) {
                 audit::watch(&cx),
                 joining::join_pieces(&cx),
                 namesakes::watch(&cx),
+                namesakes::watch_claims(&cx),
                 with_each_value(
                     cx.node.configs.subscribe(),
                     |config| config.store.as_ref()?.verify_every,

@@ -1,24 +1,85 @@
-//! On the primary: notices another cluster of this name that writes to the same store.
+//! Notices another cluster that has taken this one's place in the store.
 //!
-//! This happens when a lost site returns after its restore elsewhere. Neither cluster stops, because neither
-//! can tell a replacement from a rehearsal.
+//! Only the claim of a restore stops this cluster, because a person has asked for it. Log under the same name
+//! may be that of a rehearsal, so it only raises an alarm.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trine_platform::error_chain;
-use trine_protocol::{AlarmKind, NodeProblem};
-use trine_store::{ObjectInfo, Store, StoreError};
+use trine_protocol::{AlarmKind, NodeProblem, Site, SiteSource, SiteStage};
+use trine_store::{ObjectInfo, Store, StoreError, StoredClaim};
 
-use super::Context;
+use super::{Context, series_name};
+use crate::node::Core;
+use crate::site::site_change;
 
 /// A cluster counts as writing for this many looks after its last piece of log.
 const RECENT_LOOKS: u32 = 5;
 /// The time between two looks is 60 times `store.interval_ms`, within these limits.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-/// Never returns.
+/// How often each node looks for the claim of a restore.
+pub const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(5);
+/// The same until the store has answered, and until consensus knows of the claim.
+const SHORT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an election waits for the store after the agent's start. The network may come up late.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Stops a cluster without sites when a restore has replaced it. Never returns.
+pub(super) async fn watch_claims(cx: &Context) {
+    let (node, site) = (&*cx.node, &cx.node.site);
+    let give_up = async {
+        // A group of one does not serve without its store anyway.
+        if node.claim.is_none() {
+            sleep(node.clock.patient(FIRST_ANSWER_TIMEOUT)).await;
+            site.has_asked.send_replace(true);
+        }
+    };
+    let look = async {
+        let (mut opened, mut known) = (node.store.open.subscribe(), None);
+        loop {
+            let open = opened.borrow_and_update().clone();
+            if let Some(open) = &open
+                && let Err(error) = look_at_claims(node, &open.store, &mut known).await
+            {
+                tracing::debug!(error = error_chain(&error), "can't look for the claim of a restore");
+            }
+            let is_urgent = !*site.has_asked.borrow() || site.replaced.borrow().is_some();
+            let pause = if is_urgent { SHORT_INTERVAL } else { REPLACEMENT_INTERVAL };
+            if timeout(pause, opened.changed()).await.is_ok() {
+                known = None;
+            }
+        }
+    };
+    tokio::join!(give_up, look);
+}
+
+async fn look_at_claims(
+    node: &Core,
+    store: &Store,
+    known: &mut Option<StoredClaim>,
+) -> Result<(), StoreError> {
+    // The state is older than the claim, so consensus refuses the record if a person has undone it since.
+    let (state, series) = (node.state(), &store.descriptor().series);
+    let mut record = None;
+    // A site watches the claims by itself.
+    let is_due =
+        state.site().is_none_or(|site| site.source != SiteSource::Store && site.stage == SiteStage::Leading);
+    if is_due && *series == series_name(&state) {
+        *known = store.poll_site_claim(known.clone()).await?;
+        record = known.as_ref().and_then(|newest| Site::replaced(&state, series.clone(), &newest.claim));
+    }
+    node.site.replaced.send_replace(record.clone());
+    node.site.has_asked.send_replace(true);
+    if record.is_some() {
+        node.propose(site_change(&state, record.as_ref())).await;
+    }
+    Ok(())
+}
+
+/// On the primary: raises the alarm while another cluster of this name ships log. Never returns.
 pub(super) async fn watch(cx: &Context) {
     let (node, mut last_pieces) = (&cx.node, BTreeMap::new());
     loop {

@@ -23,8 +23,8 @@ name stays until you delete it.";
 pub(super) const RESTORE_HELP: &str = "\
 Restore any time from the store, into a new cluster or in place.
 
-A restore only reads the store, and does not need the old cluster. After an interruption, run it again: it \
-goes on with what it has fetched. A new cluster has new passwords for app and for the agents; \
+A restore does not need the old cluster, and stops it only with --replace. After an interruption, run it \
+again: it goes on with what it has fetched. A new cluster has new passwords for app and for the agents; \
 `trine endpoints` shows them. All other accounts are as they were, and so is a password in the data of a \
 volume.
 
@@ -180,6 +180,10 @@ pub(crate) struct RestoreArgs {
     /// Take unchanged blocks from this old copy, which is only read: a node's folder data, or volume
     #[arg(long, value_name = "DIR", conflicts_with = "in_place")]
     pub(crate) delta: Option<PathBuf>,
+    /// Take the place of the old cluster with this name: through the store, stop its writes if it still runs
+    /// or comes back. Needed to use its name and its store. Never add this to a rehearsal
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "join")]
+    pub(crate) replace: Option<String>,
     /// Set the cluster itself back. Later commits are then only in the old data and in the store
     #[arg(long)]
     pub(crate) in_place: bool,

@@ -9,9 +9,11 @@ pub(super) mod inherit;
 mod machines;
 mod nodes;
 mod reach;
+mod replace;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use serde_json::{Map, Value};
 use trine_config::Config;
 use trine_restore::{RESTORE_FOLDER, RestoreJob};
 
@@ -52,7 +54,6 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
         return Ok(());
     }
     print::note(display::describe(&job));
-    let (summary, old) = (display::summary(&job), args.delta.as_slice());
     if let Some(dir) = &args.dir {
         let set = volume::new_settings(store.descriptor(), &args.set, args.password_file.as_deref())?;
         let (set, values) = inherit::with_original((&job.store, job.plan.log.to), &set, Some(dir)).await?;
@@ -62,14 +63,8 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
                 None => volume::note_password(store.descriptor()),
             }
             // The folders of the nodes are removed after a failure.
-            restore_into(
-                config,
-                job,
-                (values, config.dir.parent()),
-                Some(&config.dir.with_file_name(RESTORE_FOLDER)),
-                old,
-            )
-            .await
+            let folder = config.dir.with_file_name(RESTORE_FOLDER);
+            restore_into(args, config, job, (values, config.dir.parent()), Some(&folder)).await.map(drop)
         };
         return local::up_with_data(
             dir,
@@ -80,11 +75,12 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
         )
         .await;
     }
+    let mut summary = Map::new();
     if let Some(out) = &args.out {
-        machines::restore_for_machines(args, out, job).await?;
+        summary = machines::restore_for_machines(args, out, job).await?;
     } else if let Some(config) = node {
         let values = inherit::compare(&job, &config).await?;
-        restore_into(&config, job, (values, None), None, old).await?;
+        summary = restore_into(args, &config, job, (values, None), None).await?;
         volume::note_password(store.descriptor());
         print::note("restored; start the agents now: the other nodes clone this copy");
     }
@@ -95,24 +91,31 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
 }
 
 /// Makes the restored data the first copy of the seed node of a new cluster. The restore works in `folder`,
-/// or else on the node's data disk.
+/// or else on the node's data disk. Returns the summary of what was restored.
 async fn restore_into(
+    args: &RestoreArgs,
     config: &Config,
-    job: RestoreJob,
+    mut job: RestoreJob,
     (values, others): (inherit::InheritedValues, Option<&Path>),
     folder: Option<&Path>,
-    old: &[PathBuf],
-) -> CliResult {
+) -> CliResult<Map<String, Value>> {
     if config.copy_dir().exists() && !trine_agent::disks::is_empty_disk(&config.copy_dir()) {
         let message = format!("{} exists, and a restore overwrites nothing", config.copy_dir().display());
         return Err(Failure::not_safe(message).hint("use the first node of a new cluster, or add --in-place"));
     }
     daemon::check_new_seed(config)?;
     check_engine(&job, config)?;
+    replace::check(args.replace.as_deref(), &job.store, config).await?;
     trine_agent::disks::settle_for_new_copy(config)?;
     let on_data_disk = config.restore_dir();
     let folder = folder.filter(|_| config.data_home() == config.dir).unwrap_or(&on_data_disk);
-    Ok(job.make_first_copy(&values.give_to(config, others)?, folder, old, &observer()).await?)
+    let config = values.give_to(config, others)?;
+    if args.replace.is_some() {
+        job = replace::fence(job, &config, &config.cluster_id).await?;
+    }
+    let summary = display::summary(&job);
+    job.make_first_copy(&config, folder, args.delta.as_slice(), &observer()).await?;
+    Ok(summary)
 }
 
 /// Checks that the node runs the database of the backups.

@@ -212,7 +212,9 @@ async fn shared_series(all: Vec<Store>) -> CliResult<(Store, StoredClaim)> {
     for _ in 0..CLAIM_POLLS.0 {
         let mut shared = Vec::new();
         for store in &all {
-            let Some(newest) = store.newest_site_claim(None).await? else { continue };
+            let Some(newest) = store.newest_site_claim(None).await?.filter(StoredClaim::has_sites) else {
+                continue;
+            };
             // A site that has departed writes no more log here.
             let mut later = store
                 .all_series()

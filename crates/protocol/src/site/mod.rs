@@ -13,6 +13,7 @@
 
 mod departure;
 mod moves;
+mod replacement;
 mod standing;
 mod steps;
 
@@ -63,7 +64,7 @@ pub enum SiteStage {
     Leading,
     /// Its primary stops, and the store gets the rest of the log.
     Demoting,
-    /// Another site was promoted by force. The copies stay as they are until a person lets them follow.
+    /// Another site was promoted by force, or a restore has taken its place. The copies stay as they are.
     Replaced,
     /// A person has given the move up.
     Cancelled,
@@ -121,6 +122,9 @@ pub struct Site {
     /// Whether the site has taken over from a version that does not say how long backups stay.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks_retention: bool,
+    /// While it is replaced: whether a restore has done this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub by_restore: bool,
     /// For the move from a server.
     #[serde(default, skip_serializing_if = "is_default")]
     pub orders: MoveOrders,
@@ -158,6 +162,9 @@ pub struct SiteClaim {
     /// In a release: the ids of the clusters whose answers to it the holder has read in its own storage.
     #[serde(default, skip_serializing_if = "is_default")]
     pub heirs: BTreeSet<String>,
+    /// Whether the holder is a restore, which has a log of its own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_restore: bool,
 }
 
 /// What a node knows of the source.
@@ -223,6 +230,7 @@ impl Site {
             overruled: 0,
             lineage: None,
             lacks_retention: false,
+            by_restore: false,
             orders: MoveOrders::default(),
         }
     }
@@ -301,6 +309,10 @@ impl Site {
             (SiteStage::Leading, SiteSource::Store) => "this site leads, and others may follow it",
             (SiteStage::Leading, _) => "the cluster is promoted, and cleans up after the move",
             (SiteStage::Demoting, _) => "this site is being demoted",
+            (SiteStage::Replaced, _) if self.by_restore => {
+                "a restore has replaced this cluster, so it takes no writes, and keeps its data: see \"Undo \
+                 a replacement\" in docs/restore.md"
+            }
             (SiteStage::Replaced, _) => {
                 "another site was promoted, so this one has stopped: rescue what only it has, then run \
                  `trine \

@@ -14,7 +14,7 @@ pub enum SiteStep {
     Claim(SiteClaim),
     /// Replace the record.
     Record(Site),
-    /// Remove the record: the move is over.
+    /// Remove the record: the move is over, or a replacement is undone.
     End,
 }
 
@@ -67,6 +67,7 @@ impl Site {
                 lineage: None,
                 began: None,
                 is_new: false,
+                by_restore: claim.is_restore,
                 failure: None,
                 ..self.in_stage(stage)
             }))
@@ -95,6 +96,11 @@ impl Site {
                 if self.failure.is_some() && claim.term > self.term && claim.is_of(&self.cluster_id) =>
             {
                 Some(SiteStep::Record(Self { term: claim.term, failure: None, ..self.in_stage(Promoting) }))
+            }
+            Replaced
+                if self.is_only_replaced() && claim.term > self.term && claim.is_of(&self.cluster_id) =>
+            {
+                Some(SiteStep::End)
             }
             // A promotion without the store must come after this term, also when all nodes have restarted.
             Following | Replaced if claim.term > self.term => in_term(claim.term),
@@ -148,6 +154,7 @@ impl Site {
             end: None,
             storage: Vec::new(),
             heirs: BTreeSet::new(),
+            is_restore: false,
         }
     }
 
@@ -173,6 +180,7 @@ impl Site {
                 end: None,
                 storage,
                 heirs,
+                is_restore: false,
             });
         };
         // The claim of this term is missing after a departure, and in a store that was put back from a copy.

@@ -1,6 +1,7 @@
 //! Restores in place, and restores that are interrupted, on real clusters.
 
 mod like_original;
+mod replacement;
 mod specification;
 
 use std::fs;

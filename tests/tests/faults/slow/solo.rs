@@ -403,8 +403,9 @@ fn postgres_repairs_its_store_before_a_clean_stop() {
 }
 
 #[test]
-fn a_bound_key_never_starts_an_empty_database() {
+fn only_store_init_leads_to_an_empty_database() {
     solo_scenario("solo-bound", Options::network().volume("redis"), |group| {
+        group.founding.call_once(|| ());
         let (key, objects) = (group.store.key_file(), group.store.objects());
         let init = |name: &str, code: i32| {
             let mut command = group.machines.command();
@@ -414,7 +415,11 @@ fn a_bound_key_never_starts_an_empty_database() {
             Ok(())
         };
         let refuses = |name: &str, words: &str| {
-            let status = group.wait_ended(&mut group.start_with("n2", &["--cluster", name])?)?;
+            let mut instance = group.start_with("n2", &["--cluster", name])?;
+            wait_until("the end or the start", SOON, || {
+                Ok(group.serves("n2") || instance.try_wait()?.is_some())
+            })?;
+            let status = instance.try_wait()?.context("the instance serves an empty database")?;
             let said = group.log("n2");
             ensure!(status.code() == Some(3) && said.lines().last().is_some_and(|line| line.contains(words)));
             Ok(())
@@ -433,6 +438,7 @@ fn a_bound_key_never_starts_an_empty_database() {
             // This fails unless the mount point is still empty.
             anyhow::Ok(fs::rename(objects.with_extension("away"), &objects)?)
         };
+        refuses("shop", "trine store init")?;
         init("shop", 3)?;
         fs::remove_file(&key)?;
         init("../shop", 2)?;
@@ -445,13 +451,47 @@ fn a_bound_key_never_starts_an_empty_database() {
         fs::rename(&key, key.with_extension("away"))?;
         init("shop", 3)?;
         fs::rename(key.with_extension("away"), &key)?;
-        fs::write(&key, unbound)?;
+        fs::write(&key, &unbound)?;
+        refuses("typo", "no folder solo-typo/")?;
+        let mut instance = group.start_with("n1", &["--cluster", "shop"])?;
+        group.wait_serving("n1")?;
+        group.stop(&mut instance)?;
         init("typo", 3)?;
         init("shop", 0)?;
         namespace::run(group.machines.command().args(["store", "rotate-key"]).arg(&key))?;
         serves("n3", "no commit is lost")?;
         ["/claims/", "/bases/"].iter().try_for_each(|part| group.store.delete(part))?;
+        refuses("shop", "can't restore any state")?;
+        fs::write(&key, unbound)?;
+        group.store.delete("/claims/")?;
         refuses("shop", "can't restore any state")
+    });
+}
+
+#[test]
+fn a_restore_replaces_a_group_of_one_until_this_is_undone() {
+    solo_scenario("solo-replaced", Options::network().volume("redis"), |group| {
+        let mut instance = group.start("n1")?;
+        group.wait_serving("n1")?;
+        let dsn = group.writers("n1")?;
+        group.writer(&dsn)?.stop()?;
+        let ids = group.ids(&dsn)?;
+        let out = format!("--out={}/new", group.machines.dir().display());
+        group
+            .store
+            .json(&group.machines, &["restore", &out, "--node=r=127.0.0.9,zone=a", "--replace=main"])?;
+        group.wait_said("n1", &["status"], "a restore has replaced")?;
+        wait_until("the end of the service", SOON, || Ok(!group.serves("n1")))?;
+        group.destroy("n1")?;
+        instance.wait()?;
+
+        let mut instance = group.start("n2")?;
+        group.wait_said("n2", &["status"], "a restore has replaced")?;
+        ensure!(!group.serves("n2"), "the next instance serves");
+        group.trine("n2", &["promote", "--accept-data-loss", "--yes"])?;
+        group.wait_serving("n2")?;
+        ensure!(group.ids(&dsn)? == ids, "the rows have changed");
+        group.stop(&mut instance)
     });
 }
 

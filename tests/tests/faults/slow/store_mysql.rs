@@ -47,6 +47,10 @@ pub(super) fn restore(
 ) -> Result<(Cluster, NodeSession)> {
     let new = Cluster::create("restored", options)?;
     new.init(options)?;
+    // The old cluster goes on, and may have the same store.
+    NODES
+        .iter()
+        .try_for_each(|node| new.edit_config(node, |c| drop(c.insert("cluster".into(), "copy".into()))))?;
     store.json(old, &["restore", "--to", target, "--config", &new.config("n1").to_string_lossy()])?;
     NODES.iter().try_for_each(|node| new.start_node(node))?;
     new.wait_healthy().with_context(|| new.describe())?;

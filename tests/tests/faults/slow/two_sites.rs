@@ -1,4 +1,4 @@
-//! A site returns after its restore elsewhere.
+//! Two clusters have one name and one store, and neither has replaced the other.
 
 use std::time::Duration;
 
@@ -21,8 +21,6 @@ fn two_writers_of_one_store_both_raise_an_alarm_and_go_on() -> Result<()> {
         wait_restorable(old)?;
         let new = Cluster::create_single("second-site", &options)?;
         new.init(&options)?;
-        store.json(old, &["restore", "--to", "latest", "--config", &new.config("n1").to_string_lossy()])?;
-        ensure!(!has_alarm(old)?, "a restore alone is no writer");
         new.start_node("n1")?;
         wait_until("the alarm of the new site", SOON, || has_alarm(&new))?;
         wait_until("the alarm of the old site", SOON, || has_alarm(old))?;

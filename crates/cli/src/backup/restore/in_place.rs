@@ -8,7 +8,7 @@ use trine_restore::{CHECK_FACTOR, Nodes, RestoreError, RestoreJob, may_lead};
 use trine_store::Descriptor;
 
 use super::nodes::{load, stop};
-use super::{check_engine, display, event, observer, reach};
+use super::{check_engine, display, event, observer, reach, replace};
 use crate::args::RestoreArgs;
 use crate::backup::open::{describe, open_url};
 use crate::failure::{CliResult, Failure};
@@ -41,7 +41,16 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
         return join(args, &nodes, local.as_ref(), incarnation).await;
     }
     let (job, newest) = plan(args, &nodes).await?;
-    let turn = check_turn(&nodes.seed, &job.store).await?;
+    let mut turn = check_turn(&nodes.seed, &job.store).await?;
+    if let Some(typed) = &args.replace {
+        replace::check(Some(typed), &job.store, &nodes.seed).await?;
+        if trine_agent::loaded_specification(&nodes.seed.dir)?
+            .is_some_and(|own| trine_agent::site_in(&own, &nodes.seed).is_some())
+        {
+            return Err(Failure::wrong_use("--replace would stop this site itself: leave it out"));
+        }
+        turn = None;
+    }
     if args.dry_run {
         display::preview(job, args.json).await;
         return Ok(());
@@ -117,6 +126,11 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     Ok((job, newest))
 }
 
+/// What a restore in place is called in a claim. The cluster that it replaces has the same id.
+fn holder(seed: &trine_config::Config) -> String {
+    format!("{}-restored", seed.cluster_id)
+}
+
 /// A restore makes a primary, so it is only for the site that leads. Returns the record of this site, if the
 /// node has lost it with its state.
 async fn check_turn(seed: &trine_config::Config, store: &trine_store::Store) -> CliResult<Option<Site>> {
@@ -128,12 +142,15 @@ async fn check_turn(seed: &trine_config::Config, store: &trine_store::Store) -> 
         None => seed.incarnation_of(series).is_some(),
     };
     let newest = if is_shared { store.newest_site_claim(None).await? } else { None };
+    let newest = newest.filter(|newest| newest.claim.holder != holder(seed));
     let follows = site.is_some_and(|site| site.claims_series().is_some() && !site.admits_writers());
     if follows || newest.as_ref().is_some_and(|c| !c.claim.is_of(&seed.cluster_id) || c.claim.end.is_some()) {
-        return Err(Failure::not_safe("this site does not lead, so two sites could take writes")
-            .hint("nothing was changed; promote this site first, or restore into a new cluster"));
+        return Err(Failure::not_safe(
+            "this site does not lead, or a restore has replaced it, so two clusters could take writes",
+        )
+        .hint("nothing was changed; promote this site first, or restore into a new cluster"));
     }
-    Ok(newest.filter(|_| own.is_none()).map(|newest| {
+    Ok(newest.filter(|newest| own.is_none() && newest.has_sites()).map(|newest| {
         let mut site = Site::following(seed.incarnation_id(), SiteSource::Store, Some(series.clone()));
         site.term = newest.claim.term;
         site.in_stage(SiteStage::Leading)
@@ -156,6 +173,9 @@ async fn replace(
         RestoreError::Switch(_) => Failure::from(error),
         _ => Failure::from(error).add_hint(UNCHANGED_HINT),
     };
+    if args.replace.is_some() {
+        job = replace::fence(job, seed, &holder(seed)).await?;
+    }
     if local.is_some() {
         // The cluster has shipped its log until now.
         let planned = job.plan.point;

@@ -6,10 +6,11 @@
 use std::fs;
 use std::path::Path;
 
+use serde_json::{Map, Value};
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, Secrets};
 use trine_restore::RestoreJob;
 
-use super::{check_engine, inherit, restore_into};
+use super::{check_engine, inherit, replace, restore_into};
 use crate::args::{NodeSpec, RestoreArgs};
 use crate::backup::volume;
 use crate::create::{self, ClusterPlan, ClusterSpec, io_failure};
@@ -22,7 +23,11 @@ const UNFINISHED: &str = "restore.unfinished";
 
 /// The new cluster has the name and the database of the old one. A second run with the same arguments goes on
 /// with the folders of the first.
-pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: RestoreJob) -> CliResult {
+pub(super) async fn restore_for_machines(
+    args: &RestoreArgs,
+    out: &Path,
+    job: RestoreJob,
+) -> CliResult<Map<String, Value>> {
     let out = std::path::absolute(out).map_err(|e| io_failure("use", out, &e))?;
     let old = job.store.descriptor().clone();
     let set = volume::new_settings(&old, &args.set, args.password_file.as_deref())?;
@@ -50,6 +55,7 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
         check_same_arguments(&plan, &out, password.as_deref())?;
     } else {
         check_engine(&job, &seed)?;
+        replace::check(args.replace.as_deref(), &job.store, &seed).await?;
         if let Some(password) = password {
             plan.secrets.app_password = password;
         }
@@ -58,13 +64,13 @@ pub(super) async fn restore_for_machines(args: &RestoreArgs, out: &Path, job: Re
     }
     print::note(format!("This machine is {} ({}), in {}.", seed.node, seed.me.address, seed.dir.display()));
     let seed = Config::load(&path)?;
-    restore_into(&seed, job, (values, Some(&out)), None, args.delta.as_slice()).await?;
+    let summary = restore_into(args, &seed, job, (values, Some(&out)), None).await?;
     fs::remove_file(&marker).map_err(|e| io_failure("remove", &marker, &e))?;
     if args.password_file.is_none() {
         volume::note_password(&old);
     }
     next_steps(&plan, &seed, &out).into_iter().for_each(print::note);
-    Ok(())
+    Ok(summary)
 }
 
 /// The folder of `seed` is created in its final place, and all others in `out`.

@@ -126,6 +126,33 @@ impl Sites {
 }
 
 #[test]
+fn a_replaced_cluster_elects_nobody_until_it_has_claimed_a_later_term() {
+    let mut state = open_cluster();
+    state.level = FeatureLevel::OPERATIONS;
+    let claim = SiteClaim::of_restore(None, "2", "new").unwrap();
+    assert_eq!(SiteClaim::of_restore(Some(&claim), "2", "new"), None);
+    let site = Site::replaced(&state, "1".to_owned(), &claim).unwrap();
+    record(&mut state, &site);
+    let election = elect_primary(&state, rule(1, &[2, 3]));
+    assert!(state.leadership().is_none() && matches!(apply(&mut state, election), ApplyOutcome::Refused(_)));
+    let (again, back) =
+        (SiteClaim::of_restore(Some(&claim), "3", "new").unwrap(), site.take_over(&state, &claim));
+    let ends =
+        [&claim, &again, &back].map(|newest| site.step(&state, Some(newest), &[]) == Some(SiteStep::End));
+    assert_eq!((ends, Site::replaced(&state, "1".to_owned(), &back)), ([false, false, true], None));
+}
+
+#[test]
+fn a_restore_stops_the_leading_site_and_its_record_stays() {
+    let mut sites = Sites::new();
+    sites.claims.extend(SiteClaim::of_restore(sites.claims.last(), "3", "new"));
+    sites.act(0, 0, 0);
+    sites.act(0, 1, 0);
+    let site = sites.states[0].site().unwrap();
+    assert!(sites.running == [None, None] && site.by_restore && !site.is_only_replaced());
+}
+
+#[test]
 fn sites_take_turns_and_share_one_log_in_any_order_of_steps() {
     let (mut random, mut switches) = (1_u64, [0, 0]);
     let mut below = |limit: usize| {
