@@ -154,13 +154,8 @@ export class FakeServer {
         response.end(readFileSync(new URL(file, this.dist)));
     }
 
-    cookieName() {
-        return `trine_${this.cluster.status.cluster_id.slice(0, 8)}`;
-    }
-
     hasSession(request) {
-        const cookies = (request.headers.cookie ?? "").split("; ").map((cookie) => cookie.split("="));
-        return cookies.some(([name, value]) => name === this.cookieName() && this.sessions.has(value));
+        return this.sessions.has(request.headers["trine-session"]);
     }
 
     requireRead(request) {
@@ -203,7 +198,7 @@ export class FakeServer {
             case "POST /v1/login":
                 return this.logIn(address, body, response);
             case "POST /v1/logout":
-                response.setHeader("set-cookie", `${this.cookieName()}=; Path=/; Max-Age=0`);
+                this.sessions.delete(request.headers["trine-session"]);
                 return {};
             case "POST /v1/login-link": {
                 this.requireChange(request, address);
@@ -288,7 +283,7 @@ export class FakeServer {
             );
         const value = randomBytes(12).toString("hex");
         this.sessions.add(value);
-        response.setHeader("set-cookie", `${this.cookieName()}=${value}; Path=/; HttpOnly; SameSite=Strict`);
+        response.setHeader("trine-session", value);
         return { expires_ms: Date.now() + SESSION_MS };
     }
 

@@ -4,7 +4,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { launch } from "./tests/browser.mjs";
+import { launch, logIn } from "./tests/browser.mjs";
 import { consoleOf, read, settled, trine } from "./tests/local-cluster.mjs";
 import { PATIENCE_MS } from "./tests/target.mjs";
 
@@ -19,7 +19,7 @@ const browser = await launch();
 async function take(name, place, text) {
     const { url, token } = consoleOf((await read("/v1/status", standby)).primary);
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, timezoneId: "UTC" });
-    await page.request.post(`${url()}/v1/login`, { data: { token } });
+    await logIn(page, url(), token);
     await page.goto(`${url()}/#/${place}`);
     await page.locator("main", { hasText: text }).waitFor({ timeout: 2 * PATIENCE_MS });
     // The other parts of the page load their own data.

@@ -6,7 +6,7 @@
 import { mkdir } from "node:fs/promises";
 
 import { FakeServer, TOKEN } from "./fake-server.mjs";
-import { launch } from "./tests/browser.mjs";
+import { launch, logIn } from "./tests/browser.mjs";
 
 const WIDE = { width: 1280, height: 860 };
 const PHONE = { width: 360, height: 740 };
@@ -68,9 +68,8 @@ for (const [name, scenario, place, act] of PICTURES) {
         const address = scenario === "failover" ? "127.0.0.2" : "127.0.0.1";
         const server = await new FakeServer({ scenario }).start();
         const context = await browser.newContext({ ...options, timezoneId: "Europe/Berlin" });
-        if (name !== "login")
-            await context.request.post(`${server.url(address)}/v1/login`, { data: { token: TOKEN } });
         const page = await context.newPage();
+        if (name !== "login") await logIn(page, server.url(address), TOKEN);
         page.on("console", (message) => console.log(`${name}: ${message.text()}`));
         page.on("pageerror", (error) => console.log(`${name}: ${error.stack}`));
         await page.goto(`${server.url(address)}/#/${place}`);

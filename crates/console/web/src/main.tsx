@@ -58,7 +58,7 @@ async function acceptHandover(): Promise<boolean> {
         await logIn({ code: handover.login }).catch(() => {
             loginReason.value = handover.lost
                 ? `${handover.lost} no longer answers. Log in to this node to go on where you were.`
-                : "This login link was used before, or is older than 5 minutes.";
+                : "This login link was used before, is older than 5 minutes, or has ended with a logout.";
         });
     }
     return handover !== null;

@@ -40,3 +40,10 @@ export function launch() {
         args,
     });
 }
+
+/** Logs a page in at a node, before it opens the console. */
+export async function logIn(page, url, token) {
+    const answer = await page.request.post(`${url}/v1/login`, { data: { token } });
+    await page.goto(`${url}/assets/icon.svg`);
+    await page.evaluate((value) => (localStorage["trine-session"] = value), answer.headers()["trine-session"]);
+}

@@ -2,6 +2,8 @@
 
 import assert from "node:assert/strict";
 import { createHash, createHmac } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { after, test } from "node:test";
 
 import { consoleOf, read, settled, shell, trine } from "./local-cluster.mjs";
@@ -66,27 +68,66 @@ test("the primary's node is killed", async (t) => {
 });
 
 test("an expired session asks for the token, and then goes on with the action", async (t) => {
-    const { page, context, token, cluster_id, server } = await openPrimary(t, "nodes");
-    const [cookie] = await context.cookies();
-    /** Signs the cookie as a node does, with an earlier time. Returns whether the node accepts it. */
+    const { page, token, cluster_id, server } = await openPrimary(t, "nodes");
+    let session = await page.evaluate(() => localStorage["trine-session"]);
+    /** Signs the session as a node does, with an earlier time. Returns whether the node accepts it. */
     const age = async (minutes) => {
         const at = Date.now() - minutes * 60_000;
-        const text = `${cookie.value.split(".")[0]}.${at}.${at}`;
+        const text = `${session.split(".")[0]}.${at}.${at}`;
         const key = createHash("sha256").update(`trine console\n${cluster_id}\n${token}`).digest();
-        const signature = createHmac("sha256", key).update(`session\n${text}`).digest().subarray(0, 16);
-        cookie.value = `${text}.${signature.toString("base64url")}`;
-        const headers = { cookie: `${cookie.name}=${cookie.value}`, connection: "close" };
+        const signature = createHmac("sha256", key).update(`page session\n${text}`).digest();
+        session = `${text}.${signature.subarray(0, 16).toString("base64url")}`;
+        const headers = { "trine-session": session, connection: "close" };
         return (await (await fetch(`${server.url()}/v1/session`, { headers })).json()).logged_in;
     };
     assert.equal(await age(20), true);
     assert.equal(await age(31), false);
-    await context.addCookies([cookie]);
+    await page.evaluate((aged) => (localStorage["trine-session"] = aged), session);
     await page.getByRole("button", { name: "Rebuild …" }).first().click();
     const panel = panelOf(page);
     await panel.getByText("Your session has ended.").waitFor();
     await panel.getByLabel("Token").fill(token);
     await panel.getByRole("button", { name: "Log in" }).click();
     await panel.getByRole("button", { name: /^Rebuild n/ }).waitFor();
+});
+
+/** Types the token into the form that an action asks for. */
+async function openAndLogIn(t, node) {
+    const opened = await open(t, { real: consoleOf(node), place: "nodes", login: false });
+    await opened.page.getByRole("button", { name: "Rebuild …" }).first().click();
+    await opened.page.getByLabel("Token").fill(opened.token);
+    await opened.page.getByRole("button", { name: "Log in" }).click();
+    await panelOf(opened.page).getByText("What will happen").waitFor();
+    await opened.page.keyboard.press("Escape");
+    return opened;
+}
+
+test("a logout also reaches the tab at another node", async (t) => {
+    await settled();
+    const { page, context } = await openAndLogIn(t, "n1");
+    const tab = await context.newPage();
+    await tab.goto(page.url());
+    await tab.getByRole("button", { name: "Open its page" }).first().click();
+    await tab.getByText("Live from n2").waitFor();
+    await tab.getByRole("button", { name: "Log out" }).waitFor();
+    await page.getByRole("button", { name: "Log out" }).click();
+    await tab.getByRole("button", { name: "Log out" }).waitFor({ state: "hidden", timeout: 30_000 });
+    await tab.getByRole("button", { name: "Rebuild …" }).first().click();
+    await tab.getByLabel("Token").waitFor();
+});
+
+test("another server of the node gets nothing to log in with", async (t) => {
+    const { page, server } = await openAndLogIn(t, "n1");
+    let cookie = "";
+    const other = createServer((request, response) => {
+        cookie ||= request.headers.cookie ?? "";
+        response.end("another server");
+    }).listen(0, "127.0.0.1");
+    t.after(() => other.close());
+    await once(other, "listening");
+    await page.goto(`http://127.0.0.1:${other.address().port}/`);
+    const headers = { cookie, connection: "close", ...(await page.evaluate(() => ({ ...localStorage }))) };
+    assert.equal((await (await fetch(`${server.url()}/v1/session`, { headers })).json()).logged_in, false);
 });
 
 test("a switchover is previewed, done, and followed to its end", async (t) => {
@@ -219,7 +260,8 @@ test("a backup is made, and the command for a chosen time restores what the page
 
     // 50 consoles cause one reading of the store, which has what the command line shows.
     const readings = await page.evaluate(() => {
-        const read = async () => (await fetch(`/v1/backups?since=${Date.now()}`)).json();
+        const headers = { ...localStorage };
+        const read = async () => (await fetch(`/v1/backups?since=${Date.now()}`, { headers })).json();
         return Promise.all(Array.from({ length: 50 }, read));
     });
     assert.ok(new Set(readings.map(({ read_ms }) => read_ms)).size < 10);

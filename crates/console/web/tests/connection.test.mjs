@@ -81,22 +81,32 @@ test("on another machine, an expired session hides everything until the next log
 });
 
 test("a login link works once, and its code leaves the address at once", async (t) => {
-    const { page, server, context } = await open(t);
-    const url = await page.evaluate(
-        async () => (await (await fetch("/v1/login-link", { method: "POST", body: "{}" })).json()).url,
-    );
-    await context.clearCookies();
+    const { page, server } = await open(t);
+    const url = await page.evaluate(async () => {
+        const request = { method: "POST", body: "{}", headers: { ...localStorage } };
+        return (await (await fetch("/v1/login-link", request)).json()).url;
+    });
+    await page.evaluate(() => localStorage.clear());
     await page.reload();
     await page.getByLabel("Token").waitFor();
     // The link is pasted into the open page, which does not load again.
     await page.goto(url);
     await page.getByText("Live from").waitFor();
     assert.ok(!page.url().includes("login"));
-    await context.clearCookies();
+    await page.evaluate(() => localStorage.clear());
     await page.goto("about:blank");
     await page.goto(url);
     await page.getByText("This login link was used before").waitFor();
     assert.equal(page.url(), `${server.url()}/#/overview`);
+});
+
+test("a logout that fails says so, and can be repeated", async (t) => {
+    const { page } = await open(t);
+    await page.route("**/v1/logout", (route) => route.abort(), { times: 1 });
+    await page.getByRole("button", { name: "Log out" }).click();
+    await page.getByText("You are still logged in. The node did not answer. Try again").waitFor();
+    await page.getByRole("button", { name: "Log out" }).click();
+    await page.getByLabel("Token").waitFor();
 });
 
 test("on the node's own machine, looking needs no login, and changes do", async (t) => {

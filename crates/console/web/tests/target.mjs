@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
 import { FakeServer, TOKEN } from "../fake-server.mjs";
-import { launch } from "./browser.mjs";
+import { launch, logIn } from "./browser.mjs";
 
 /** How long the page may take to show something. An alarm needs a minute, and the machine may be busy. */
 export const PATIENCE_MS = 180_000;
@@ -41,7 +41,7 @@ export async function open(
         if (!real) server.stop();
     });
     const token = real?.token ?? TOKEN;
-    if (login) await context.request.post(`${server.url()}/v1/login`, { data: { token } });
+    if (login) await logIn(page, server.url(), token);
     await page.goto(`${server.url()}/#/${place}`);
     if (login) await page.locator("main h1").waitFor();
     return { page, server, context, problems, token };

@@ -44,17 +44,43 @@ export function whenUnauthorized(call: () => void): void {
     onUnauthorized = call;
 }
 
+/** The header that carries the session in both directions, and its key in the storage. */
+export const SESSION = "trine-session";
+
+/** Other servers of this host would get a cookie, but can't read this. A browser may forbid it. */
+const storage: Record<string, string | undefined> = (() => {
+    try {
+        return localStorage;
+    } catch {
+        return {};
+    }
+})();
+
+export function forgetSession(): void {
+    delete storage[SESSION];
+}
+
+/** Sends a request in the visitor's session, and keeps the session that the answer brings. */
+export async function send(path: string, request: RequestInit): Promise<Response> {
+    const [headers, sent] = [new Headers(request.headers), storage[SESSION]];
+    if (sent) headers.set(SESSION, sent);
+    const response = await fetch(path, { ...request, headers, cache: "no-store" });
+    const newer = response.headers.get(SESSION);
+    // A late renewal must not undo a login or a logout.
+    if (newer && (path === "/v1/login" || storage[SESSION] === sent)) storage[SESSION] = newer;
+    return response;
+}
+
 /** Sends a request and returns the JSON of its answer. Throws an `ApiFailure`. */
 export async function api<T>(path: string, { body, timeoutMs = 25_000 }: Options = {}): Promise<T> {
     let response: Response;
     let text: string;
     try {
-        response = await fetch(path, {
+        response = await send(path, {
             method: body === undefined ? "GET" : "POST",
             headers: body === undefined ? {} : { "content-type": "application/json" },
             body: body === undefined ? undefined : JSON.stringify(body),
             signal: AbortSignal.timeout(timeoutMs),
-            cache: "no-store",
         });
         text = await response.text();
     } catch {

@@ -1,6 +1,6 @@
 // Reads the node's stream of server-sent events. `EventSource` is not used: it hides why a connection failed.
 
-import { readClock, toFailure } from "./client";
+import { readClock, send, toFailure } from "./client";
 
 export interface StreamHandler {
     /** Something has arrived, even if it is only a sign of life. */
@@ -21,7 +21,7 @@ export async function readStream(
     let response: Response;
     try {
         const headers = { accept: "text/event-stream", "last-event-id": String(after) };
-        response = await fetch("/v1/stream", { headers, signal: stop.signal, cache: "no-store" });
+        response = await send("/v1/stream", { headers, signal: stop.signal });
     } finally {
         clearTimeout(timer);
     }

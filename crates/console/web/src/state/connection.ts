@@ -135,6 +135,8 @@ async function receive(): Promise<void> {
     };
     try {
         await readStream(lastKnownEvent(), handler, stop);
+        // A stream ends with its session. On the node's own machine, the next one would not be refused.
+        void findAccess();
     } catch (failure) {
         if (failure instanceof ApiFailure && failure.code === "unauthorized") await findAccess();
     } finally {

@@ -2,7 +2,7 @@
 
 import { signal } from "@preact/signals";
 
-import { ApiFailure, api, whenUnauthorized } from "../api/client";
+import { ApiFailure, SESSION, api, forgetSession, whenUnauthorized } from "../api/client";
 import type { SessionView, Status } from "../api/types";
 import { setStatus } from "./cluster";
 
@@ -13,6 +13,8 @@ export const access = signal<Access>("starting");
 export const session = signal<SessionView | null>(null);
 /** Why the page asks for a login, if there is a special reason. */
 export const loginReason = signal("");
+/** Why the last logout has failed. */
+export const logoutFailure = signal("");
 
 /**
  * How often the page tells the node that a person uses it. The session ends 30 minutes after the last time.
@@ -55,13 +57,27 @@ async function askForAccess(): Promise<boolean> {
 /** Logs in with the token, or with the code of a login link. Throws an `ApiFailure`. */
 export async function logIn(secret: { token: string } | { code: string }): Promise<void> {
     await api("/v1/login", { body: secret });
+    logoutFailure.value = "";
 }
 
+/** After a failure, the page keeps the session: only with it can the visitor try again. */
 export async function logOut(): Promise<void> {
-    await api("/v1/logout", { body: {} });
+    logoutFailure.value = "";
+    try {
+        await api("/v1/logout", { body: {} });
+    } catch (failure) {
+        logoutFailure.value = (failure as Error).message;
+        return;
+    }
+    forgetSession();
     loginReason.value = "";
     await findAccess();
 }
+
+addEventListener("storage", ({ key, newValue }) => {
+    // Another tab has logged out.
+    if (key === SESSION && !newValue) void findAccess();
+});
 
 whenUnauthorized(() => {
     if (finding) return;

@@ -1,9 +1,9 @@
 // The way to another node's console.
 //
 // The page may only talk to the node that has served it. So it goes on with another node by opening that
-// node's own page at the same place. Cookies belong to one address, so the page takes a login code along. A
+// node's own page at the same place. A page's storage has one origin, so it takes a login code along. A
 // code works once, at one node, for 5 minutes. The codes are renewed in advance, because a dead node gives
-// none, and they are kept in memory only.
+// none, and they are kept in memory only. They end with a logout.
 
 import { signal } from "@preact/signals";
 

@@ -4,7 +4,7 @@ import { sentence } from "../format";
 import { events, now, servedBy, status } from "../state/cluster";
 import { age, connection, isStale } from "../state/connection";
 import { PAGES, type Page, hrefOf, place } from "../state/route";
-import { access, lackOf, logOut, loginReason, session } from "../state/session";
+import { access, lackOf, logOut, loginReason, logoutFailure, session } from "../state/session";
 import { arrivedFrom } from "../state/successor";
 import { judge, outageSince } from "../verdict";
 import { OtherNodes } from "./other-nodes";
@@ -86,6 +86,15 @@ export function Notices() {
     const served = servedBy.value;
     return (
         <div class="notices" role="status">
+            {access.value === "user" && logoutFailure.value && (
+                <p class="note bad">
+                    <Shape tone="bad" />
+                    <span>
+                        <strong>You are still logged in.</strong> {sentence(logoutFailure.value)} Try again,
+                        or close all tabs of the console: the login then ends after 30 minutes.
+                    </span>
+                </p>
+            )}
             {from && (
                 <p class="note busy">
                     <Shape tone="busy" />
