@@ -135,9 +135,9 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "how long a strong reader waits for its standby before it moves to another database, or fails"),
     key("endpoint.reader_max_lag_ms", Number(0, 86_400_000, Milliseconds), "60000", Live,
         "new readers avoid standbys whose data is older than this. 0: no limit"),
-    key("endpoint.tls", Word(&["off", "offer", "require"]), "", AgentRestart,
-        "whether clients encrypt. By default offer; on a volume off, because its clients would have to begin \
-         the connection with TLS"),
+    key("endpoint.tls", Word(&["off", "offer", "remote", "require"]), "", AgentRestart,
+        "whether clients must use TLS. By default remote: all but those on the loopback. Off by default on a \
+         volume whose clients can't use it"),
     key("endpoint.cert_file", Path, "", FileOnly,
         "your own certificate for the endpoints, with its chain, in PEM. By default that of the node"),
     key("endpoint.key_file", Path, "", FileOnly, "the key of endpoint.cert_file, in PEM"),
