@@ -56,9 +56,13 @@ pub struct Inspection {
     pub alarm: Option<String>,
     /// Recent events that people should hear of, once each.
     pub notices: Vec<String>,
-    /// Whether tables in memory still lack their rows. Readers are led elsewhere meanwhile.
+    /// Whether queries may miss rows, as in tables in memory that are still empty. Readers are led elsewhere
+    /// meanwhile.
     #[serde(default)]
     pub lacks_rows: bool,
+    /// On a standby: how its collations differ from those that have sorted the indexes.
+    #[serde(default)]
+    pub other_order: Option<String>,
     /// Why a database that has been starting for a long time does not count as up yet.
     pub not_ready: Option<String>,
     /// The failure of the last health check, for a database that was up before. `None`: the check succeeded.
@@ -136,6 +140,7 @@ impl Inspection {
             alarm: None,
             notices: Vec::new(),
             lacks_rows: false,
+            other_order: None,
             not_ready: None,
             unwell: None,
             flow_delay: Duration::ZERO,

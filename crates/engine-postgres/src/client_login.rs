@@ -1,4 +1,5 @@
-//! Looks at a client's startup packet: applies the `host` lines, and finds the consumers of changes.
+//! Looks at a client's startup packet: applies the `host` lines, keeps it from indexes in another order, and
+//! finds the consumers of changes.
 
 use std::io;
 use std::sync::Arc;
@@ -100,6 +101,20 @@ impl ClientFilter for LoginFilter {
                     Ok(Ok(())) => {}
                     Ok(Err(why)) => return Ok(fatal("28000", &why)),
                     Err(error) => return Ok(fatal("57P03", &format!("trine: {}", error.chain()))),
+                }
+            }
+            if packet.get(4..6) == Some(&[0, 3]) && !startup.login.is_physical {
+                let name = String::from_utf8_lossy(&startup.login.database).into_owned();
+                if postgres.lacks_survey(&name) {
+                    let (this, name) = (postgres.clone(), name.clone());
+                    if let Err(error) =
+                        threads.finish(async move { this.survey_for_login(&name).await }).await
+                    {
+                        return Ok(fatal("57P03", &format!("trine: {}", error.chain())));
+                    }
+                }
+                if let Some((code, why)) = postgres.why_closed(&name) {
+                    return Ok(fatal(code, &why));
                 }
             }
             stream.write_all(&packet).await?;

@@ -104,6 +104,7 @@ impl PostgresEngine {
             cached_binaries: Mutex::new(None),
             inspections: InspectionRunner::default(),
             measurements: MeasurementRunner::default(),
+            collations: Mutex::default(),
             commit_probe: CommitProbe::default(),
             barriers: Barriers::default(),
             gate: PrimaryGate::default(),

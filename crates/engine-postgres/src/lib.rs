@@ -8,6 +8,7 @@ mod applications;
 mod backup;
 mod binaries;
 mod client_login;
+mod collations;
 mod commit_times;
 mod config;
 mod control_data;
@@ -64,6 +65,7 @@ use session::PgSession;
 use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
 pub use binaries::installed_server;
+pub use collations::{record_foreign_data, used_collations};
 pub use config::of_data::{DEFAULTS_FILE, LOCALE};
 pub use engine::PostgresEngine;
 pub use libraries::missing_libraries;
@@ -160,6 +162,7 @@ struct Postgres {
     cached_binaries: Mutex<Option<PgBinaries>>,
     inspections: InspectionRunner<observe::inspect::PreparedSession>,
     measurements: MeasurementRunner<observe::measure::MeasureSession>,
+    collations: Mutex<Arc<collations::Collations>>,
     commit_probe: CommitProbe,
     barriers: Barriers,
     gate: PrimaryGate,

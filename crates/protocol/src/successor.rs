@@ -54,7 +54,11 @@ pub(crate) fn may_lead(state: &ClusterState, node: &NodeName) -> bool {
 
 /// Returns the trouble that would keep `node` from serving as the primary. A standby with it may look well.
 fn lasting_fault(state: &ClusterState, node: &NodeName) -> Option<&'static str> {
-    let faults = [(AlarmKind::Link, "has bad links"), (AlarmKind::Disk, "has a disk that fails")];
+    let faults = [
+        (AlarmKind::Link, "has bad links"),
+        (AlarmKind::Disk, "has a disk that fails"),
+        (AlarmKind::Collation, "may sort text in another way than the indexes"),
+    ];
     faults.into_iter().find_map(|(kind, text)| state.trouble_of(kind, node).map(|_| text))
 }
 

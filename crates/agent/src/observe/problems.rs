@@ -137,6 +137,7 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         (AlarmKind::CannotLead, reconciler.failed.as_ref().map(|(_, why)| why)),
         (alarm, seen.alarm.as_ref()),
         (AlarmKind::NotReady, seen.not_ready.as_ref()),
+        (AlarmKind::Collation, seen.other_order.as_ref()),
         (AlarmKind::NotReady, admission.as_ref()),
         // A rebuild ends the old database on purpose.
         (

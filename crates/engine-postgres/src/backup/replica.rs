@@ -111,6 +111,9 @@ impl PostgresReplica {
                     // The rules look roles up, and no later login succeeds.
                     pg.return_session(pg.new_session().await?);
                 }
+                if copy.session.is_none() {
+                    pg.survey_replica(&session).await?;
+                }
                 copy.session.get_or_insert(session);
                 pg.guard.mark_answered(pid);
                 self.write_hba("reject")?;
@@ -195,8 +198,8 @@ impl ReplicaDatabase for PostgresReplica {
         if copy.start_at.is_some() || !(is_ready || self.admit_clients(copy).await?) {
             return Ok(starting);
         }
-        let client = &copy.session.as_ref().ok_or(EngineError::NotRunning)?.client;
-        let rows = timeout(ANSWER_TIMEOUT, client.query_typed(REPLAY, &[])).await;
+        let session = copy.session.as_ref().ok_or(EngineError::NotRunning)?;
+        let rows = timeout(ANSWER_TIMEOUT, session.client.query_typed(REPLAY, &[])).await;
         let rows = rows.map_err(|_| EngineError::Timeout(ACTION))?.map_err(EngineError::sql(ACTION))?;
         let row = rows.first().ok_or(EngineError::Unreadable { action: ACTION })?;
         let replayed = row.get::<_, Option<&str>>(0).and_then(parse_lsn);
@@ -207,12 +210,14 @@ impl ReplicaDatabase for PostgresReplica {
                 such as max_connections";
             return Err(EngineError::RestoreFailed(why.to_owned()));
         }
+        let is_in_order = timeout(ANSWER_TIMEOUT, self.postgres.is_replica_in_order(session)).await;
+        let visible = is_in_order.map_err(|_| EngineError::Timeout(ACTION))??.then_some(replayed);
         let now = self.postgres.clock.now();
         if replayed != copy.replayed.0 {
             copy.replayed = (replayed, now);
         }
         let limit = if now.since(copy.replayed.1) > STALL { MAX_RECORD } else { MAX_WAITING };
-        Ok(ReplicaProgress { received, visible: Some(replayed), is_full: received >= replayed + limit })
+        Ok(ReplicaProgress { received, visible, is_full: received >= replayed + limit })
     }
 
     async fn apply(&self, mut log: LogReader) -> Result<(), EngineError> {
@@ -242,5 +247,9 @@ impl ReplicaDatabase for PostgresReplica {
 
     fn pid(&self) -> Option<u32> {
         self.postgres.database_pid().ok()
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.postgres.why_no_readers()
     }
 }

@@ -1,6 +1,6 @@
 //! The adoption of an existing data directory as the first copy of the cluster's data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use trine_engine_core::common::adoption::{APP_KEEPS_PASSWORD, Adoption, check_owner};
@@ -93,6 +93,7 @@ impl Postgres {
             !texts(&session, "select rolpassword from pg_authid where rolname = 'app'").await?.is_empty();
         let credentials = self.credentials.get();
         roles::set_up(&session, &credentials.superuser, (!has_app).then_some(&credentials.app)).await?;
+        session.run("mark its indexes for a check", &crate::record_foreign_data(BTreeMap::new())).await?;
         let mut found = vec![BTreeSet::new(); OF_EACH_DATABASE.len()];
         for database in texts(&session, DATABASES).await? {
             // A database may need a library or a locale that is missing. The others are still worth having.

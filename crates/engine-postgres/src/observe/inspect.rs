@@ -225,6 +225,7 @@ impl Postgres {
             }
             self.inspect_slots(&prepared.session, seen).await?;
         }
+        self.inspect_collations(&prepared.session, seen).await?;
         if !prepared.session.is_stand_in {
             self.inspections.return_session(database, prepared);
         }

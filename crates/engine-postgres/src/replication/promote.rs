@@ -108,6 +108,8 @@ impl Postgres {
         if let Err(e) = this.repair_roles(&session).await {
             tracing::warn!(error = %e.chain(), "can't check the cluster's roles");
         }
+        // The end of the replayed log may have changed the order of the indexes.
+        this.read_orders(&session).await?;
         this.return_session(session);
         Ok(())
     }

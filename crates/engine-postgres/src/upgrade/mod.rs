@@ -29,12 +29,6 @@ const DATABASES: &str = "select datname::text from pg_database where datallowcon
 /// pg_upgrade gives `global/pg_control` this name when it links, so that nobody starts both copies.
 pub(crate) const SET_ASIDE_CONTROL: &str = "global/pg_control.old";
 
-/// From version 18 on, text search and `pg_trgm` fold case by the database's collation, not by the C library.
-const TEXT_INDEXES: &str = "select format('%s in %I', i.indexrelid::regclass, d.datname) \
-    from pg_index i, pg_database d where d.datname = current_database() \
-    and to_jsonb(d) ->> 'datlocprovider' <> 'c' and current_setting('server_version_num')::int < 180000 \
-    and i.indclass::oid[] && array(select oid from pg_opclass where opcname ~ 'tsvector|trgm')";
-
 #[derive(Debug)]
 pub(super) struct PostgresUpgrade(pub(super) Arc<Postgres>, pub(super) Arc<Threads>);
 
@@ -115,13 +109,6 @@ impl Postgres {
         let mut notes = self.convert(&copy, to).await?;
         let (copying, converting) = (copied.since(began), self.clock.now().since(copied));
         self.remove_other_copies().await?;
-        let mut indexes = Vec::new();
-        for database in texts(&self.new_session().await?, DATABASES).await?.iter().filter(|_| to >= 18) {
-            indexes.extend(texts(&self.new_session_in(database).await?, TEXT_INDEXES).await?);
-        }
-        if !indexes.is_empty() {
-            notes.push(format!("reindex what searches text, or it may miss rows: {}", indexes.join(", ")));
-        }
         let new = PgBinaries::find(self.config.bin_dir.as_deref(), Some(to))?.dir;
         if self.config.bin_dir.as_ref().is_some_and(|old| *old != new) {
             notes.push(format!(

@@ -6,7 +6,6 @@ mod confinement;
 mod copy;
 mod database;
 mod fence;
-mod indexes;
 mod pause;
 mod publication;
 pub(crate) mod requirements;

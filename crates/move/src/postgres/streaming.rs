@@ -3,6 +3,7 @@
 //!
 //! A standby can't create roles, so the agents' role is made on the source.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::process::Stdio;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep};
-use trine_engine::postgres::{has_diverged, is_log_missing};
+use trine_engine::postgres::move_checks::DATABASES;
+use trine_engine::postgres::{has_diverged, is_log_missing, record_foreign_data, used_collations};
 use trine_engine_core::common::files::remove_tree;
 use trine_engine_core::common::password_hash::scram;
 use trine_engine_core::common::safe_fs;
@@ -20,10 +22,9 @@ use trine_protocol::{Epoch, Position, SiteStage};
 
 use super::base_backup::{Node, copy, fresh_folder};
 use super::copy::drop_slots;
-use super::indexes;
 use super::witness::{Liveness, Witness};
 use crate::compare::Comparison;
-use crate::error::{MoveInError, MoveResult};
+use crate::error::{MoveInError, MoveResult, answer};
 use crate::server::Session;
 use crate::state::{Move, stranded};
 use crate::way::Way;
@@ -143,8 +144,7 @@ impl Way for Streaming {
 
     async fn clean_up(&self, work: &Move) -> MoveResult {
         if work.site().stage == SiteStage::Leading {
-            complete_roles(work).await?;
-            return indexes::check(work).await;
+            return complete_roles(work).await;
         }
         // Any node cleans up for all, so a lost one leaves nothing either.
         let (name, mut source) = (&work.name, work.source.open(None).await?);
@@ -213,13 +213,14 @@ impl Streaming {
         {
             return Err(stranded("another server answers at the source's address"));
         }
+        let orders = if node.has_copy() { String::new() } else { source_orders(work, &mut source).await? };
         source.run("set log_statement = none; set log_min_error_statement = panic").await?;
         source
             .run(format!(
                 "do $$ begin perform pg_advisory_xact_lock(hashtext('{name}')); if not exists (select from \
              pg_roles where rolname = 'trine') then create role trine superuser login password '{}'; \
              comment on role trine is '{name}'; elsif {ROLE_COMMENT} is distinct from '{name}' then \
-             raise 'it has a role trine already: drop or rename it'; end if; end $$;
+             raise 'it has a role trine already: drop or rename it'; end if; end $$; {orders};
              select pg_create_physical_replication_slot('{slot}', true) where not exists (select from \
              pg_replication_slots where slot_name = '{slot}')",
                 scram(&work.secrets()?.superuser_password)
@@ -338,6 +339,24 @@ impl Streaming {
             children.split_whitespace().filter_map(|child| process_tree::title(child.parse().ok()?));
         titles.any(|title| words.iter().all(|word| title.contains(word)))
     }
+}
+
+/// The statement that records how the source sorts text, so that only another order costs a check of the
+/// indexes after the promotion.
+async fn source_orders(work: &Move, source: &mut Session) -> MoveResult<String> {
+    let (mut orders, mut outdated) = (BTreeMap::new(), Vec::new());
+    for database in source.texts(DATABASES).await? {
+        let mut session = work.source.open(Some(&database)).await?;
+        for row in session.rows(used_collations(session.version / 10_000)).await? {
+            let [_, name, order, is_current] = row.texts();
+            match answer(session.row(order).await)? {
+                Ok(order) if is_current != "f" => drop(orders.insert(name, order.text(0))),
+                _ => outdated.push(name),
+            }
+        }
+    }
+    orders.retain(|name, _| !outdated.contains(name));
+    Ok(record_foreign_data(orders))
 }
 
 /// On the first primary: makes what each cluster has, and the source may lack.

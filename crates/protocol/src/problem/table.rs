@@ -112,6 +112,9 @@ table! {
     Lag "lag" Node Warning 180 degrades: "Look for a slow disk on NODE, or for a bulk write."
     CopiesDiffer "copies-differ" Node Critical 0 degrades:
         "Run `trine doctor`: it says which tables differ. Decide which copy is right before a rebuild."
+    Collation "collation-differs" Node Warning 60:
+        "Give all nodes the same release of the operating system. To go on with that of NODE, run `trine \
+         switchover --to NODE`: clients then wait for a check of the indexes on text."
     ExposedAccounts "exposed-accounts" Cluster Warning 0:
         "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count."
     Store "store" Node Warning 60 degrades: "The backups are at risk. Run `trine store check` on NODE."

@@ -45,10 +45,9 @@ fn a_stream_takes_no_earlier_shutdown_for_the_last_and_mends_its_indexes() -> Re
         cluster.trine_ok(&["promote", "--wait", "60s"])?;
         cluster.wait_site("stage", ())?;
         let new = cluster.sql(&cluster.primary()?, "postgres")?;
-        ensure!(
-            new.rows("set enable_sort = off; table late; table words order by w")?.concat()
-                == ["a", "B", "C", "d"]
-        );
+        new.rows("table late; grant select on words to app; alter role app set enable_sort = off")?;
+        let writer = cluster.endpoints()?.writer.replace("/app?", "/postgres?");
+        ensure!(value(cluster, &writer, "table words order by w")? == "aBCd");
         start_postgres(cluster, folder)?;
         raises_the_alarm(cluster)
     })
