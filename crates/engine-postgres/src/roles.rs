@@ -43,7 +43,12 @@ const MAY_CONNECT: &str = "(select has_database_privilege(to_regrole('trine_repl
 /// The parts of `pg_monitor` that show no statements of other roles.
 const GRANT_MONITORING: &str = "grant pg_read_all_settings, pg_stat_scan_tables to app";
 
-/// The grants through which `app` sees the statements of other roles. Release 33c4ff34 granted `pg_monitor`.
+/// Whether `app` has `pg_monitor` from release 33c4ff34. An operator's grant comes on top of its parts.
+const HAS_OLD_GRANT: &str = "(select array_agg(roleid::regrole::text) = '{pg_monitor}' from \
+    pg_catalog.pg_auth_members where member = to_regrole('app') and roleid::regrole::text in ('pg_monitor', \
+    'pg_read_all_settings', 'pg_stat_scan_tables'))";
+
+/// The grants through which `app` sees the statements of other roles.
 const REVEALING_GRANTS: &str = "select roleid::regrole::text from pg_auth_members where member = \
     to_regrole('app') and pg_has_role(roleid, 'pg_read_all_stats', 'member') order by 1";
 
@@ -61,7 +66,8 @@ fn wrong_roles_query() -> String {
          rolcanlogin and rolreplication and not rolsuper and rolconnlimit = -1 and {may} and \
          {MAY_CONNECT}) then \
          'trine_replication' end, case when exists (select from pg_catalog.pg_roles where rolname = 'app' \
-         and (rolsuper or rolcreaterole or rolcreatedb or rolreplication)) then 'app' end], null) || \
+         and (rolsuper or rolcreaterole or rolcreatedb or rolreplication)) or {HAS_OLD_GRANT} \
+         then 'app' end], null) || \
          array(select member || ' (a member of ' || taken || ')' from ({MEMBERS}) m)"
     )
 }
@@ -95,6 +101,8 @@ fn statements(superuser: &str) -> String {
          'infinity';\n\
          do $$ begin if exists (select from pg_catalog.pg_roles where rolname = 'app') then alter role app \
          nosuperuser nocreatedb nocreaterole noreplication; end if; end $$;\n\
+         do $$ begin if {HAS_OLD_GRANT} then revoke pg_monitor from app; {GRANT_MONITORING}; end if; \
+         end $$;\n\
          grant execute on function {} to trine_replication;\n\
          do $$ begin if not {MAY_CONNECT} then grant connect on database postgres to trine_replication; \
          alter database postgres connection limit -1; end if; end $$;\n\
@@ -116,8 +124,8 @@ pub(super) async fn set_up(
     app: Option<&str>,
 ) -> Result<(), EngineError> {
     let login = app.map(|app| format!("alter role app login password {};\n", literal(&scram(app))));
-    let rest = format!("{}{GRANT_MONITORING};\n", login.unwrap_or_default());
-    session.run("set up the roles", &(create_role("app") + &statements(superuser) + &rest)).await?;
+    let first = format!("{}{GRANT_MONITORING};\n", create_role("app"));
+    session.run("set up the roles", &(first + &statements(superuser) + &login.unwrap_or_default())).await?;
     let there =
         session.client.query_opt("select from pg_catalog.pg_database where datname = 'app'", &[]).await;
     if there.map_err(EngineError::sql("look for the database app"))?.is_none() {
