@@ -17,7 +17,7 @@ use super::log_end;
 use super::session::literal;
 
 /// The statements that create what is missing of the cluster's own tables.
-pub(super) const CREATE_TABLES: [&str; 3] = [
+pub(super) const CREATE_TABLES: [&str; 4] = [
     "create database if not exists trine",
     // One row for each epoch. `previous` says where the epoch before it ended.
     "create table if not exists trine.epoch (epoch bigint unsigned primary key, node varchar(255) not null, \
@@ -25,7 +25,13 @@ pub(super) const CREATE_TABLES: [&str; 3] = [
      barriers bigint unsigned not null default 0, \
      at timestamp(6) not null default current_timestamp(6)) engine = InnoDB",
     "create table if not exists trine.nudge (id bigint unsigned primary key auto_increment) engine = InnoDB",
+    CREATE_EVENT_TABLE,
 ];
+
+/// See `lifecycle/events.rs`.
+pub(super) const CREATE_EVENT_TABLE: &str = "create table if not exists trine.event (db varbinary(256), \
+    name varbinary(256), altered bigint unsigned not null, state varbinary(32) not null, \
+    primary key (db, name)) engine = InnoDB";
 
 /// One epoch, as the table `trine.epoch` has it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

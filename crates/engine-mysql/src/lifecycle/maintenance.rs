@@ -94,7 +94,7 @@ impl Mysql {
 }
 
 impl Maintenance {
-    async fn run_once(&mut self, engine: &Mysql, epoch: Epoch) -> Result<(), EngineError> {
+    async fn run_once(&mut self, engine: &Arc<Mysql>, epoch: Epoch) -> Result<(), EngineError> {
         let mut session = match self.session.take() {
             Some(session) => session,
             None => engine.session().await?,
@@ -134,6 +134,8 @@ impl Maintenance {
         if begun && !self.events {
             engine.start_events(&mut session).await?;
             self.events = true;
+            // Its commits may wait for standbys that need the accounts repaired first.
+            engine.threads.spawn(Mysql::watch_events(Arc::downgrade(engine), epoch));
         }
         self.session = Some(session);
         Ok(())

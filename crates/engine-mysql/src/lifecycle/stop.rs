@@ -89,6 +89,9 @@ impl Mysql {
     /// Ends a primary that hands over to another node.
     pub(crate) async fn hand_over(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
+        if self.leading().is_some() {
+            self.end_events().await;
+        }
         if self.leading().is_none() || self.stop_mode() == StopMode::Shutdown {
             return self.stop_locked().await;
         }
@@ -103,6 +106,7 @@ impl Mysql {
     /// Lets a primary's log end with an acknowledged commit, so that it can follow after a kill.
     pub(crate) async fn end_log(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
+        self.end_events().await;
         self.refuse_writes().await.map(drop)
     }
 

@@ -1,4 +1,5 @@
-//! MEMORY tables of MariaDB and MySQL, whose rows each start of a database loses.
+//! What the log of MariaDB and MySQL does not keep: the rows of MEMORY tables, which each start of a database
+//! loses, and the state of scheduled events.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -7,10 +8,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
+use trine_tests::scenario::wait_event;
 use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Options, Scenario, on_both, scenario_on, wait_until};
 
 use super::semisync_repairs::rebuilt;
+use super::store_mysql::restore;
 
 const SOON: Duration = Duration::from_secs(60);
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -30,7 +33,7 @@ const TABLES: [&str; 8] = [
 const UPDATES: [&str; 2] = ["update app.m set v = v + 1", "update app.k set v = v + 1"];
 
 on_both!(
-    slow: rows_last_until_all_nodes_are_down;
+    slow: rows_last_until_all_nodes_are_down, events_keep_their_state;
     soak: rows_come_back_on_the_rare_paths, a_large_table_is_restored_once_it_is_durable,
 );
 
@@ -186,6 +189,70 @@ fn a_large_table_is_restored_once_it_is_durable(database: TestDatabase) {
         let (_new, session) = super::store_mysql::restore(&store, cluster, "latest", &options)?;
         ensure!(session.value("select count(*) from app.m")? == "500");
         ensure!(copies(s)? == had, "a node was rebuilt");
+        Ok(())
+    });
+}
+
+fn events_keep_their_state(database: TestDatabase) {
+    const RUNS: &str = "select group_concat(name order by name) from app.runs";
+    const ENABLED: &str = "select group_concat(event_name order by event_name) \
+        from information_schema.events where status = 'ENABLED'";
+    const FOREIGN: &str = "select count(*) from information_schema.events where originator <> @@server_id";
+    const UNRECORDED: &str = "select count(*) from information_schema.events \
+        where (event_name, unix_timestamp(last_altered)) not in (select name, altered from trine.event)";
+    let store = TestStore::create(&format!("events-{database:?}")).unwrap();
+    let options = store.options(Options::network()).set("engine.parameters.event_scheduler='ON'");
+    scenario_on(database, "events", options, |s| {
+        let cluster = &s.cluster;
+        let wait = |query: &str, wanted: &str| {
+            wait_until(query, SOON, || {
+                Ok(NodeSession::of(cluster, &cluster.primary()?)?.value(query)? == wanted)
+            })
+        };
+        let expect = |wanted: &str| {
+            wait(FOREIGN, "0")?;
+            let primary = NodeSession::of(cluster, &cluster.primary()?)?;
+            let found = [primary.value(ENABLED)?, primary.value(RUNS)?];
+            ensure!(found == [wanted, "once"], "enabled, and run: {found:?}");
+            Ok(())
+        };
+        let create = |name: &str, when: &str| {
+            let run = format!("insert into app.runs values ('{name}')");
+            on_primary(s, &[&format!("create event app.{name} on schedule {when} do {run}")])
+        };
+        wait_restorable(cluster)?;
+        on_primary(s, &["create table app.runs (name char(9))"])?;
+        create("once", "at now() + interval 1 second on completion preserve")?;
+        wait(RUNS, "once")?;
+        create("off", "every 1 second disable")?;
+        create("later", "at now() + interval 1 day")?;
+        for name in ["a", "b", "c"] {
+            create(name, "every 1 day starts now() + interval 1 day")?;
+        }
+        cluster.trine_ok(&["switchover"])?;
+        expect("a,b,c,later")?;
+
+        on_primary(s, &["alter event app.b disable"])?;
+        let b = "select state from trine.event where name = 'b'";
+        wait(b, "DISABLED")?;
+        wait(UNRECORDED, "0")?;
+        let time = wait_restorable(cluster)?;
+        // The primary is lost before it can record this change.
+        let (before, lost) = (cluster.wait_healthy()?, cluster.primary()?);
+        let lock = NodeSession::of(cluster, &lost)?;
+        lock.rows("begin")?;
+        lock.rows("select * from trine.event for update")?;
+        on_primary(s, &["set timestamp = unix_timestamp() + 1", "alter event app.c disable"])?;
+        cluster.kill_node(&lost)?;
+        cluster.wait_new_primary(before.epoch)?;
+        expect("a,later")?;
+        wait_event(cluster, &["the event app.c stays disabled"], SOON)?;
+
+        let options = store.options(Options::network().with(database));
+        let (_new, restored) = restore(&store, cluster, &time, &options)?;
+        wait_until(FOREIGN, SOON, || Ok(restored.value(FOREIGN)? == "0"))?;
+        let found = [restored.value(ENABLED)?, restored.value(RUNS)?];
+        ensure!(found == ["a,c,later", "once"], "enabled, and run after a restore: {found:?}");
         Ok(())
     });
 }
