@@ -103,6 +103,10 @@ async fn prepare(args: &AgentArgs) -> CliResult<(ReplicaSettings, Config)> {
         return Err(Failure::wrong_use("the replica would get stale before each refresh")
             .hint("choose a --max-staleness-ms well above --refresh-ms, or 0"));
     }
+    if config.volume.as_ref().is_some_and(|volume| !volume.database.has_read_only_mode()) {
+        return Err(Failure::wrong_use("the replica's database would acknowledge writes, and lose them")
+            .hint("make it refuse all writes with database.replica_args or database.replica_wrapper"));
+    }
     let secrets = secrets(own, &config)?;
     local::check_access(&config, &dir)?;
     local::check_protected(&config, &dir)?;

@@ -133,7 +133,8 @@ impl DatabaseSpec {
         alive: &[String],
     ) -> Result<CheckAnswer, CheckError> {
         let broken = |source| CheckError::Connect { to: self.listen.to_string(), source };
-        let mut stream = self.listen.connect().await.map_err(broken)?;
+        // A check is a local client.
+        let mut stream = self.listen.connect(self.placeholders.address).await.map_err(broken)?;
         if let Some(text) = send {
             let sent = stream.write_all(text.as_bytes()).await;
             // A database that is full says so and closes the connection, whatever it is sent.

@@ -14,6 +14,7 @@
 //! | `fingerprint.rs` | the fingerprint of the database's program that a node would start |
 //! | `run.rs` | runs a program to its end, with a deadline; makes the initial data |
 //! | `checks.rs` | checks whether the database answers |
+//! | `source_address.rs` | the address from which clients' connections reach the database |
 //! | `container/` | databases in containers |
 //! | `process.rs` | the database's processes: starts them under a guard, checks and stops them |
 //! | `container_holder.rs` | the process that stands for a container under the guard |
@@ -31,6 +32,7 @@ mod process;
 mod program;
 mod resolve;
 mod run;
+mod source_address;
 mod spec;
 mod table;
 mod template;

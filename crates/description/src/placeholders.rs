@@ -22,6 +22,8 @@ pub struct Placeholders {
     pub log: PathBuf,
     /// `{address}`: the address on which the database listens.
     pub address: IpAddr,
+    /// The address on which the node's endpoints listen. It may be unspecified, and is no placeholder.
+    pub node: IpAddr,
     /// `{port}`: the port on which the database listens.
     pub port: u16,
     /// `{user}`: the clients' user.
@@ -47,6 +49,7 @@ impl Placeholders {
             run: dir.join("run/db"),
             log: dir.join("log/db"),
             address: if me.is_loopback() { me } else { Ipv4Addr::LOCALHOST.into() },
+            node: me,
             port,
             user: "app".to_owned(),
             password: password.to_owned(),

@@ -291,7 +291,8 @@ impl Instance {
     /// The database accepts no connection now.
     pub async fn connect(&self) -> std::io::Result<trine_platform::BoxStream> {
         const PATIENCE: Duration = Duration::from_secs(5);
-        timeout(PATIENCE, self.spec.listen.connect()).await.unwrap_or_else(|late| Err(late.into()))
+        let connected = self.spec.listen.connect(self.spec.placeholders.node);
+        timeout(PATIENCE, connected).await.unwrap_or_else(|late| Err(late.into()))
     }
 
     fn log_length(&self) -> u64 {

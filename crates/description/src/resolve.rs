@@ -1,7 +1,7 @@
 //! Resolves a database's description on one node.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use trine_platform::{HostAddress, HostPort};
 
 use super::container_spec::ContainerSpec;
 use super::placeholders::Placeholders;
-use super::program;
 use super::spec::{
     Check, CheckMethod, DatabaseSpec, HealthCheck, ListenAddress, Program, ReadyCheck, StopMethod,
 };
 use super::table::{CheckMethodTemplate, CheckTemplate, DatabaseDescription, ListenTemplate, user_numbers};
 use super::template::{Placeholder, Template};
+use super::{program, source_address};
 
 /// The maximum length of a unix socket's path, in bytes (`sun_path` without the zero byte at its end).
 const SOCKET_LIMIT: usize = 107;
@@ -29,8 +29,13 @@ impl DatabaseDescription {
     /// [`EngineError::NoBinaries`] names the missing program and its package. [`EngineError::Config`]: the
     /// user does not exist, the path of a socket is too long, or the password contains characters that are
     /// not safe in a file.
-    pub fn resolve(&self, placeholders: Placeholders) -> Result<DatabaseSpec, EngineError> {
+    pub fn resolve(&self, mut placeholders: Placeholders) -> Result<DatabaseSpec, EngineError> {
         let image = self.container.image.as_deref();
+        // The network of a container brings an IPv4 address with it.
+        let is_on_host = image.is_none() || self.container.network.as_deref() == Some("host");
+        if is_on_host && self.listen == ListenTemplate::Tcp && source_address::needs_ipv6(placeholders.node) {
+            placeholders.address = Ipv6Addr::LOCALHOST.into();
+        }
         let account = match (&self.user, &self.default_user) {
             // The users of an image are not the users of this machine.
             (user, _) if image.is_some() => Account::from_ids(user.as_deref().and_then(user_numbers)),
@@ -131,6 +136,12 @@ impl DatabaseDescription {
         let mut texts = texts.chain(&self.workdir);
         self.container.data_path.is_some()
             || texts.any(|text| text.contains(Placeholder::Data) || text.contains(Placeholder::Dir))
+    }
+
+    /// Whether the description says how the database refuses writes on a read replica.
+    #[must_use]
+    pub fn has_read_only_mode(&self) -> bool {
+        !self.replica_args.is_empty() || !self.replica_wrapper.is_empty()
     }
 
     /// Whether the database runs in a container.

@@ -1,6 +1,6 @@
 //! A database's description resolved on one node: the program, the user that runs it, and the checks.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use trine_platform::BoxStream;
 
 use super::container_spec::ContainerSpec;
 use super::placeholders::Placeholders;
+use super::source_address;
 use super::table::DatabaseDescription;
 use crate::container_holder::{self, HolderSpec};
 
@@ -39,14 +40,11 @@ pub enum ListenAddress {
 }
 
 impl ListenAddress {
-    /// Opens a connection. The caller sets the deadline.
-    ///
-    /// # Errors
-    /// The operating system's error.
-    pub async fn connect(&self) -> io::Result<BoxStream> {
+    /// Opens a connection for a client of the node with the address `node`. The caller sets the deadline.
+    pub(crate) async fn connect(&self, node: IpAddr) -> io::Result<BoxStream> {
         match self {
             Self::Tcp(at) => {
-                let stream = tokio::net::TcpStream::connect(at).await?;
+                let stream = source_address::connect(node, *at).await?;
                 stream.set_nodelay(true)?;
                 Ok(Box::new(stream))
             }
@@ -193,20 +191,16 @@ impl DatabaseSpec {
         self.description.resolve(Placeholders { data: data.to_owned(), ..self.placeholders.clone() })
     }
 
-    /// Returns the same database in another place, with the arguments of a read replica.
+    /// Returns the same database in another place, with the command line of a read replica.
     ///
     /// # Errors
     /// The same as [`DatabaseDescription::resolve`].
     pub fn for_replica(&self, placeholders: Placeholders) -> Result<Self, EngineError> {
-        let mut description = (*self.description).clone();
-        description.args.extend(self.description.replica_args.iter().cloned());
-        description.resolve(placeholders)
-    }
-
-    /// Whether the description has arguments that make the database refuse writes.
-    #[must_use]
-    pub fn has_replica_args(&self) -> bool {
-        !self.description.replica_args.is_empty()
+        let own = &*self.description;
+        let mut words = own.replica_wrapper.iter().chain(&own.command).cloned();
+        let command = words.next();
+        let args = words.chain(own.args.iter().chain(&own.replica_args).cloned()).collect();
+        DatabaseDescription { command, args, ..own.clone() }.resolve(placeholders)
     }
 
     /// The database's own program. The preset for MongoDB starts it through a script, and names it in `init`.

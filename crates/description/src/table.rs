@@ -28,6 +28,7 @@ pub struct DatabaseTable {
     command: Option<Spanned<String>>,
     args: Option<Vec<Spanned<String>>>,
     replica_args: Option<Vec<Spanned<String>>>,
+    replica_wrapper: Option<Vec<Spanned<String>>>,
     #[serde(default)]
     env: BTreeMap<String, Spanned<String>>,
     #[serde(default)]
@@ -91,6 +92,7 @@ pub struct PartialDescription {
     command: Option<Template>,
     args: Option<Vec<Template>>,
     replica_args: Option<Vec<Template>>,
+    replica_wrapper: Option<Vec<Template>>,
     env: BTreeMap<String, Template>,
     files: BTreeMap<String, Template>,
     user: Option<String>,
@@ -146,6 +148,8 @@ pub struct DatabaseDescription {
     pub(super) args: Vec<Template>,
     /// The arguments that follow `args` on a read replica. They make the database refuse writes.
     pub(super) replica_args: Vec<Template>,
+    /// The command that a read replica starts, with the database's command line as further arguments.
+    pub(super) replica_wrapper: Vec<Template>,
     pub(super) env: BTreeMap<String, Template>,
     pub(super) files: BTreeMap<String, Template>,
     /// The user that the configuration names.
@@ -225,6 +229,7 @@ impl DatabaseTable {
             command: self.command.as_ref().map(argument("database.command")).transpose()?,
             args: arguments(self.args.as_deref(), "database.args")?,
             replica_args: arguments(self.replica_args.as_deref(), "database.replica_args")?,
+            replica_wrapper: arguments(self.replica_wrapper.as_deref(), "database.replica_wrapper")?,
             env: private("database.env", &self.env)?,
             files: private("database.files", &self.files)?,
             user: self.user.as_ref().map(|u| u.get_ref().clone()),

@@ -1,4 +1,4 @@
-//! Faults of a database on a replicated volume. The database is Redis, and in one test PostgreSQL.
+//! Faults of a database on a replicated volume. The database is Redis, unless a test names another.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
+use trine_tests::cluster::AddressKind;
+use trine_tests::machine_lock::lock_machine;
 use trine_tests::process::Process;
 use trine_tests::volume::pushes::PushOptions;
 use trine_tests::volume::{VolumeScenario, redis_scenario};
-use trine_tests::{Options, StatusOutput, chain, cluster, process, scenario, wait_until};
+use trine_tests::{Cluster, Options, StatusOutput, chain, cluster, namespace, process, scenario, wait_until};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -319,6 +321,68 @@ fn postgres_on_a_volume() {
         s.cluster.trine_ok(&["sql"])?;
         writer.wait_acked(100)
     });
+}
+
+/// Without a password, Redis serves only local clients. With host names, the nodes listen on all addresses,
+/// and the machines with IPv6 have no other.
+#[test]
+fn a_remote_client_stays_remote() -> Result<()> {
+    let _lock = lock_machine()?;
+    let args = "database.args=['{run}/redis.conf', '--requirepass', '']";
+    for addresses in [AddressKind::Ipv4, AddressKind::Name, AddressKind::Ipv6] {
+        let options = Options { addresses, ..Options::network() }.volume("redis").set(args);
+        let cluster = Cluster::up("v-remote", &options)?;
+        let primary = cluster.wait_healthy()?.primary.context("no primary")?;
+        let ping = |network: &namespace::Namespace, host: &str, port: &str| {
+            let mut client = network.command("redis-cli".as_ref());
+            let output = client.args(["-h", host.trim_matches(['[', ']']), "-p", port, "ping"]).output()?;
+            anyhow::Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+        };
+        for node in cluster.nodes() {
+            for (port, wanted) in [("6432", "DENIED"), ("6433", "DENIED"), ("6500", "refused")] {
+                let said = ping(cluster.client_namespace(), &node.address, port)?;
+                ensure!(said.contains(wanted), "{}:{port} has answered {said}", node.address);
+            }
+        }
+        let loopback = if addresses == AddressKind::Ipv6 { "::1" } else { "127.0.0.1" };
+        ensure!(ping(cluster.node_namespace(&primary), loopback, "6500")?.contains("PONG"));
+    }
+    Ok(())
+}
+
+#[test]
+fn the_preset_postgres_lets_remote_clients_in() {
+    scenario("v-remote-pg", &Options::network().volume("postgres"), |s| s.writer()?.wait_acked(10));
+}
+
+#[test]
+fn no_client_of_sqlite_makes_the_rows_of_others_volatile() -> Result<()> {
+    let _lock = lock_machine()?;
+    let cluster = Cluster::up("v-sqlite", &Options::local().volume("sqlite"))?;
+    let uri = cluster.writer_at(&["n1"])?;
+    let post = |statement: &str| {
+        let mut curl = cluster.client_namespace().command("curl".as_ref());
+        namespace::run(curl.args(["-sS", "--noproxy", "*", "--fail-with-body", &uri, "-d", statement]))
+    };
+    for allowed in ["create table t (v)", "vacuum", "pragma table_info(t)", "pragma user_version = 1"] {
+        post(allowed)?;
+    }
+    let refused = [
+        "begin",
+        "savepoint a",
+        "pragma synchronous = off",
+        "pragma main.JOURNAL_MODE(off)",
+        "create temp table t (v)",
+        "create table temp.t (v)",
+        "attach ':memory:' as m",
+    ];
+    for statement in refused {
+        ensure!(post(statement).is_err(), "accepted: {statement}");
+        post("insert into t values (1)")?;
+    }
+    cluster.trine_ok(&["switchover"])?;
+    ensure!(post("select count(*) from t")?.trim() == format!("[[{}]]", refused.len()));
+    Ok(())
 }
 
 /// No commit waits for a standby that falls behind. Once the sync rule has dropped the standby, no election

@@ -1,7 +1,7 @@
 //! The shells of the presets for databases on a volume.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use trine_config::{Config, SECRETS_FILE, Secrets};
@@ -17,6 +17,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn shell(config: &Config, given: &[OsString]) -> CliResult<Shell> {
     let me = config.listen;
     let address = if me.is_loopback() { me } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    let connect = |ip| {
+        let at = SocketAddr::new(ip, config.ports.database);
+        TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).map(|_| ip)
+    };
+    // On a machine without IPv4, the database listens on ::1.
+    let found = connect(address).or_else(|e| connect(Ipv6Addr::LOCALHOST.into()).map_err(|_| e));
+    let address = *found.as_ref().unwrap_or(&address);
     let at = SocketAddr::new(address, config.ports.database);
     let folder = config.dir.join("run/db");
     let file = |name: &str| folder.join(name).into_os_string();
@@ -62,7 +69,7 @@ pub(super) fn shell(config: &Config, given: &[OsString]) -> CliResult<Shell> {
             ("mongosh", args, vec![("APP_PASSWORD", password()?)])
         }
         Some("firebird") => {
-            let database = format!("{address}/{}:app", at.port());
+            let database = format!("[{address}]/{}:app", at.port());
             let env = vec![("ISC_USER", "app".into()), ("ISC_PASSWORD", password()?)];
             ("isql-fb", vec![database.into()], env)
         }
@@ -71,7 +78,7 @@ pub(super) fn shell(config: &Config, given: &[OsString]) -> CliResult<Shell> {
                 .hint(format!("use its own client on the primary's machine: it listens on {at}")));
         }
     };
-    if let Err(e) = TcpStream::connect_timeout(&at, CONNECT_TIMEOUT) {
+    if let Err(e) = found {
         return Err(Failure::with_cause(format!("no database answers on {}", config.node), &e)
             .hint("the database of a volume runs only on the primary: `trine status` names it"));
     }

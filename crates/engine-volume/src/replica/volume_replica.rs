@@ -118,12 +118,6 @@ impl ReplicaDatabase for VolumeReplica {
     /// The files of the backup say themselves how much log they need.
     async fn open(&self, _backup: Range<u64>) -> Result<(), EngineError> {
         let mut running = self.running.lock().await;
-        if !self.config.spec.has_replica_args() {
-            tracing::warn!(
-                "database.replica_args is not set: the database may accept a client's write, which is then \
-                 lost with the next view"
-            );
-        }
         self.copy.open(&self.folder).await?;
         let stop = watch::Sender::new(false);
         let refresher = Refresher {

@@ -1,6 +1,7 @@
 //! Read replicas of real clusters on a replicated volume.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -31,6 +32,11 @@ impl Session {
 
     fn request(&mut self, command: &[&str]) -> Result<RedisReply> {
         self.1.block_on(self.0.request(command))
+    }
+
+    /// Tells one start of Redis from another.
+    fn run_id(&mut self) -> Result<RedisReply> {
+        self.request(&["EVAL", "return redis.call('INFO', 'server'):match('run_id:%x+')", "0"])
     }
 
     /// The length of the list that the clients of a scenario write.
@@ -121,9 +127,10 @@ fn redis_follows_across_a_failover_and_a_kill_and_never_goes_back() -> Result<()
         let length = old.length()?;
         let refused = old.request(&["RPUSH", "ledger", "0"]).err().context("a write is accepted")?;
         ensure!(refused.to_string().starts_with("NOREPLICAS"), "{refused}");
-        let folder = ["CONFIG", "GET", "dir"];
-        let old_folder = old.request(&folder)?;
-        let is_newer = || Ok(Session::open(cluster, &replica.uri)?.request(&folder)? != old_folder);
+        let unlocked = old.request(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+        ensure!(unlocked.is_err(), "a client can make the replica accept writes");
+        let old_run = old.run_id()?;
+        let is_newer = || Ok(Session::open(cluster, &replica.uri)?.run_id()? != old_run);
         wait_until("a newer view", WITHIN, is_newer)?;
         ensure!(reader.look()? >= length);
         ensure!(old.length()? == length && mounts(&replica)? == 2);
@@ -131,10 +138,9 @@ fn redis_follows_across_a_failover_and_a_kill_and_never_goes_back() -> Result<()
         // The kill leaves two databases and two dead mounts. The next databases start only without `broken`.
         replica.end(Signal::KILL)?;
         let broken = replica.dir.join("broken");
-        let script = format!("test ! -e {} && exec redis-server {{run}}/redis.conf", broken.display());
-        let args = format!("database.args=[\"-c\", \"{script}\"]");
-        replica.arguments =
-            with(&["--view-drain-ms", "3000", "--set", "database.command=sh", "--set", &args]);
+        let script = format!("test ! -e {} && exec \"$@\"", broken.display());
+        let wrapper = format!("database.replica_wrapper=['sh', '-c', '{script}', 'sh']");
+        replica.arguments = with(&["--view-drain-ms", "3000", "--set", &wrapper]);
         replica.start()?;
         replica.wait_state("serving")?;
         ensure!(replica.copies() == 1, "the replica has made a new copy");
@@ -188,14 +194,19 @@ fn statement(replica: &TestReplica<'_>, cluster: &Cluster, uri: &str, text: &str
     namespace::run(program("sh").args(["-c", &script]))
 }
 
-/// The replica of a preset shows new rows, and keeps no write.
-fn follows(preset: &'static str, refuses_writes: bool) -> Result<()> {
+/// The replica of a preset shows new rows, and refuses each write, also in these other forms. MariaDB's
+/// root runs `setup` on the cluster.
+fn follows(preset: &'static str, setup: Option<&str>, writes: &[&str]) -> Result<()> {
     let _lock = lock_machine()?;
     let store = TestStore::create("v-preset")?;
     let cluster = Cluster::up("v-preset", &store.options(Options::local()).volume(preset))?;
     let mut replica = new_replica(&cluster, &store)?;
     let writer = cluster.writer_at(&["n1"])?;
     statement(&replica, &cluster, &writer, "create table t (v int)")?;
+    if let Some(setup) = setup {
+        let socket = cluster.node(&cluster.primary()?).dir.join("run/db/mariadbd.sock");
+        namespace::run(Command::new("mariadb").args(["--no-defaults", "-e", setup, "-S"]).arg(socket))?;
+    }
     wait_restorable(&cluster)?;
     replica.start()?;
     for sum in ["7001", "14002", "21003"] {
@@ -205,34 +216,79 @@ fn follows(preset: &'static str, refuses_writes: bool) -> Result<()> {
             ensure!(found.contains(sum), "the replica has {found}");
             Ok(Some(()))
         })?;
-        let written = statement(&replica, &cluster, &replica.uri, "insert into t values (10)");
-        println!("a write to the replica: {written:?}");
-        ensure!(written.is_err() == refuses_writes);
+        for write in writes.iter().chain(&["insert into t values (10)"]) {
+            let written = statement(&replica, &cluster, &replica.uri, write);
+            println!("{write}: {written:?}");
+            ensure!(written.is_err(), "the replica has acknowledged: {write}");
+        }
     }
     stop(&mut replica)
+}
+
+#[test]
+fn no_session_of_postgres_can_ask_for_writes() -> Result<()> {
+    follows("postgres", None, &["begin read write; insert into t values (10); commit"])
+}
+
+#[test]
+fn a_database_without_a_read_only_mode_gets_no_replica() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("v-own")?;
+    let cluster = Cluster::up("v-own", &store.options(Options::local()).volume("redis"))?;
+    let mut replica = new_replica(&cluster, &store)?;
+    let own = ["--set=database.command=redis-server", "--set=database.args=['{run}/redis.conf']"];
+    replica.arguments.extend(own.map(str::to_owned));
+    wait_restorable(&cluster)?;
+    replica.start()?;
+    ensure!(replica.wait_ended()?.code() == Some(2));
+    ensure!(replica.log().contains("database.replica_args") && replica.copies() == 0);
+    Ok(())
 }
 
 mod soak {
     use super::*;
 
     #[test]
-    fn preset_postgres() -> Result<()> {
-        follows("postgres", true)
-    }
-
-    #[test]
     fn preset_mariadb() -> Result<()> {
-        follows("mariadb", true)
+        // The server ignores the account with a host name. The procedure runs with all privileges.
+        let setup = "create user a@host; create procedure app.p() insert into app.t values (10)";
+        follows("mariadb", Some(setup), &["call p()"])
     }
 
     #[test]
     fn preset_sqlite() -> Result<()> {
-        follows("sqlite", true)
+        follows("sqlite", None, &["pragma query_only = off"])
     }
 
     #[test]
     fn preset_firebird() -> Result<()> {
-        follows("firebird", false)
+        follows("firebird", None, &["create table u (v int)"])
+    }
+
+    /// Needs the programs of `scripts/presets-for-tests.sh`.
+    #[test]
+    fn preset_mongodb() -> Result<()> {
+        let _lock = lock_machine()?;
+        let store = TestStore::create("v-mongodb")?;
+        let options = Options::local().volume("mongodb").set("database.user='nobody'");
+        let options = options.set("database.path=['/var/cache/trine-presets/bin']");
+        let cluster = Cluster::up("v-mongodb", &store.options(options.clone()))?;
+        let mut replica = new_replica(&cluster, &store)?;
+        replica.arguments.extend(options.set.iter().map(|setting| format!("--set={setting}")));
+        let call = |uri: &str, method: &str| {
+            let python = "/var/cache/trine-presets/python/bin/python";
+            let script = format!("import pymongo; print(pymongo.MongoClient('{uri}').app.t.{method})");
+            namespace::run(cluster.client_namespace().command(python.as_ref()).args(["-c", &script]))
+        };
+        call(&cluster.writer_at(&["n1"])?, "insert_one({'v': 7001})")?;
+        wait_restorable(&cluster)?;
+        replica.start()?;
+        replica.wait_state("serving")?;
+        wait_until("the document", WITHIN, || Ok(call(&replica.uri, "find_one()")?.contains("7001")))?;
+        for write in ["insert_one({})", "create_index('v', unique=True)"] {
+            ensure!(call(&replica.uri, write).is_err(), "the replica has acknowledged: {write}");
+        }
+        stop(&mut replica)
     }
 
     #[test]
