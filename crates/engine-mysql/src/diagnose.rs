@@ -324,8 +324,8 @@ fn disabled_event_findings(disabled: Vec<String>) -> Option<Finding> {
     Finding::warning(
         "events that do not run",
         disabled,
-        "They were created on another primary. A standby receives them disabled, and they stay disabled when \
-         it becomes the primary.",
+        "They were changed or came due just before a failover or the target of a restore, so they may have \
+         been disabled or have run. Or they were created with DISABLE ON SLAVE.",
         "alter event … enable, on the primary",
     )
 }

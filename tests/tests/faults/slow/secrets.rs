@@ -50,6 +50,12 @@ fn postgres_keeps_its_passwords() {
         let doctor = String::from_utf8(s.cluster.trine(&["doctor", "--json"])?.stdout)?;
         ensure!(doctor.contains("read-only by default"), "{doctor}");
         sql.rows("alter database app reset default_transaction_read_only")?;
+        // The grant of 0.1.0 is taken back. An operator's stays.
+        sql.rows("revoke pg_read_all_settings, pg_stat_scan_tables from app; grant pg_monitor to app")?;
+        wait_until("the end of the old grant", SOON, || {
+            let has = |role| sql.value(&format!("select pg_has_role('app', '{role}', 'member')::text"));
+            Ok(has("pg_read_all_stats")? == "false" && has("pg_read_all_settings")? == "true")
+        })?;
         check_grant(&s.cluster, "grant pg_monitor to app", |grant| sql.rows(grant))
     });
 }

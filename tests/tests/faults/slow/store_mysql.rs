@@ -83,6 +83,9 @@ fn each_time_is_restored_and_the_new_cluster_goes_on(database: TestDatabase) {
         let xa = ["xa start 'x'", "insert into app.steps values ('x')", "xa end 'x'", "xa prepare 'x'"];
         on_primary(cluster, &[&xa[..], &["xa commit 'x'", "alter table app.steps add note int"]].concat())?;
 
+        let recorded = || Ok(on_primary(cluster, &["select state from trine.event"])? == "ENABLED");
+        wait_until("the record of the event", SOON, recorded)?;
+
         // The primary is lost before its last commit is in the store.
         add_step(cluster, "b")?;
         let (before, lost) = (cluster.status()?, cluster.primary()?);
