@@ -86,6 +86,9 @@ pub(super) async fn change(node: &Node, request: &SiteRequest, actor: Actor) -> 
     }
     let Some(site) = state.site() else {
         return match request.action {
+            _ if node.site.replaced.borrow().is_some() => {
+                Err(ApiError::not_yet("the nodes record that a restore has replaced the cluster"))
+            }
             Allow => {
                 let new = first_site(node, &state).await?;
                 record(node, &state, Some(&new), request, actor).await.map(|()| new.text().to_owned())

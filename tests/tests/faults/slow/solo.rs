@@ -451,7 +451,7 @@ fn only_store_init_leads_to_an_empty_database() {
         fs::rename(&key, key.with_extension("away"))?;
         init("shop", 3)?;
         fs::rename(key.with_extension("away"), &key)?;
-        fs::write(&key, &unbound)?;
+        fs::write(&key, unbound)?;
         refuses("typo", "no folder solo-typo/")?;
         let mut instance = group.start_with("n1", &["--cluster", "shop"])?;
         group.wait_serving("n1")?;
@@ -462,7 +462,7 @@ fn only_store_init_leads_to_an_empty_database() {
         serves("n3", "no commit is lost")?;
         ["/claims/", "/bases/"].iter().try_for_each(|part| group.store.delete(part))?;
         refuses("shop", "can't restore any state")?;
-        fs::write(&key, unbound)?;
+        fs::write(&key, fs::read_to_string(&key)?.replace("# bound", "#"))?;
         group.store.delete("/claims/")?;
         refuses("shop", "can't restore any state")
     });

@@ -1,10 +1,10 @@
 //! A restore takes the place of a cluster that still runs, or comes back.
 
 use std::fs;
-use std::process::Output;
+use std::process::{Command, Output};
 
-use anyhow::{Result, ensure};
-use trine_tests::store::{StoreOutage, TestStore, wait_restorable};
+use anyhow::{Context as _, Result, ensure};
+use trine_tests::store::{StoreOutage, TestStore, store_status, wait_restorable};
 use trine_tests::writer::WriterOptions;
 use trine_tests::{Cluster, Options, Writer, checks, namespace, wait_until};
 
@@ -73,7 +73,8 @@ fn a_running_cluster_stops_only_on_request_and_can_go_on() -> Result<()> {
         checks::nothing_lost(old, &[clients.stop()?])?;
 
         // A site stops, too.
-        expect(&restore(store, &namesake(store)?, &["--replace=test"])?, 0, "test is replaced")?;
+        let series = format!("--cluster={}/", store_status(old)?["series"].as_str().context("no series")?);
+        expect(&restore(store, &namesake(store)?, &["--replace=test", &series])?, 0, "test is replaced")?;
         wait_replaced(old)?;
         old.trine_ok(&[&UNDO[..], &["--ignore-store"]].concat())?;
         check_steps(old, "a")
@@ -129,7 +130,9 @@ fn a_restore_in_place_on_new_machines_replaces_the_old_ones() -> Result<()> {
         add_step(old, "a")?;
         let (new, id) = (namesake(store)?, fs::read_to_string(old.config("n1"))?.parse::<toml::Table>()?);
         new.edit_config("n1", |config| drop(config.insert("cluster_id".into(), id["cluster_id"].clone())))?;
-        fs::remove_file(new.node("n1").dir.join("seed"))?;
+        let dir = &new.node("n1").dir;
+        fs::remove_file(dir.join("seed"))?;
+        namespace::run(Command::new("cp").arg("-a").arg(old.node("n1").dir.join("tls")).arg(dir))?;
         let arguments = ["--to", "latest", "--yes", "test", "--replace", "test"];
         expect(&in_place(&new, Some("n1"), &arguments).output()?, 0, "test is replaced")?;
         wait_replaced(old)?;
