@@ -57,7 +57,8 @@ impl ClientPort {
             Arc::new(LocalDialer {
                 handle: handle.clone(),
                 rsa_key_file: config.rsa_key_file(),
-                keeps_hosts: config.keeps_account_hosts(),
+                // The cluster decides, so that a client gets the same account on a standby and here.
+                keeps_hosts: config.engine.hba.iter().any(|line| line == trine_config::ACCOUNT_HOSTS),
             }),
             routes.subscribe(),
             clock,

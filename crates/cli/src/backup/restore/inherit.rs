@@ -85,12 +85,15 @@ pub(crate) async fn with_original(
     let (mut old, is_local) = (read(store, end).await?, local.is_some());
     let jobs = local.map(|dir| job_switches(&store.descriptor().engine, &old, dir)).unwrap_or_default();
     let mut values = InheritedValues::take(&mut old, is_local);
-    let keeps_hosts = old.hba.iter().any(|line| line == ACCOUNT_HOSTS);
-    let mut kept = keep(old, is_local);
-    if !keeps_hosts && ["mariadb", "mysql"].contains(&store.descriptor().engine.as_str()) {
-        // The default of a new cluster could lock the original's clients out.
-        kept.push((ACCOUNT_HOSTS.to_owned(), false.into()));
+    let is_said = old.hba.iter().any(|line| line == ACCOUNT_HOSTS) || values.0.contains_key(ACCOUNT_HOSTS);
+    if !is_said && ["mariadb", "mysql"].contains(&store.descriptor().engine.as_str()) {
+        note_dropped(
+            "endpoint.account_hosts = false",
+            "accounts for localhost could log in from the network",
+        );
     }
+    old.hba.retain(|line| line != ACCOUNT_HOSTS);
+    let mut kept = keep(old, is_local);
     let is_set = |key: &str| {
         set.iter().filter_map(|own| own.split_once('=')).any(|(own, _)| own.trim().replace('"', "") == key)
     };
