@@ -309,7 +309,7 @@ fn table_findings(tables: &[UserTable], dialect: Dialect) -> Vec<Finding> {
     let copied = match dialect {
         Dialect::MariaDb => "",
         // MySQL's clone plugin copies only InnoDB tables.
-        Dialect::MySql => " Their writers wait during the end of each new copy, and base backups fail.",
+        Dialect::MySql => " Their writers wait during the end of each new copy and base backup.",
     };
     let others = Finding::warning(
         "tables of other engines than InnoDB",

@@ -62,6 +62,8 @@ pub(super) struct Mysql {
     pub(super) copy_lock: AsyncMutex<()>,
     /// Held while tables are locked for the copy of another node.
     pub(super) table_files_lock: AsyncMutex<()>,
+    /// Private runs have one socket, and a base backup may need one while a new copy is made.
+    pub(super) private_run_lock: AsyncMutex<()>,
     /// Held while the rows of MEMORY tables are fetched.
     pub(super) refill_lock: Arc<AsyncMutex<()>>,
     /// Idle connections, each with the id of the database process that it is connected to.
@@ -221,6 +223,7 @@ impl Mysql {
             operation_lock: Arc::default(),
             copy_lock: AsyncMutex::new(()),
             table_files_lock: AsyncMutex::new(()),
+            private_run_lock: AsyncMutex::new(()),
             refill_lock: Arc::default(),
             idle: Mutex::new(Vec::new()),
             agent_sessions: AgentSessions::default(),

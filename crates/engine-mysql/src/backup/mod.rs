@@ -254,7 +254,7 @@ impl BackupSource for MysqlBackups {
     }
 
     async fn restore_blocker(&self) -> Option<String> {
-        self.table_without_backup().await
+        None
     }
 
     async fn last_replay_barrier(&self) -> Option<u64> {

@@ -92,6 +92,7 @@ impl Mysql {
         log: LogReader,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), EngineError> {
+        let _one = self.private_run_lock.lock().await;
         self.make_startable(data).await?;
         // The base backup has the old cluster's password. The file sets this cluster's, without a GTID.
         self.account.write(&self.paths.init_file(), self.init_file_statements().as_bytes())?;

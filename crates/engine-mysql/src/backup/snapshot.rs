@@ -17,12 +17,12 @@ use trine_protocol::Position;
 
 use super::MysqlBackups;
 use super::folder::FolderSnapshot;
-use crate::copy::{POSITION_FILES, folder_size, parse_position, table_files};
+use crate::copy::{POSITION_FILES, folder_size, parse_position};
 use crate::dialect::Dialect;
 use crate::dialect::mariadb::last_in_list;
 use crate::log_end::{LogEnd, epoch_of};
 use crate::paths::own;
-use crate::session::{MysqlSession, USER, literal};
+use crate::session::{MysqlSession, literal};
 
 /// How often a standby is asked how far it has applied the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,9 +44,6 @@ impl MysqlBackups {
         after: Position,
         rate: u64,
     ) -> Result<FolderSnapshot, EngineError> {
-        if let Some(why) = self.table_without_backup().await {
-            return Err(EngineError::BackupFailed(why));
-        }
         let before = self.catch_up(after).await?;
         let lock = self.scratch_lock.clone().lock_owned().await;
         let (scratch, data) = (self.scratch(), self.mysql.paths.data.clone());
@@ -62,10 +59,6 @@ impl MysqlBackups {
                 return Err(error);
             }
         };
-        // Such a table may have been created since the first look.
-        if let Some(why) = self.table_without_backup().await {
-            return Err(EngineError::BackupFailed(why));
-        }
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
         // The backup needs no transaction that it has applied. But with the last one, its log is never empty.
@@ -132,31 +125,10 @@ impl MysqlBackups {
                 Ok(last.number..last.number)
             }
             Dialect::MySql => {
-                // The session is not one of the agent's own, so a seal may end it.
-                let (socket, password) = (mysql.paths.socket(), &mysql.credentials.get().superuser);
-                let mut cloning = MysqlSession::open(&socket, mysql.info(), USER, password).await?;
-                // A rebuild sets its own limit.
-                let limit = format!("set global clone_max_data_bandwidth = {}", rate >> 20);
-                cloning.run("limit the copy for a base backup", &limit).await?;
-                let clone = format!("clone local data directory = {}", literal(&to.display().to_string()));
-                cloning.run("copy its data for a base backup", &clone).await?;
+                mysql.clone_own(to, rate).await?;
                 Ok(before..mysql.log_end(session).await?.number)
             }
         }
-    }
-
-    /// On MySQL: names a table whose rows a base backup would lack.
-    pub(super) async fn table_without_backup(&self) -> Option<String> {
-        if self.mysql.config.dialect != Dialect::MySql {
-            return None;
-        }
-        let data = self.mysql.paths.data.clone();
-        let file = blocking(move || table_files(&data).ok()?.first().map(|file| data.join(file))).await?;
-        Some(format!(
-            "a base backup of MySQL has only the rows of InnoDB tables, but {} belongs to another table: run \
-             `alter table … engine = InnoDB`",
-            file.display()
-        ))
     }
 }
 

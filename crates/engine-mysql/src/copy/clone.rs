@@ -98,6 +98,21 @@ impl Mysql {
         fs::rename(&data, fresh).map_err(EngineError::io("move the new copy to", fresh))
     }
 
+    /// Copies this node's own data into the new folder `to`, at no more than `rate` bytes a second.
+    pub(crate) async fn clone_own(&self, to: &Path, rate: u64) -> Result<(), EngineError> {
+        // The session is not one of the agent's own, so a seal may end it.
+        let (socket, password) = (self.paths.socket(), &self.credentials.get().superuser);
+        let mut cloning = MysqlSession::open(&socket, self.info(), USER, password).await?;
+        // A rebuild sets its own limit.
+        let limit = format!("set global clone_max_data_bandwidth = {}", rate >> 20);
+        cloning.run("limit the copy for a base backup", &limit).await?;
+        let (sessions, offer) =
+            ((cloning, self.new_session().await?), self.offer(self.config.identity).await);
+        let progress = watch::Sender::new(Progress::default());
+        let tables = self.clone_to(to, sessions, &offer, &self.config.me, &progress).await?;
+        self.install_tables(to, tables).await
+    }
+
     /// Ends the agent's clones of a kind, `local` or `instance`. MySQL goes on with a clone although its
     /// client has left, tries for minutes to reach a lost primary again, and begins no other clone meanwhile.
     pub(crate) async fn end_clones(&self, session: &mut MysqlSession, kind: &str) -> Result<(), EngineError> {
@@ -120,6 +135,7 @@ impl Mysql {
         let scratch = self.paths.tools.join("clone");
         remove_tree(&scratch)?;
         self.account.make_dir(&scratch)?;
+        let _one = self.private_run_lock.lock().await;
         self.mysql_install(&scratch).await?;
         let mut server =
             self.start_private_run(&scratch, Purpose::NewCopy, &["--plugin-load-add=mysql_clone.so"])?;
@@ -161,7 +177,7 @@ impl Mysql {
                         report_progress(&mut watch, offer, progress).await;
                     }
                     if let Some(lock) = &mut lock {
-                        // `fetch` reports a lost lock. A clone that is abandoned would go on writing.
+                        // The fetch reports a lost lock. A clone that is abandoned would go on writing.
                         let _ = lock.renew().await;
                     } else if is_late && bytes_left(&mut watch).await.is_some_and(|left| left < LAST_BYTES) {
                         let taken = self.lock_tables_of(node).await.ok();
@@ -175,7 +191,7 @@ impl Mysql {
                 () = watched => {}
             }
             match lock {
-                Some(lock) => return lock.fetch(data, self.account.owner()).await.map_err(broke),
+                Some(lock) => return self.fetch_tables(lock, data).await.map_err(broke),
                 None if std::mem::take(&mut is_late) => remove_tree(data)?,
                 None => return Ok(ReceivedTables::default()),
             }
@@ -188,6 +204,10 @@ impl Mysql {
         session: &mut MysqlSession,
         data: &Path,
     ) -> Result<(), EngineError> {
+        if *node == self.config.me {
+            let clone = format!("clone local data directory = {}", literal(&data.display().to_string()));
+            return session.run("copy its data for a base backup", &clone).await;
+        }
         let broke = |source| EngineError::Peer { action: "copy the data of", node: node.clone(), source };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(broke)?;
         let port = listener.local_addr().map_err(broke)?.port();

@@ -25,7 +25,7 @@ use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
 pub(super) use self::backup::{POSITION_FILES, parse_position};
-pub(super) use self::table_files::table_files;
+use self::table_files::table_files;
 use trine_engine_core::common::files::{remove_tree, sync_all};
 use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
 use trine_engine_core::{CopyId, EngineError, PeerRequest, ProcessState, Progress, Upstream};
@@ -72,14 +72,18 @@ impl Mysql {
         if this.restart_if_stuck(from).await {
             return send_json(&mut stream, &Err::<CopyOffer, _>(RESTARTS)).await;
         }
-        let data = this.paths.data.clone();
-        let look = move || (folder_size(&data), Some(!table_files(&data).is_ok_and(|all| all.is_empty())));
-        let (bytes, has_table_files) = trine_engine_core::guard::blocking(look).await;
-        send_json(&mut stream, &Ok::<_, String>(CopyOffer { identity, bytes, has_table_files })).await?;
+        send_json(&mut stream, &Ok::<_, String>(this.offer(identity).await)).await?;
         match this.config.dialect {
             Dialect::MariaDb => this.unless_stuck(from, this.send_backup(from, stream)).await,
             Dialect::MySql => this.unless_stuck(from, this.serve_clone(stream)).await,
         }
+    }
+
+    async fn offer(&self, identity: CopyId) -> CopyOffer {
+        let data = self.paths.data.clone();
+        let look = move || (folder_size(&data), Some(!table_files(&data).is_ok_and(|all| all.is_empty())));
+        let (bytes, has_table_files) = trine_engine_core::guard::blocking(look).await;
+        CopyOffer { identity, bytes, has_table_files }
     }
 
     /// Ends the database if commits are stuck. The data can't be copied while commits wait, and these

@@ -3,6 +3,7 @@
 //! The primary locks these tables before the moment that the clone shows, and sends their files after the
 //! clone. So the files show the same moment. The first start of a clone empties such tables, so the files are
 //! put in place after a private run. This run also tells whether the clone has a table that was not locked.
+//! For a base backup, a node does the same with its own tables.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -13,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
+use trine_engine_core::common::files::remove_file;
 use trine_engine_core::common::safe_fs;
+use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, PeerRequest};
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
@@ -65,8 +68,36 @@ pub(super) struct ReceivedTables {
     is_all_innodb: bool,
 }
 
-/// The primary's tables stay locked while this lives.
-pub(super) struct TableLock(BoxStream);
+/// The locks on this node's tables.
+pub(super) struct LockedTables {
+    session: MysqlSession,
+    names: Vec<String>,
+    /// [`table_changes`] from before the locks.
+    changes: u64,
+}
+
+impl LockedTables {
+    /// Once the clone is complete: returns the files within `data` that it lacks, and whether it is certain
+    /// that it lacks none.
+    async fn files(&mut self, data: &Path) -> io::Result<(Vec<PathBuf>, bool)> {
+        // Without locks, such a table may have been there only for a while.
+        let is_all_innodb = table_names(&mut self.session, NOT_CLONED).await.map_err(as_io)?.is_empty()
+            && table_changes(&mut self.session).await.map_err(as_io)? == self.changes;
+        Ok((if self.names.is_empty() { Vec::new() } else { table_files(data)? }, is_all_innodb))
+    }
+
+    /// Returns the names of the tables. Fails if the session, and so its locks, have ended early.
+    async fn unlock(mut self) -> io::Result<Vec<String>> {
+        self.session.run(ACTION, "unlock tables").await.map_err(as_io)?;
+        Ok(self.names)
+    }
+}
+
+/// The tables stay locked while this lives.
+pub(super) enum TableLock {
+    OfPrimary(BoxStream),
+    Own(Box<LockedTables>),
+}
 
 impl TableLock {
     /// Must be called regularly.
@@ -75,38 +106,67 @@ impl TableLock {
     }
 
     async fn say(&mut self, byte: u8) -> io::Result<()> {
-        self.0.write_u8(byte).await?;
-        self.0.flush().await
-    }
-
-    /// Fetches the files into `folder`, once the clone is complete.
-    pub(super) async fn fetch(mut self, folder: &Path, owner: safe_fs::Owner) -> io::Result<ReceivedTables> {
-        self.say(CLONED).await?;
-        let mut all = ReceivedTables::default();
-        loop {
-            match receive_json(&mut self.0).await? {
-                TableMessage::Table(name) => drop(all.names.insert(name)),
-                TableMessage::File { path, bytes } if is_table_file(&path) => {
-                    let aside = folder.join(format!("trine.table.{}", all.files.len()));
-                    let mut file = File::from_std(safe_fs::create(&aside, 0o640, owner)?);
-                    let mut content =
-                        tokio::io::BufReader::with_capacity(MAX_PIECE, (&mut self.0).take(bytes));
-                    tokio::io::copy_buf(&mut content, &mut file).await?;
-                    all.files.push((aside, path));
-                }
-                TableMessage::End { is_all_innodb } => return Ok(ReceivedTables { is_all_innodb, ..all }),
-                other => return Err(unexpected(other)),
-            }
-        }
+        let Self::OfPrimary(stream) = self else { return Ok(()) };
+        stream.write_u8(byte).await?;
+        stream.flush().await
     }
 }
 
 impl Mysql {
     pub(super) async fn lock_tables_of(&self, node: &NodeName) -> io::Result<TableLock> {
+        if *node == self.config.me {
+            let mut locked = self.lock_tables().await.map_err(as_io)?;
+            if !locked.names.is_empty() {
+                // Writers or the applier may be waiting from now on, so the backup's rate no longer holds.
+                let hurry = "set global clone_max_data_bandwidth = 0";
+                locked.session.run(ACTION, hurry).await.map_err(as_io)?;
+            }
+            return Ok(TableLock::Own(Box::new(locked)));
+        }
         let mut stream = self.peers().map_err(as_io)?.open(node, PeerRequest::TableFiles).await?;
         match receive_json(&mut stream).await? {
-            TableMessage::Locked => Ok(TableLock(stream)),
+            TableMessage::Locked => Ok(TableLock::OfPrimary(stream)),
             other => Err(unexpected(other)),
+        }
+    }
+
+    /// Fetches the files into `folder`, once the clone is complete.
+    pub(super) async fn fetch_tables(
+        &self,
+        mut lock: TableLock,
+        folder: &Path,
+    ) -> io::Result<ReceivedTables> {
+        lock.say(CLONED).await?;
+        let mut all = ReceivedTables::default();
+        let mut create = |path: PathBuf| {
+            let aside = folder.join(format!("trine.table.{}", all.files.len()));
+            safe_fs::create(&aside, 0o640, self.account.owner())
+                .inspect(|_| all.files.push((aside.clone(), path)))
+        };
+        let mut stream = match lock {
+            TableLock::OfPrimary(stream) => stream,
+            TableLock::Own(mut locked) => {
+                let (files, is_all_innodb) = locked.files(&self.paths.data).await?;
+                for path in files {
+                    let (mut from, mut to) = (safe_fs::open(&self.paths.data.join(&path))?, create(path)?);
+                    blocking(move || io::copy(&mut from, &mut to)).await?;
+                }
+                let names = locked.unlock().await?.into_iter().collect();
+                return Ok(ReceivedTables { names, is_all_innodb, ..all });
+            }
+        };
+        loop {
+            match receive_json(&mut stream).await? {
+                TableMessage::Table(name) => drop(all.names.insert(name)),
+                TableMessage::File { path, bytes } if is_table_file(&path) => {
+                    let mut file = File::from_std(create(path)?);
+                    let mut content =
+                        tokio::io::BufReader::with_capacity(MAX_PIECE, (&mut stream).take(bytes));
+                    tokio::io::copy_buf(&mut content, &mut file).await?;
+                }
+                TableMessage::End { is_all_innodb } => return Ok(ReceivedTables { is_all_innodb, ..all }),
+                other => return Err(unexpected(other)),
+            }
         }
     }
 
@@ -136,31 +196,30 @@ impl Mysql {
             self.account.make_dir(path.parent().unwrap_or(data))?;
             safe_fs::rename(&aside, &path).map_err(EngineError::io("write", path))?;
         }
-        Ok(())
+        // The run has made up a `server_uuid`, but each copy from a base backup needs its own.
+        remove_file(&data.join("auto.cnf"))
     }
 
     /// The primary's side.
     pub(crate) async fn serve_table_files(&self, to: &NodeName, mut stream: BoxStream) -> io::Result<()> {
         // The locks for two nodes would exclude each other.
         let one = self.table_files_lock.lock().await;
-        let (mut session, names, changes) =
-            match self.unless_stuck(to, async { self.lock_tables().await.map_err(as_io) }).await {
-                Ok(locked) => locked,
-                Err(error) => return send_json(&mut stream, &TableMessage::Failed(error.to_string())).await,
-            };
+        let lock = async {
+            self.must_be_primary(ACTION).map_err(as_io)?;
+            self.lock_tables().await.map_err(as_io)
+        };
+        let mut locked = match self.unless_stuck(to, lock).await {
+            Ok(locked) => locked,
+            Err(error) => return send_json(&mut stream, &TableMessage::Failed(error.to_string())).await,
+        };
         send_json(&mut stream, &TableMessage::Locked).await?;
         while timeout(PATIENCE, stream.read_u8()).await?? != CLONED {}
-        // Without locks, such a table may have been there only for a while.
-        let is_all_innodb = table_names(&mut session, NOT_CLONED).await.map_err(as_io)?.is_empty()
-            && table_changes(&mut session).await.map_err(as_io)? == changes;
-        if !names.is_empty() {
-            for path in table_files(&self.paths.data)? {
-                send_file(&mut stream, &self.paths.data, path).await?;
-            }
+        let (files, is_all_innodb) = locked.files(&self.paths.data).await?;
+        for path in files {
+            send_file(&mut stream, &self.paths.data, path).await?;
         }
-        // This fails if the session, and so its locks, have ended early.
-        session.run(ACTION, "unlock tables").await.map_err(as_io)?;
-        drop((session, one));
+        let names = locked.unlock().await?;
+        drop(one);
         for name in names {
             send_json(&mut stream, &TableMessage::Table(name)).await?;
         }
@@ -170,9 +229,7 @@ impl Mysql {
         Ok(())
     }
 
-    /// Returns the session with the locks, the locked tables, and [`table_changes`] from before.
-    async fn lock_tables(&self) -> Result<(MysqlSession, Vec<String>, u64), EngineError> {
-        self.must_be_primary(ACTION)?;
+    async fn lock_tables(&self) -> Result<LockedTables, EngineError> {
         // The session is not one of the agent's own, so a switchover or a seal may end it.
         let (socket, password) = (self.paths.socket(), &self.credentials.get().superuser);
         let mut session = MysqlSession::open(&socket, self.info(), USER, password).await?;
@@ -187,7 +244,7 @@ impl Mysql {
         if !names.is_empty() {
             session.run(ACTION, &format!("flush tables {} with read lock", names.join(", "))).await?;
         }
-        Ok((session, names, changes))
+        Ok(LockedTables { session, names, changes })
     }
 }
 
@@ -224,7 +281,7 @@ async fn table_changes(session: &mut MysqlSession) -> Result<u64, EngineError> {
 }
 
 /// Returns the files that a clone leaves out, by their paths within `data`.
-pub(crate) fn table_files(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn table_files(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for folder in fs::read_dir(data)? {
         let folder = PathBuf::from(folder?.file_name());

@@ -28,6 +28,7 @@ impl Mysql {
         more: &[impl AsRef<OsStr>],
         work: impl AsyncFnOnce(&mut MysqlSession) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
+        let _one = self.private_run_lock.lock().await;
         let mut server = self.start_private_run(data, purpose, more)?;
         let done = match self.private_session(&mut server).await {
             Ok(mut session) => work(&mut session).await,

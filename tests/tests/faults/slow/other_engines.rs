@@ -1,13 +1,16 @@
-//! New copies of tables of other engines than InnoDB.
+//! New copies and base backups of tables of other engines than InnoDB.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
+use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Options, checks, on_both, scenario_on, wait_until};
 
-on_both!(slow: a_new_copy_has_the_rows_of_every_engine);
+use super::store_mysql::restore;
+
+on_both!(slow: a_new_copy_has_the_rows_of_every_engine, a_restore_has_the_rows_of_every_engine);
 
 fn a_new_copy_has_the_rows_of_every_engine(database: TestDatabase) {
     let options = Options::local().set("engine.parameters.innodb_page_size=8k");
@@ -38,6 +41,40 @@ fn a_new_copy_has_the_rows_of_every_engine(database: TestDatabase) {
             wait_until(&format!("all rows of {table}"), Duration::from_secs(30), || {
                 Ok(copy.value(&count)? == primary.value(&count)?)
             })?;
+        }
+        checks::not_rebuilt(cluster)
+    });
+}
+
+fn a_restore_has_the_rows_of_every_engine(database: TestDatabase) {
+    let store = TestStore::create(&format!("engines-{database:?}")).unwrap();
+    scenario_on(database, "engines-backup", store.options(Options::local()), |s| {
+        let cluster = &s.cluster;
+        wait_restorable(cluster)?;
+        let primary = NodeSession::of(cluster, &cluster.primary()?)?;
+        let engines =
+            ["MyISAM", "CSV", "InnoDB", if database == TestDatabase::Mysql { "ARCHIVE" } else { "Aria" }];
+        // Without a key, a row that comes both in the backup and in the log is there twice.
+        for engine in engines {
+            primary.rows(&format!("create table app.of_{engine} (i int not null) engine = {engine}"))?;
+        }
+        let insert =
+            |engine: &&str| primary.rows(&format!("insert into app.of_{engine} values (1)")).map(drop);
+        engines.iter().try_for_each(insert)?;
+        std::thread::scope(|scope| {
+            let backup = scope.spawn(|| cluster.trine_ok(&["backup"]));
+            while !backup.is_finished() {
+                engines.iter().try_for_each(insert)?;
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            backup.join().unwrap()
+        })?;
+        cluster.wait_healthy()?;
+        wait_restorable(cluster)?;
+        let (_restored, copy) = restore(&store, cluster, "latest", &Options::network().with(database))?;
+        for count in engines.map(|engine| format!("select count(*) from app.of_{engine}")) {
+            let (found, expected) = (copy.value(&count)?, primary.value(&count)?);
+            ensure!(found == expected, "{count}: {found}, not {expected}");
         }
         checks::not_rebuilt(cluster)
     });
