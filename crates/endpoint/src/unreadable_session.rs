@@ -23,6 +23,10 @@ pub(crate) enum UnreadableSession {
     LongData,
     /// The database has not switched semi-synchronous replication off before a request for the log.
     SemiSync,
+    /// The database has not said, or not ensured, that the session stays out of a standby's binary log.
+    Logged,
+    /// A command that is too long to be held back adds a column whose values would differ on each node.
+    VolatileDefault,
     /// The exchange of an RSA key has failed.
     Password,
     /// The client asks for a value that a move or its inspection has lost.
@@ -47,6 +51,11 @@ impl UnreadableSession {
             Self::UnknownAnswer => "the endpoint does not understand an answer of the database",
             Self::ShortCommand => "the client has sent a command that is too short",
             Self::LongData => "the database has refused the long data of a statement",
+            Self::Logged => {
+                "the endpoint could not keep this session out of a standby's binary log: check that the user \
+                 may call trine.begin_session()"
+            }
+            Self::VolatileDefault => crate::mysql::ddl::VOLATILE_DEFAULT,
             Self::Password => "the endpoint could not exchange an RSA key for the password",
             Self::LostValue => {
                 "the statement reads a value that was lost when the session was inspected or moved"

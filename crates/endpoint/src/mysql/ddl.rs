@@ -1,21 +1,30 @@
-//! Refuses DDL that would give each copy another result.
+//! Refuses DDL that would give each copy another result, and XA transactions on a standby.
 //!
-//! The log has DDL as text, and each standby and each restore runs it anew. What a stored program runs does
-//! not pass here: the primary's agent compares the copies after DDL, too.
+//! The log has DDL as text, and each standby and each restore runs it anew. The endpoint reads whole batches,
+//! the bodies of new routines, and the texts from which statements are prepared. It can't compute each text,
+//! so the primary's agent compares the copies after DDL, too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::MySqlTracker;
 use super::capabilities::ServerFlavor;
 use super::command::code::PREPARE;
 use super::command::query_text;
 use super::exchange::exchange;
+use super::own_command::failing_if;
+use super::protocol::ProtocolState;
 use super::tokens::{CONDITIONAL, is_one_of, split_prefix, tokens, unquote};
 use crate::Conn;
 
 /// The error with which MySQL refuses such a default itself: `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
 const UNSAFE_STATEMENT: u16 = 1674;
+/// `ER_OPTION_PREVENTS_STATEMENT`.
+const READ_ONLY: u16 = 1290;
+
+/// The first words of the statements that are checked.
+const VERBS: [&str; 6] = ["alter", "create", "grant", "optimize", "truncate", "xa"];
+/// How many bytes of computed texts are read for one command. A few variables could multiply each other.
+const MAX_COMPUTED: usize = 1 << 20;
 
 /// The functions that MariaDB allows in a default, and whose results the log does not determine.
 const VOLATILE_CALLS: [&str; 20] = [
@@ -43,8 +52,10 @@ const VOLATILE_CALLS: [&str; 20] = [
 /// Those that need no parentheses.
 const VOLATILE_WORDS: [&str; 4] = ["current_role", "current_user", "currval", "nextval"];
 
-const VOLATILE_DEFAULT: &str = "trine: each node would fill the new column with other values. Add it without \
-    this default, fill it with UPDATE, then set the default with ALTER TABLE ... MODIFY";
+pub(crate) const VOLATILE_DEFAULT: &str = "each node would fill the new column with other values. Add it \
+    without this default, fill it with UPDATE, then set the default with ALTER TABLE ... MODIFY";
+/// MySQL would end a transaction that the primary has prepared, and an own XID can stop the applier.
+const XA_ON_STANDBY: &str = "a standby or read replica runs no XA transactions: use the writer endpoint";
 
 /// A setting of the session that shapes the result of DDL, and is not in the log.
 struct UnloggedSetting {
@@ -82,6 +93,16 @@ const SETTINGS: [UnloggedSetting; 12] = [
 /// A name without its quotes.
 fn bare(name: &[u8]) -> &[u8] {
     name.strip_prefix(b"`").and_then(|rest| rest.strip_suffix(b"`")).unwrap_or(name)
+}
+
+fn all_tokens(text: &[u8], escapes: bool) -> Vec<&[u8]> {
+    tokens(text, escapes).map(|(_, token)| token).filter(|token| *token != CONDITIONAL).collect()
+}
+
+fn is_volatile_call(token: &[u8], next: &[u8]) -> bool {
+    is_one_of(token, &VOLATILE_WORDS)
+        || (next == b"(" && is_one_of(bare(token), &VOLATILE_CALLS))
+        || (is_one_of(token, &["next", "previous"]) && is_one_of(next, &["value"]))
 }
 
 /// The tokens of a statement that may be DDL.
@@ -125,7 +146,9 @@ impl Statement<'_> {
         let mut added: Vec<&[u8]> = Vec::new();
         for (at, token) in self.0.iter().enumerate().filter(|_| self.is("alter", &["table"])) {
             let next = self.0.get(at + 1).copied().unwrap_or_default();
-            if default_depth == Some(depth) && is_one_of(token, &[",", ")", "references", "check", "after"]) {
+            // `select` begins the other choice of a computed text.
+            let ends = [",", ")", "references", "check", "after", "select"];
+            if default_depth == Some(depth) && is_one_of(token, &ends) {
                 default_depth = None;
             }
             depth += i32::from(*token == b"(") - i32::from(*token == b")");
@@ -140,12 +163,7 @@ impl Statement<'_> {
                 is_adding = added.iter().any(|name| name.eq_ignore_ascii_case(column));
             } else if is_adding && is_one_of(token, &["default"]) {
                 default_depth = default_depth.or(Some(depth));
-            } else if default_depth.is_some()
-                && (token.starts_with(b"@")
-                    || is_one_of(token, &VOLATILE_WORDS)
-                    || (next == b"(" && is_one_of(bare(token), &VOLATILE_CALLS))
-                    || (is_one_of(token, &["next", "previous"]) && is_one_of(next, &["value"])))
-            {
+            } else if default_depth.is_some() && (token.starts_with(b"@") || is_volatile_call(token, next)) {
                 return true;
             }
         }
@@ -153,119 +171,253 @@ impl Statement<'_> {
     }
 }
 
+/// The values of SQL expressions.
+type Texts = BTreeMap<String, Vec<u8>>;
+
 /// What in a command may make the copies differ.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Hazards {
     has_volatile_default: bool,
-    /// The settings whose values in the session must be the server's.
-    settings: BTreeSet<&'static str>,
-    /// One of them that the command itself sets.
-    overridden: Option<&'static str>,
+    has_xa: bool,
+    /// The settings that must have the server's value, each with an expression for the value that it has.
+    settings: BTreeSet<(&'static str, String)>,
+    /// Expressions for the texts that the command may run, and that only the database knows.
+    unknown: BTreeSet<String>,
 }
 
-impl Hazards {
-    fn add(&mut self, text: &[u8], escapes: bool, is_mariadb: bool) {
-        let all: Vec<&[u8]> = tokens(text, escapes).map(|(_, t)| t).filter(|t| *t != CONDITIONAL).collect();
-        for whole in all.split(|token| *token == b";") {
-            // An applier ignores the values of `SET STATEMENT … FOR`.
-            let (prefix, words) = split_prefix(whole);
-            let statement = Statement(words);
-            if statement.is("create", &["definer", "procedure", "function", "trigger", "event", "package"]) {
-                // The rest may be its body.
-                return;
+/// Reads one command.
+#[derive(Default)]
+struct Scan {
+    escapes: bool,
+    is_mariadb: bool,
+    /// What the database has told, and what the command has given to its variables so far.
+    texts: Texts,
+    /// The values that the command has given to settings so far.
+    assigned: BTreeMap<&'static str, String>,
+    computed: usize,
+    found: Hazards,
+}
+
+impl Scan {
+    /// `arguments` are those of a `CALL`, if `text` may be the body of its procedure.
+    fn command(&mut self, text: &[u8], arguments: Option<&[u8]>) {
+        let all = all_tokens(text, self.escapes);
+        let is_dynamic = Statement(&all).has(&["prepare", "immediate"]);
+        for words in all.split(|token| *token == b";") {
+            self.statement(words);
+            if is_dynamic && self.computed < MAX_COMPUTED {
+                let mut computed = self.compute(words, true);
+                computed.extend(arguments.unwrap_or_default());
+                self.computed += computed.len();
+                let inner = all_tokens(&computed, self.escapes);
+                inner.split(|token| *token == b";").for_each(|words| self.statement(words));
             }
-            if let [verb, .., source] = words
-                && is_one_of(verb, &["execute", "prepare"])
-                && let Some(inner) = unquote(source, escapes).filter(|inner| inner.len() < text.len())
-            {
-                self.add(&inner, escapes, is_mariadb);
+            if self.is_mariadb && arguments.is_none() {
+                self.call(words, text);
             }
-            if words
-                .first()
-                .is_some_and(|verb| is_one_of(verb, &["alter", "create", "grant", "optimize", "truncate"]))
+        }
+    }
+
+    /// Guesses the text that a statement computes: its strings and its variables, one after the other.
+    fn compute(&mut self, words: &[&[u8]], has_variables: bool) -> Vec<u8> {
+        let (mut text, mut targets) = (Vec::new(), Vec::new());
+        for (at, token) in words.iter().enumerate() {
+            match token {
+                _ if text.len() > MAX_COMPUTED => break,
+                [b'\'' | b'"', ..] => text.extend(unquote(token, self.escapes).unwrap_or_default()),
+                [b'@', second, ..] if has_variables && *second != b'@' => {
+                    let name = String::from_utf8_lossy(token).to_lowercase();
+                    let is_target = words.get(at + 1).is_some_and(|next| is_one_of(next, &["=", ":"]))
+                        || words.get(at.wrapping_sub(1)).is_some_and(|last| is_one_of(last, &["into"]));
+                    match self.texts.get(&name) {
+                        _ if is_target => targets.push(name),
+                        Some(value) => text.extend(value),
+                        None => drop(self.found.unknown.insert(name)),
+                    }
+                }
+                _ => continue,
+            }
+            text.push(b'\n');
+        }
+        // Several variables get no text, because it is unknown which part is whose.
+        let value = if targets.len() == 1 { text.as_slice() } else { &[] };
+        self.texts.extend(targets.into_iter().map(|name| (name, value.to_vec())));
+        text
+    }
+
+    /// Follows a call such as `add_column('t', 'pub', 'uuid default uuid()')` into its procedure, which
+    /// `command` itself may create.
+    fn call(&mut self, words: &[&[u8]], command: &[u8]) {
+        let Some(rest) = words.split(|token| is_one_of(token, &["call"])).nth(1) else { return };
+        let arguments = self.compute(rest, false);
+        let is_volatile = |pair: &[&[u8]]| matches!(pair, [token, next] if is_volatile_call(token, next));
+        if self.computed >= MAX_COMPUTED || !all_tokens(&arguments, self.escapes).windows(2).any(is_volatile)
+        {
+            return;
+        }
+        let name = rest.iter().take_while(|token| **token != b"(").last().map(|name| bare(name));
+        let body = format!(
+            "(SELECT routine_definition FROM information_schema.routines WHERE routine_name = {} LIMIT 1)",
+            quoted(name.unwrap_or_default())
+        );
+        let known = self.texts.get(&body).cloned();
+        self.found.unknown.insert(body);
+        for text in [command, &known.unwrap_or_default()] {
+            self.computed += text.len();
+            self.command(text, Some(&arguments));
+        }
+    }
+
+    /// Reads the tokens between two semicolons. In a compound statement, others come before the verb.
+    fn statement(&mut self, words: &[&[u8]]) {
+        // An applier also ignores the values of `SET STATEMENT … FOR`.
+        let after_set = words.iter().position(|token| is_one_of(token, &["set"])).unwrap_or(words.len());
+        for at in after_set..words.len() {
+            if let Some([name, b"=", value, ..] | [name, b":", b"=", value, ..]) = words.get(at..)
+                && let Some(setting) = SETTINGS.iter().find(|setting| is_one_of(name, &[setting.name]))
             {
-                self.has_volatile_default |= is_mariadb && statement.adds_volatile_column();
-                let matters = |setting: &&UnloggedSetting| {
-                    (is_mariadb || !setting.is_only_mariadb) && (setting.matters)(&statement)
-                };
-                for setting in SETTINGS.iter().filter(matters) {
-                    self.settings.insert(setting.name);
-                    self.overridden =
-                        self.overridden.or(Statement(prefix).has(&[setting.name]).then_some(setting.name));
+                self.assigned.insert(setting.name, value_of(setting.name, value));
+            }
+        }
+        let begins = |at: &usize| {
+            let word = |at: usize| words.get(at).copied().unwrap_or_default();
+            is_one_of(word(*at), &VERBS)
+                && !is_one_of(word(at.wrapping_sub(1)), &["show", "."])
+                && word(at + 1) != b"("
+        };
+        // The second one may be the body of the first one.
+        for at in (0..words.len()).filter(begins).take(2) {
+            let statement = Statement(words.get(at..).unwrap_or_default());
+            self.found.has_xa |= statement.is("xa", &["start", "begin", "commit", "rollback"]);
+            self.found.has_volatile_default |= self.is_mariadb && statement.adds_volatile_column();
+            for UnloggedSetting { name, is_only_mariadb, matters } in &SETTINGS {
+                if (self.is_mariadb || !is_only_mariadb) && matters(&statement) {
+                    let value = self.assigned.get(name).cloned().unwrap_or(format!("@@session.{name}"));
+                    self.found.settings.insert((name, value));
                 }
             }
         }
     }
 }
 
-/// Whether this statement of MariaDB fills a new column with other values in each run. `escapes`: a backslash
-/// escapes a quote.
-#[must_use]
-pub fn has_volatile_default(text: &[u8], escapes: bool) -> bool {
-    let mut hazards = Hazards::default();
-    hazards.add(text, escapes, true);
-    hazards.has_volatile_default
+/// A name or a word as a string of SQL, without the signs that would need an escape.
+fn quoted(word: &[u8]) -> String {
+    format!("'{}'", String::from_utf8_lossy(word).replace(['\'', '\\'], ""))
 }
 
-impl MySqlTracker {
-    /// The text in `command`, or in its beginning, if it may contain DDL. Other commands cost one token.
-    pub(super) fn possible_ddl<'a>(&self, command: &'a [u8]) -> Option<&'a [u8]> {
-        const VERBS: [&str; 12] = [
-            "alter", "begin", "create", "drop", "execute", "grant", "optimize", "prepare", "set", "truncate",
-            "use", "/*",
-        ];
+/// An expression for the value of the setting `name` after `SET name = token`.
+fn value_of(name: &str, token: &[u8]) -> String {
+    match unquote(token, true).unwrap_or(token.to_vec()).to_ascii_lowercase().as_slice() {
+        b"on" | b"true" => "1".into(),
+        b"off" | b"false" => "0".into(),
+        b"default" | b"null" | b"@@" => format!("@@global.{name}"),
+        // A script puts the earlier value back.
+        [b'@', ..] => format!("@@session.{name}"),
+        word => quoted(word),
+    }
+}
+
+/// Whether this statement from the log of MariaDB fills a new column with other values in each run.
+/// `escapes`: a backslash escapes a quote.
+#[must_use]
+pub fn has_volatile_default(text: &[u8], escapes: bool) -> bool {
+    Statement(split_prefix(&all_tokens(text, escapes)).1).adds_volatile_column()
+}
+
+/// Whether `text` is worth a [`Scan`]. An ordinary statement costs one token, and a search for a semicolon.
+fn may_have_hazard(text: &[u8], escapes: bool) -> bool {
+    let mut all = tokens(text, escapes).map(|(_, token)| token).peekable();
+    let has_more = memchr::memchr(b';', text).is_some_and(|at| at + 1 < text.trim_ascii_end().len())
+        || all.peek().is_some_and(|first| is_one_of(first, &["set", "/*"]));
+    all.take(if has_more { usize::MAX } else { 1 })
+        .any(|token| is_one_of(token, &VERBS) || is_one_of(token, &["call", "execute", "prepare"]))
+}
+
+impl ProtocolState {
+    fn hazards(&self, command: &[u8], texts: Texts) -> Hazards {
         let text = match command {
-            [PREPARE, text @ ..] => text,
-            _ => query_text(command, self.protocol.capabilities)?,
+            [PREPARE, text @ ..] => Some(text),
+            _ => query_text(command, self.capabilities),
         };
-        let (_, verb) = tokens(text, self.protocol.escapes()).next()?;
-        (self.faces_client && !self.is_reader && is_one_of(verb, &VERBS)).then_some(text)
+        let escapes = self.escapes();
+        let Some(text) = text.filter(|text| may_have_hazard(text, escapes)) else {
+            return Hazards::default();
+        };
+        let mut scan =
+            Scan { escapes, is_mariadb: self.flavor != ServerFlavor::MySql, texts, ..Scan::default() };
+        scan.command(text, None);
+        scan.found.has_xa &= self.after_reset.is_some();
+        scan.found
     }
 
-    fn hazards(&self, command: &[u8]) -> Hazards {
-        let mut hazards = Hazards::default();
-        if let Some(text) = self.possible_ddl(command) {
-            hazards.add(text, self.protocol.escapes(), self.protocol.flavor != ServerFlavor::MySql);
+    pub(super) fn has_hazard(&self, command: &[u8]) -> bool {
+        self.hazards(command, Texts::new()) != Hazards::default()
+    }
+
+    pub(super) fn fills_column_at_random(&self, command: &[u8]) -> bool {
+        self.hazards(command, Texts::new()).has_volatile_default
+    }
+
+    /// Asks for the unknown texts of a command, unless neither they nor the command look like DDL.
+    async fn ask_texts(&self, found: &Hazards, server: &mut Conn) -> io::Result<Texts> {
+        let capabilities = self.capabilities;
+        if found.settings.is_empty() {
+            let all = found.unknown.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+            let (text, verbs) = (format!("CONVERT(CONCAT_WS(' ', {all}) USING utf8mb4)"), VERBS.join("|"));
+            let question = failing_if(&format!("{text} REGEXP '({verbs}|execute|prepare)[^a-z_]'"));
+            let answers = exchange(server, &[capabilities.query(question)], capabilities).await?;
+            if answers.iter().all(|answer| answer.summary.outcome.error.is_none()) {
+                return Ok(Texts::new());
+            }
         }
-        hazards
-    }
-
-    pub(super) fn has_ddl_hazard(&self, command: &[u8]) -> bool {
-        self.hazards(command) != Hazards::default()
+        // The session's character set does not apply to bytes.
+        let question = |value: &String| {
+            let bytes = format!("CAST(CONVERT({value} USING utf8mb4) AS BINARY)");
+            capabilities.query(format!("SELECT LEFT({bytes}, {MAX_COMPUTED}) LIMIT 1"))
+        };
+        let questions: Vec<Vec<u8>> = found.unknown.iter().map(question).collect();
+        let answers = exchange(server, &questions, capabilities).await?;
+        let values = answers.into_iter().map(|answer| answer.rows.concat().into_iter().flatten().flatten());
+        Ok(found.unknown.iter().cloned().zip(values.map(Iterator::collect)).collect())
     }
 
     /// A command that only gives the error for `command`. `None`: the database may run `command`.
-    pub(super) async fn refuse_ddl(&self, command: &[u8], server: &mut Conn) -> io::Result<Option<Vec<u8>>> {
-        let (Hazards { has_volatile_default, settings, overridden }, capabilities) =
-            (self.hazards(command), self.protocol.capabilities);
-        let refusal = |text: &str| {
-            let signal = format!(
-                "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {UNSAFE_STATEMENT}, MESSAGE_TEXT = '{text}'"
-            );
-            Some(capabilities.query(signal))
-        };
-        if has_volatile_default {
-            return Ok(refusal(VOLATILE_DEFAULT));
+    pub(super) async fn refuse_hazard(
+        &self,
+        command: &[u8],
+        server: &mut Conn,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let (mut found, capabilities) = (self.hazards(command, Texts::new()), self.capabilities);
+        if !found.unknown.is_empty() {
+            found = self.hazards(command, self.ask_texts(&found, server).await?);
         }
         // MySQL allows 128 characters.
-        let for_setting = |name: &str| {
-            let remedy =
-                if name == ENGINE { "write ENGINE=... in it" } else { "use trine set for all sessions" };
-            refusal(&format!("trine: standbys would run this without your {name}: {remedy}"))
+        let refusal = |error: u16, text: &str| {
+            let signal = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO";
+            capabilities.query(format!("{signal} = {error}, MESSAGE_TEXT = 'trine: {text}'"))
         };
-        if overridden.is_some() || settings.is_empty() || self.protocol.has_long_data {
-            return Ok(overridden.and_then(for_setting));
+        if found.has_volatile_default {
+            return Ok(Some(refusal(UNSAFE_STATEMENT, VOLATILE_DEFAULT)));
         }
-        // A row means a difference, whatever character set and limit the session has. The error for a setting
-        // that this version lacks has no row.
-        let question = |name: &&str| {
-            let differs = format!("(@@session.{name} <=> @@global.{name}) = 0");
-            capabilities.query(format!("SELECT 1 FROM DUAL WHERE {differs} LIMIT 1"))
+        let for_setting = |(name, value): &(&str, String)| {
+            let remedy =
+                if *name == ENGINE { "write ENGINE=... in it" } else { "use trine set for all sessions" };
+            let text = format!("standbys would run this without your {name}: {remedy}");
+            (format!("({value} <=> @@global.{name}) = 0"), refusal(UNSAFE_STATEMENT, &text))
         };
-        let questions: Vec<Vec<u8>> = settings.iter().map(question).collect();
+        let for_xa = found.has_xa.then(|| ("@@global.read_only".into(), refusal(READ_ONLY, XA_ON_STANDBY)));
+        // A row means yes, whatever character set and limit the session has. The error for a setting that
+        // this version lacks has no row.
+        let ask = |(condition, refusal)| {
+            (capabilities.query(format!("SELECT 1 FROM DUAL WHERE {condition} LIMIT 1")), refusal)
+        };
+        let (questions, refusals): (Vec<_>, Vec<_>) =
+            found.settings.iter().map(for_setting).chain(for_xa).map(ask).unzip();
+        if questions.is_empty() {
+            return Ok(None);
+        }
         let answers = exchange(server, &questions, capabilities).await?;
-        let differing = settings.iter().zip(answers).find(|(_, answer)| !answer.rows.is_empty());
-        Ok(differing.and_then(|(name, _)| for_setting(name)))
+        Ok(refusals.into_iter().zip(answers).find(|(_, answer)| !answer.rows.is_empty()).map(|(it, _)| it))
     }
 }
 
@@ -274,9 +426,10 @@ mod tests {
     use super::*;
 
     fn hazards(text: &str, is_mariadb: bool) -> Hazards {
-        let mut found = Hazards::default();
-        found.add(text.as_bytes(), true, is_mariadb);
-        found
+        let flavor = if is_mariadb { ServerFlavor::MariaDb } else { ServerFlavor::MySql };
+        let mut session = ProtocolState::default();
+        session.flavor = flavor;
+        session.hazards(&[&[PREPARE], text.as_bytes()].concat(), Texts::new())
     }
 
     #[test]
@@ -290,6 +443,13 @@ mod tests {
             "use app; /*!100000 alter table u add a int default (@x) */",
             "execute immediate 'alter table u add a text default sys_guid()'",
             "set statement lock_wait_timeout=1 for alter table u add a text default @@hostname",
+            "insert into u values (1); alter table u add a uuid default uuid()",
+            "create procedure p() alter table u add a uuid default uuid()",
+            "l: loop if @a then alter table u add a uuid default uuid(); end if; leave l; end loop",
+            "set @s = if(@n, 'do 0', 'alter table u add a uuid default uuid()'); prepare s from @s",
+            "set @d = 'uuid()'; execute immediate concat('alter table ', t, ' add a uuid default ', @d)",
+            "create procedure p(d text) execute immediate concat('alter table u add a ', d); \
+             call p('uuid default uuid()')",
         ] {
             assert!(hazards(refused, true).has_volatile_default, "{refused}");
         }
@@ -299,7 +459,10 @@ mod tests {
             "alter table u alter pub set default uuid()",
             "alter table u add a int default 0 references user(id), add b text default 'uuid()'",
             "alter table u add t datetime default now() after version, add r float as (rand())",
-            "create procedure p() begin do 1; alter table u add a uuid default uuid(); end",
+            "do 1; insert into history values ('alter table u add a uuid default uuid()')",
+            "call post('alter table u add a uuid default uuid()')",
+            "execute immediate if(@n, 'alter table u add a int default 0', 'select version()')",
+            "execute immediate 'alter table u add a text default 0'; execute immediate 'do uuid()'",
         ] {
             assert!(!hazards(allowed, true).has_volatile_default, "{allowed}");
         }
@@ -314,8 +477,20 @@ mod tests {
             ("create index i on t ((a / 3))", &["div_precision_increment"]),
             ("optimize table t", &["innodb_ft_enable_stopword", "innodb_ft_user_stopword_table"]),
             ("select a / 3 from t", &[]),
+            ("show create table t; select truncate(a, 1) from t", &[]),
+            ("do 1; if 1 then create table t (a int); end if", &[ENGINE]),
         ] {
-            assert_eq!(Vec::from_iter(hazards(text, false).settings), settings, "{text}");
+            let found: Vec<_> = hazards(text, false).settings.into_iter().map(|(name, _)| name).collect();
+            assert_eq!(found, settings, "{text}");
         }
+    }
+
+    #[test]
+    fn only_variables_from_before_the_command_are_asked_for() {
+        let unknown = |text| Vec::from_iter(hazards(text, true).unknown);
+        assert_eq!(unknown("set @s = concat(@A, 'b'); prepare s from @s"), ["@a"]);
+        assert!(unknown("execute s using @a").is_empty() && unknown("set @a = 1; call p(@b)").is_empty());
+        let doubles = format!("set @a = 'x'; {} prepare s from @a", "set @a = concat(@a, @a);".repeat(999));
+        assert!(unknown(&doubles).is_empty());
     }
 }

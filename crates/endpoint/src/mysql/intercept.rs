@@ -15,7 +15,7 @@ use crate::{Conn, Dialer, EndpointKind};
 /// Longer packets pass unchanged.
 const MAX_INTERCEPTED: usize = 4096;
 /// The same for DDL. The relay holds no more than its buffer.
-const MAX_DDL: usize = crate::relay::BUFFER_SIZE - 4;
+pub(super) const MAX_DDL: usize = crate::relay::BUFFER_SIZE - 4;
 
 /// The content of the first packet in `bytes`. `None`: it is not complete.
 pub(super) fn content(bytes: &[u8]) -> Option<&[u8]> {
@@ -30,6 +30,9 @@ impl MySqlTracker {
         self.is_reader = kind == EndpointKind::Reader;
         (self.faces_client, self.number) = (true, number);
         self.protocol.looks_for_dumps = self.is_reader;
+        if kind != EndpointKind::Writer {
+            self.protocol.may_be_on_standby();
+        }
     }
 
     /// Returns whether the client's next `bytes` begin a packet that may have to be replaced.
@@ -45,8 +48,11 @@ impl MySqlTracker {
             let place = statement.types_place(start, self.protocol.capabilities.query_attributes());
             return place.map_or(start.len() < length([a, b, c]), |place| !place.are_present);
         }
-        let is_ddl =
-            || form.is_none() && bytes.get(4..).is_some_and(|start| self.possible_ddl(start).is_some());
+        let has_text = matches!(bytes.get(4), None | Some(&(code::QUERY | code::PREPARE)));
+        let is_ddl = || {
+            (self.faces_client && form.is_none() && has_text)
+                && content(bytes).is_none_or(|content| self.protocol.has_hazard(content))
+        };
         let is_short = length([a, b, c]) <= MAX_INTERCEPTED;
         (is_short || (length([a, b, c]) <= MAX_DDL && is_ddl()))
             && sequence == self.protocol.awaited.unwrap_or(0)
@@ -55,7 +61,7 @@ impl MySqlTracker {
                 None => {
                     (self.number.is_some() && self.number_use(content).is_some())
                         || self.with_leftovers(content).is_some()
-                        || self.has_ddl_hazard(content)
+                        || (self.faces_client && self.protocol.has_hazard(content))
                 }
             })
     }
@@ -126,7 +132,7 @@ impl MySqlTracker {
                 if let Some(recorder) = &mut self.protocol.recorder {
                     recorder.leftovers.is_showing = is_showing;
                 }
-                match self.refuse_ddl(&new, server).await? {
+                match self.protocol.refuse_hazard(&new, server).await? {
                     Some(refusal) => refusal,
                     None if self.number.is_some() => self.translate(&new, dialer).await.unwrap_or(new),
                     None => new,

@@ -254,6 +254,9 @@ impl MySqlTracker {
         recorder.holdings.names.retain(|(kind, _)| !matches!(kind, NameKind::Sequence | NameKind::Lock));
         recorder.holdings.lacks_last_values = self.protocol.flavor != ServerFlavor::MySql;
         recorder.has_moved = true;
+        if self.is_reader {
+            self.protocol.may_be_on_standby();
+        }
         (self.protocol.backend, self.has_listed) = (Some(number), false);
         Ok(())
     }

@@ -8,8 +8,9 @@ use super::capabilities::{self, Capabilities, ServerFlavor};
 use super::command::{MySqlCommand, REGISTER_REPLICA, Request, code, query_text};
 use super::command_response::CommandResponse;
 use super::effects::dump_step;
+use super::intercept::MAX_DDL;
 use super::login::{ClientLogin, LoginSecret, take_text};
-use super::own_command::OwnCommand;
+use super::own_command::{IS_TRUE, OwnCommand};
 use super::packets::Packet;
 use super::password::PasswordForm;
 use super::passwords_heard::{keeps_forwarded, remember};
@@ -20,6 +21,9 @@ use crate::session_state::DumpStep;
 
 /// The maximum number of unanswered commands. Further commands wait. Drivers send hundreds at a time.
 pub(super) const MAX_UNANSWERED: usize = 1 << 14;
+
+/// The password has expired. The session can only change it, which a standby refuses.
+const MUST_CHANGE_PASSWORD: u16 = 1820;
 
 /// The phases of a session.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +85,10 @@ pub(super) struct ProtocolState {
     pub(super) receives_log: bool,
     /// The endpoint's command whose answer comes next.
     pub(super) own_command: Option<OwnCommand>,
+    /// What keeps the session out of a standby's log after each reset. `None`: it is never on a standby.
+    pub(super) after_reset: Option<OwnCommand>,
+    /// What is still to be done for this.
+    due: Option<OwnCommand>,
     /// The server may still answer long data with an error.
     pub(super) has_long_data: bool,
     /// The last command was [`OwnCommand::EndSemiSync`], and it has succeeded.
@@ -143,8 +151,15 @@ impl ProtocolState {
             Request::LongData | Request::Close | Request::Quit => None,
             _ if self.has_long_data => Some(OwnCommand::Ping),
             Request::Log if !self.is_asynchronous => Some(OwnCommand::EndSemiSync),
+            Request::Command(_) if code != code::RESET_CONNECTION => self.due,
             Request::Log | Request::Command(_) | Request::ChangeUser => None,
         }
+    }
+
+    /// Notes that the session has a new connection, whose database may be a standby.
+    pub(super) fn may_be_on_standby(&mut self) {
+        self.after_reset = Some(OwnCommand::IsLoggedOnStandby);
+        self.due = self.after_reset;
     }
 
     /// Records that the endpoint sends `command`, and returns its packet. `None`: an answer must come first.
@@ -157,9 +172,18 @@ impl ProtocolState {
     }
 
     fn own_answer(&mut self, command: OwnCommand, packet: &Packet<'_>) {
-        if packet.first != 1 || packet.head.first() != Some(&reply::OK) {
+        let (is_due, error) = (self.due == Some(command), reply::error(packet));
+        let is_done =
+            packet.head.first() == Some(&reply::OK) || (is_due && error == Some(MUST_CHANGE_PASSWORD));
+        if command == OwnCommand::IsLoggedOnStandby && error == Some(IS_TRUE) {
+            // No session outlives a promotion, so the next reset needs no question.
+            self.after_reset = Some(OwnCommand::StopLogging);
+            self.due = self.after_reset;
+        } else if packet.first != 1 || !is_done {
             self.refuse(SessionRefusal::Unreadable(command.failure()));
             return;
+        } else if is_due {
+            self.due = None;
         }
         self.own_command = None;
         self.has_long_data = false;
@@ -204,6 +228,9 @@ impl ProtocolState {
             recorder.attempt = recorder.login.changed(content, &self.nonce);
         } else if let Err(why) = recorder.command(content, self.capabilities, escapes) {
             self.refuse(SessionRefusal::Unreadable(why));
+        } else if content.len() > MAX_DDL && self.fills_column_at_random(content) {
+            // The database has the beginning of the command, and must not get its end.
+            self.refuse(SessionRefusal::Unreadable(UnreadableSession::VolatileDefault));
         }
     }
 
@@ -293,6 +320,9 @@ impl ProtocolState {
         let code = packet.head.first().copied();
         self.is_replica |= code == Some(REGISTER_REPLICA);
         self.is_asynchronous = false;
+        if matches!(code, Some(code::RESET_CONNECTION | code::CHANGE_USER)) {
+            self.due = self.after_reset;
+        }
         if self.looks_for_dumps {
             self.dump_step =
                 query_text(packet.head, self.capabilities).and_then(dump_step).or(self.dump_step);

@@ -94,6 +94,8 @@ pub(super) fn unquote(token: &[u8], escapes: bool) -> Option<Vec<u8>> {
         content.push(match byte {
             b'\\' if escapes && *quote != b'`' => match bytes.next()? {
                 b'n' => b'\n',
+                b'r' => b'\r',
+                b't' => b'\t',
                 sign @ (b'\\' | b'\'' | b'"') => sign,
                 _ => return None,
             },

@@ -297,18 +297,62 @@ async fn the_log_is_passed_on() {
     assert_eq!(client.rest().await, b"");
 }
 
+fn is_logged_on_standby() -> Vec<u8> {
+    query(
+        "SET SESSION sql_warnings = @@session.sql_warnings + 2 * (@@session.sql_log_bin AND \
+         @@global.init_connect LIKE 'call trine.begin_session()%')",
+    )
+}
+
+/// A session whose `init_connect` has run, and that has said so to the endpoint.
+async fn reader_session(env: &TestEnv, database: &Database) -> (Peer, Peer) {
+    let (mut client, mut server) = session(env, database).await;
+    client.send(&query("first")).await;
+    for command in [is_logged_on_standby(), query("first")] {
+        server.expect(&command).await;
+        server.send(&ok(1, 2)).await;
+    }
+    client.expect(&ok(1, 2)).await;
+    (client, server)
+}
+
+#[tokio::test]
+async fn a_command_behind_a_reset_waits_until_the_standby_has_stopped_logging() {
+    let env = Setup { kind: trine_endpoint::EndpointKind::Reader, ..setup() }.run(n2(1)).await;
+    let db = env.database(node("n2")).await;
+    let (mut client, mut server) = reader_session(&env, &db).await;
+    let (reset, call) = (packet(0, b"\x1f"), query("call trine.begin_session()"));
+    let (is_logged, analyze) = (packet(1, b"\xff\xcf\x04#42000"), query("analyze table t"));
+    let pipeline = [reset.clone(), analyze.clone()].concat();
+    client.send(&pipeline.repeat(2)).await;
+    for (command, answer) in [
+        (&reset, ok(1, 2)),
+        (&is_logged_on_standby(), is_logged),
+        (&call, ok(1, 2)),
+        (&[analyze, reset.clone()].concat(), ok(1, 2).repeat(2)),
+        (&call, packet(1, b"\xff\x5a\x05#42000")),
+    ] {
+        server.expect(command).await;
+        server.expect_nothing();
+        server.send(&answer).await;
+    }
+    client.expect(&ok(1, 2).repeat(3)).await;
+    assert!(error(&client.rest().await, 1, 1045, "#28000").contains("binary log"));
+    server.expect_gone().await;
+}
+
 #[tokio::test]
 async fn the_sessions_of_a_dump_share_a_standby_or_fail() {
     let both = Route::to(Epoch(1), vec![node("n2"), node("n3")]);
     let env = Setup { kind: trine_endpoint::EndpointKind::Reader, ..setup() }.run(both).await;
     let n3 = env.database(node("n3")).await;
-    let (mut early, mut early_db) = session(&env, &n3).await;
+    let (mut early, mut early_db) = reader_session(&env, &n3).await;
     let n2 = env.database(node("n2")).await;
-    let (mut leader, mut leader_db) = session(&env, &n2).await;
+    let (mut leader, mut leader_db) = reader_session(&env, &n2).await;
     ask(&mut leader, &mut leader_db, "FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK", 2).await;
     let (join, mut workers) = ("START TRANSACTION /*!40108 WITH CONSISTENT SNAPSHOT */", Vec::new());
     for _ in 0..4 {
-        let (mut worker, mut worker_db) = session(&env, &n2).await;
+        let (mut worker, mut worker_db) = reader_session(&env, &n2).await;
         ask(&mut worker, &mut worker_db, join, 3).await;
         workers.push((worker, worker_db));
     }

@@ -3,8 +3,9 @@
 //! The database logs `analyze table` and similar statements even while it is read-only, for temporary tables,
 //! too. On a standby this would be an errant transaction, and the standby would need a new copy. So each
 //! client's session on a standby begins with a procedure (`init_connect`) that switches the logging of this
-//! session off. The client itself has no privilege to do that. Before a database takes writes, the agent ends
-//! such sessions.
+//! session off. The client itself has no privilege to do that. Where the database leaves `init_connect` out,
+//! as after a reset, the endpoint calls the procedure. Before a database takes writes, the agent ends such
+//! sessions.
 
 use trine_engine_core::EngineError;
 
@@ -13,32 +14,37 @@ use crate::session::{ListedConnection, MysqlSession, REPLICATION, USER, literal}
 use crate::settings::value_of;
 use crate::state::Mysql;
 
+/// The endpoints of all releases know a standby by this text.
 pub(crate) const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
-/// Leaves out users who can write to a read-only database. Their changes are logged, so that the agent
-/// notices them.
-const EXCEPT_PRIVILEGED: &str = " and not exists (select 1 from mysql.global_priv \
-    where user = substring_index(user(), '@', 1) and json_value(priv, '$.access') & (1 << 33))";
+/// Leaves out users who can write to a read-only database, also by a role. Their changes are logged, so that
+/// the agent notices them.
+const EXCEPT_PRIVILEGED: &str = " and not exists (with recursive own (name) as (\
+    select user from mysql.global_priv where user = substring_index(user(), '@', 1) \
+    union select role from mysql.roles_mapping join own on user = name) \
+    select 1 from mysql.global_priv join own on user = name where json_value(priv, '$.access') & (1 << 33))";
 
 /// Returns the statements that create the procedure and let every user call it. A privilege of the empty user
 /// name is a privilege of every user.
 pub(crate) fn statements(dialect: Dialect) -> Vec<String> {
-    let (definer, except_privileged) = match dialect {
-        Dialect::MariaDb => (USER, EXCEPT_PRIVILEGED),
+    let (create, definer, except_privileged) = match dialect {
+        // In one step, because no client can log in at a standby without the procedure.
+        Dialect::MariaDb => ("create or replace", USER, EXCEPT_PRIVILEGED),
         // Nobody can write while `super_read_only` is on, so no user is left out. The definer is an account
         // of the server: MySQL does not create an account again that is the definer of something, and the
         // agent's account may have to be created again.
-        Dialect::MySql => ("`mysql.session`", ""),
+        Dialect::MySql => ("create", "`mysql.session`", ""),
     };
-    vec![
-        "drop procedure if exists trine.begin_session".into(),
+    let drop = (dialect == Dialect::MySql).then(|| "drop procedure if exists trine.begin_session".into());
+    let rest = [
         format!(
-            "create definer = {definer}@localhost procedure trine.begin_session() sql security definer \
+            "{create} definer = {definer}@localhost procedure trine.begin_session() sql security definer \
              if @@global.read_only{except_privileged} then set session sql_log_bin = 0; end if"
         ),
         "insert into mysql.db (host, db, user, execute_priv) values ('%', 'trine', '', 'Y') \
          on duplicate key update execute_priv = 'Y'"
             .into(),
-    ]
+    ];
+    drop.into_iter().chain(rest).collect()
 }
 
 /// Returns whether a connection belongs to the replication, or to the database itself.
@@ -59,7 +65,7 @@ impl Mysql {
     ) -> Result<(), EngineError> {
         const ACTION: &str = "keep readers' statements out of its log";
         let now: String = session.value(ACTION, "select @@global.init_connect").await?;
-        if now.starts_with(BEGIN_SESSION_CALL) || !self.has_begin_session(session).await? {
+        if now.starts_with(BEGIN_SESSION_CALL) || !self.has_begin_session(session, "").await? {
             return Ok(());
         }
         // The privilege may have come through replication. The database does not use it before this
@@ -73,18 +79,22 @@ impl Mysql {
         Ok(())
     }
 
-    async fn has_begin_session(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
-        let asked = "select (select count(*) from information_schema.routines where routine_schema = 'trine' \
-            and routine_name = 'begin_session') * (select count(*) from mysql.db where db = 'trine' and \
-            user = '' and host = '%' and execute_priv = 'Y')";
-        Ok(session.value::<u64>("look for trine.begin_session", asked).await? > 0)
+    /// `part` must be in the procedure's body.
+    async fn has_begin_session(&self, session: &mut MysqlSession, part: &str) -> Result<bool, EngineError> {
+        let asked = format!(
+            "select (select count(*) from information_schema.routines where routine_schema = 'trine' and \
+             routine_name = 'begin_session' and routine_definition like '%{part}%') * (select count(*) from \
+             mysql.db where db = 'trine' and user = '' and host = '%' and execute_priv = 'Y')"
+        );
+        Ok(session.value::<u64>("look for trine.begin_session", &asked).await? > 0)
     }
 
-    /// On a primary: creates the procedure, if the data is from a version of trine that did not.
+    /// On a primary: creates the procedure, if the data lacks it or has an earlier one.
     pub(crate) async fn create_begin_session(&self) -> Result<(), EngineError> {
         const ACTION: &str = "create trine.begin_session";
         let mut session = self.session().await?;
-        if !self.has_begin_session(&mut session).await? {
+        let latest = if self.config.dialect == Dialect::MariaDb { "roles_mapping" } else { "" };
+        if !self.has_begin_session(&mut session, latest).await? {
             for statement in statements(self.config.dialect) {
                 session.run(ACTION, &statement).await?;
             }

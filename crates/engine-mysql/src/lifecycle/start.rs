@@ -210,6 +210,12 @@ impl Mysql {
             }
         }
         if self.leading().is_none() && self.recovery_damage().await?.is_none() {
+            // Readers also come to a copy that follows no primary: in an election, and in a following site.
+            let mut session = self.session().await?;
+            match self.disable_session_logging(&mut session).await {
+                Ok(()) => self.return_session(session),
+                Err(e) => tracing::warn!(error = %e.chain(), "readers of this copy may write to its log"),
+            }
             self.apply_relay_log().await?;
         }
         // This fails if somebody has given the user another password, or has dropped the user.

@@ -19,7 +19,8 @@ on_both!(
     soak:
         ddl_is_refused_or_has_one_result,
         an_error_of_the_appliers_is_named_and_backed_up,
-        standbys_that_are_stuck_give_up_their_log,
+        standbys_that_are_stuck_give_up_their_log;
+    slow: ddl_is_seen_in_batches_routines_and_computed_texts
 );
 
 /// Runs statements in one session of the writer endpoint. Returns the error that has ended them.
@@ -132,6 +133,58 @@ fn ddl_is_refused_or_has_one_result(database: TestDatabase) {
     });
 }
 
+fn ddl_is_seen_in_batches_routines_and_computed_texts(database: TestDatabase) {
+    const ADD: &str = "alter table u add pub char(36) default (uuid())";
+    scenario_on(database, "migrations", Options::local(), |s| {
+        // Only a semicolon with a space ends a command.
+        let padded = |bytes: usize| format!("insert into u values (2, '{}');{ADD}", "x".repeat(bytes));
+        let helper = "create procedure add_column(d text) begin \
+                      set @q = concat('alter table u add ', d);prepare s from @q;execute s;end";
+        let accepted = [
+            "create table u (id int primary key, t mediumtext); insert into u values (1, '')".to_owned(),
+            format!("{helper}; call add_column('plain int default 1')"),
+            format!("create procedure post(d text) update u set t = d; call post('{ADD}')"),
+            "set @s = 'alter table u add a char(36)'; prepare s from @s; execute s".into(),
+            "update u set a = uuid();alter table u modify a char(36) default (uuid())".into(),
+            "set default_storage_engine = innodb;create table same (id int primary key)".into(),
+        ];
+        let mut refused = vec![
+            "do 0;set default_storage_engine = MyISAM;create table a (id int)".to_owned(),
+            "set @s = 'create table a (id int)', default_storage_engine = MyISAM; prepare s from @s".into(),
+            padded(0),
+            padded(20_000),
+        ];
+        if database == TestDatabase::Mariadb {
+            refused.extend([
+                format!("create procedure p() begin if 1 then {ADD};end if;end"),
+                format!("begin not atomic if 1 then {ADD};end if;end"),
+                format!("set @s = if(1, '{ADD}', 'do 0'); prepare s from @s"),
+                format!("set @s = if(1, '{ADD}', 'do 0');prepare s from @s;execute s"),
+                "set @d = 'uuid()'; execute immediate concat('alter table u add b uuid default ', @d)".into(),
+                "call add_column('pub uuid default uuid()')".into(),
+            ]);
+        }
+        for (all, expected) in [(&accepted[..], None), (&refused, Some(UNSAFE_STATEMENT))] {
+            for statements in all {
+                let error = as_app(&s.cluster, statements)?;
+                ensure!(error == expected, "{statements:.99}: {error:?}");
+            }
+        }
+        ensure!(as_app(&s.cluster, &padded(200_000).replace("(2,", "(3,")).ok() != Some(None));
+        ensure!(as_app(&s.cluster, "select pub from u")? == Some(1054), "the column was added");
+        let found = s.cluster.as_client(async |dsn| {
+            let mut session = connect(&dsn, SOON).await?;
+            text_rows(&mut session, "set @s = 'select found_rows()'").await?;
+            text_rows(&mut session, "select sql_calc_found_rows 1 from information_schema.engines limit 1")
+                .await?;
+            text_rows(&mut session, "prepare s from @s").await?;
+            text_rows(&mut session, "execute s").await
+        })?;
+        ensure!(found[0][0].as_ref().is_some_and(|count| count != "0" && count != "1"), "{found:?}");
+        checks::not_rebuilt(&s.cluster)
+    });
+}
+
 #[test]
 fn a_difference_that_no_endpoint_sees_is_found_and_repaired() {
     let (database, store) = (TestDatabase::Mariadb, TestStore::create("hidden-ddl").unwrap());
@@ -139,7 +192,7 @@ fn a_difference_that_no_endpoint_sees_is_found_and_repaired() {
         let (cluster, primary) = (&s.cluster, s.cluster.primary()?);
         wait_restorable(cluster)?;
         let hidden = "create table u (id int primary key); insert into u values (1); \
-                      create procedure p() alter table u add pub uuid default uuid(); call p()";
+                      execute immediate replace('alter table u add pub uuid default ?()', '?', 'uuid')";
         ensure!(as_app(cluster, hidden)?.is_none());
         let value = || NodeSession::of(cluster, &cluster.primary()?)?.value("select pub from app.u");
         let seen = value()?;
