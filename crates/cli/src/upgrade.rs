@@ -22,6 +22,11 @@ const RETRIES: u32 = 5;
 /// How long a node may take to restart, in seconds.
 const RESTART_TIMEOUT: u64 = 600;
 
+const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
+
+/// In the changelog, each item below this heading begins with the engines that it concerns, in brackets.
+const NEW_DEFAULTS: &str = "### New defaults that can stop an application\n";
+
 pub(crate) async fn upgrade(args: &UpgradeArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
     let latest = match client.upgrade_status().await {
@@ -68,6 +73,12 @@ async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
     if plan.refusal.is_some() || plan.steps.is_empty() {
         return Ok(plan);
     }
+    let engine = client.status().await?.engine;
+    let of_nodes = plan.nodes.values().map(|node| new_defaults(CHANGELOG, &node.trine.running, &engine));
+    if let Some(steps) = of_nodes.max_by_key(Vec::len).filter(|steps| !steps.is_empty()) {
+        print::note("\nNew defaults can stop an application. Take these steps first, where they apply:\n");
+        steps.into_iter().for_each(print::note);
+    }
     if args.major.is_some() {
         let to = plan.nodes.values().next().and_then(|versions| versions.database.installed.parse().ok());
         plan.order = match latest.filter(|order| order.permits_start(to, BootClock.wall_ms())) {
@@ -88,6 +99,16 @@ async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
         )?;
     }
     act(client, args, UpgradeAction::Start).await
+}
+
+/// The changelog's steps for an `engine` in all versions after `running`.
+fn new_defaults(changelog: &str, running: &str, engine: &str) -> Vec<String> {
+    let heading = format!("\n## {}", running.split(' ').next().unwrap_or_default());
+    let newer = changelog.split_once(&heading).map_or("", |(newer, _)| newer);
+    let lists = newer.split(NEW_DEFAULTS).skip(1).filter_map(|rest| rest.split("\n#").next());
+    let items = lists.flat_map(|list| list.split("\n- (").skip(1)).filter_map(|item| item.split_once(") "));
+    let concerned = items.filter(|(engines, _)| engines.split(", ").any(|one| one == "all" || one == engine));
+    concerned.map(|(_, step)| format!("- {}\n", step.trim_end().replace("**", ""))).collect()
 }
 
 async fn request(client: &Client, args: &UpgradeArgs, action: UpgradeAction) -> CliResult<UpgradePlan> {
@@ -174,5 +195,19 @@ async fn present_step(client: &Client, order: &UpgradeOrder) -> Option<String> {
         }
         UpgradeStage::Scheduled => None,
         stage => stage.is_active().then(|| order.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_steps_of_later_versions_and_of_this_engine_are_named() {
+        let named = |running, engine| new_defaults(CHANGELOG, running, engine).concat();
+        let of_postgres = named("0.3.0 (commit bc26509f)", "postgres");
+        assert!(of_postgres.contains("endpoint.tls=offer") && of_postgres.contains("unlogged"));
+        assert!(!of_postgres.contains("account_hosts") && named("0.2.0", "mysql").contains("account_hosts"));
+        assert_eq!(named(env!("CARGO_PKG_VERSION"), "postgres") + &named("9.0.0", "postgres"), "");
     }
 }

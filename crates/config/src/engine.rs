@@ -11,13 +11,15 @@ use crate::{ConfigError, EngineConfig, EngineKind, PARAMETERS};
 
 impl Fields<'_> {
     pub(crate) fn engine(&self, kind: EngineKind) -> Result<EngineConfig, ConfigError> {
-        let (mut hba, mut allowed_extensions) = (Vec::new(), Vec::new());
+        let (mut hba, mut allowed_extensions, mut disposable_tables) = Default::default();
+        let of_postgres = ["engine.allowed_extensions", "engine.disposable_tables"];
+        if let Some(key) = of_postgres.iter().find(|key| kind != EngineKind::Postgres && self.has(key)) {
+            return Err(self.refuse(key, "is only for engine.kind = \"postgres\""));
+        }
         match kind {
-            EngineKind::Postgres => (hba, allowed_extensions) = (self.hba()?, self.allowed_extensions()?),
-            _ if self.has("engine.allowed_extensions") => {
-                return Err(
-                    self.refuse("engine.allowed_extensions", "is only for engine.kind = \"postgres\"")
-                );
+            EngineKind::Postgres => {
+                (hba, allowed_extensions) = (self.hba()?, self.allowed_extensions()?);
+                disposable_tables = self.disposable_tables()?;
             }
             EngineKind::Volume => self.refuse_engine_keys()?,
             _ if self.has("engine.hba") => {
@@ -39,7 +41,16 @@ impl Fields<'_> {
             EngineKind::Volume => "volume.verify_every_h",
             _ => "engine.verify_every_h",
         })?;
-        Ok(EngineConfig { kind, bin_dir, user, parameters, hba, allowed_extensions, verify_every })
+        Ok(EngineConfig {
+            kind,
+            bin_dir,
+            user,
+            parameters,
+            hba,
+            allowed_extensions,
+            disposable_tables,
+            verify_every,
+        })
     }
 
     fn hba(&self) -> Result<Vec<String>, ConfigError> {
@@ -55,6 +66,14 @@ impl Fields<'_> {
         let allowed = "use the name of an extension, such as pg_stat_statements";
         let check = |name: &str| if is_name(name) { Ok(name.to_owned()) } else { Err(allowed.to_owned()) };
         self.items("engine.allowed_extensions", check)
+    }
+
+    fn disposable_tables(&self) -> Result<Vec<String>, ConfigError> {
+        self.items("engine.disposable_tables", |name| {
+            let is_whole = name.contains('*') || name.matches('.').count() >= 2;
+            let allowed = "use DATABASE.SCHEMA.TABLE, such as app.public.cache, or a pattern with *";
+            if is_whole { Ok(name.to_owned()) } else { Err(allowed.to_owned()) }
+        })
     }
 
     /// The text that the database gets for a parameter.

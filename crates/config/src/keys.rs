@@ -82,6 +82,8 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "is added to each server_id of MariaDB and MySQL. A second site gets a random one"),
     key("engine.allowed_extensions", Texts, "[]", Reload,
         "the extensions of PostgreSQL that the owner of a database may create"),
+    key("engine.disposable_tables", Texts, "[]", Reload,
+        "the unlogged tables of PostgreSQL that planned work may empty, as DATABASE.SCHEMA.TABLE or with *"),
     key("engine.verify_every_h", Number(0, 87_600, Hours), "24", Live,
         "the time between two comparisons of the copies. 0: no periodic ones"),
 

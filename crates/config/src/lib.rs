@@ -176,6 +176,8 @@ pub struct EngineConfig {
     pub hba: Vec<String>,
     /// The extensions of PostgreSQL that the owner of a database may create.
     pub allowed_extensions: Vec<String>,
+    /// The unlogged tables of PostgreSQL that planned work may empty.
+    pub disposable_tables: Vec<String>,
     /// The time between two comparisons of the copies' content. `None`: the copies are compared only when an
     /// operator asks. One day by default. A volume has [its own setting](VolumeSection::verify_every).
     pub verify_every: Option<Duration>,

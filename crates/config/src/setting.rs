@@ -114,6 +114,7 @@ impl Fields<'_> {
                 ("members" | "notify" | "database" | "engine.parameters", _) => false,
                 // Their readers know for which engines they are.
                 (_, "preset" | "engine.hba" | "engine.allowed_extensions" | "engine.verify_every_h") => false,
+                (_, "engine.disposable_tables") => false,
                 ("volume", _) => config.volume.is_some(),
                 ("store", _) => config.store.is_some(),
                 ("autoscaling", _) => config.autoscaling.is_some(),

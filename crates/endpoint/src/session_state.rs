@@ -95,7 +95,7 @@ reasons! {
     Protocol "protocol" "trine does not know its protocol",
     Disabled "disabled" "endpoint.move_sessions is off, or was when it began",
     Unplanned "unplanned" "its database has closed it or was lost, without notice",
-    Unlogged "unlogged" "its database has unlogged tables or sequences, which the next primary empties",
+    Unlogged "unlogged" "its database has unlogged tables that are too large to be kept",
 }
 
 /// Why a capture or a restore has failed.

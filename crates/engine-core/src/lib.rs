@@ -464,6 +464,14 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(None)
     }
 
+    /// On a primary whose clients are paused or gone: lets the next primary have the rows that are in no log.
+    ///
+    /// # Errors
+    /// The next primary would lack rows. [`EngineError::Config`] says which, and what to do.
+    async fn keep_unlogged(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Does work in advance that would make a clean stop slow, while clients are still served. This step is
     /// optional: nothing depends on it.
     ///
@@ -777,7 +785,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
-    /// What stored programs may leave behind in a session, as far as the session itself can't find out.
+    /// What keeps sessions from moving, as far as they can't find it out themselves: what stored programs may
+    /// leave behind, or the databases of PostgreSQL whose unlogged tables can't be kept.
     ///
     /// # Errors
     /// The database does not answer.

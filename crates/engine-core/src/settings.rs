@@ -9,4 +9,6 @@ pub struct DatabaseSettings {
     pub parameters: BTreeMap<String, String>,
     /// `engine.hba`.
     pub hba: Vec<String>,
+    /// `engine.disposable_tables`.
+    pub disposable: Vec<String>,
 }

@@ -120,6 +120,8 @@ impl ClientFilter for LoginFilter {
             stream.write_all(&packet).await?;
             Ok(if startup.asks_for_changes {
                 postgres.guard_consumer(&threads, database, stream)
+            } else if packet.get(4..6) == Some(&[0, 3]) && !startup.login.is_physical {
+                postgres.guard_commits(database, stream, false)
             } else {
                 stream
             })

@@ -70,7 +70,11 @@ impl PostgresEngine {
             ProcessFilter::Postgres,
         );
         let name_suffix = StandbyNameSuffix::load(&paths.conf)?;
-        let settings = DatabaseSettings { parameters: config.parameters.clone(), hba: config.hba.clone() };
+        let settings = DatabaseSettings {
+            parameters: config.parameters.clone(),
+            hba: config.hba.clone(),
+            disposable: Vec::new(),
+        };
         let inner = Postgres {
             credentials: SharedCredentials::new(&config.superuser_password, &config.app_password),
             logins: LoginCheck::of(paths.socket(config.port)),
@@ -108,6 +112,7 @@ impl PostgresEngine {
             commit_probe: CommitProbe::default(),
             barriers: Barriers::default(),
             gate: PrimaryGate::default(),
+            commit_watch: Mutex::default(),
             logical: LogicalState::default(),
             role_lock: AsyncMutex::default(),
             closed: Mutex::default(),
@@ -532,7 +537,21 @@ impl Engine for PostgresEngine {
     }
 
     fn adopt_client(&self, connection: BoxStream) -> Option<BoxStream> {
-        Some(self.inner.gate.of(self.inner.database_pid().ok()?)?.guard(connection))
+        let database = self.inner.database_pid().ok()?;
+        Some(self.inner.gate.of(database)?.guard(self.inner.guard_commits(database, connection, true)))
+    }
+
+    async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
+        let tables = self.run(|this| async move { this.oversized_tables().await }).await?;
+        Ok(tables.into_iter().map(|one| one.database).collect())
+    }
+
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.unlogged_obstacle().await }).await
+    }
+
+    async fn keep_unlogged(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.keep_unlogged().await }).await
     }
 
     async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {

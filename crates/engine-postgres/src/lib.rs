@@ -5,6 +5,7 @@
 //! the paths, the sessions.
 
 mod applications;
+mod async_commits;
 mod backup;
 mod binaries;
 mod client_login;
@@ -166,6 +167,7 @@ struct Postgres {
     commit_probe: CommitProbe,
     barriers: Barriers,
     gate: PrimaryGate,
+    commit_watch: Mutex<Option<Arc<async_commits::CommitWatch>>>,
     logical: logical::LogicalState,
     logins: LoginCheck,
     /// Locked while a client's role is looked up, so that a crowd of clients takes one connection.

@@ -124,7 +124,7 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "unlogged tables",
         "select current_database() || '.' || oid::regclass from pg_class where relpersistence = 'u' and \
          relkind = 'r' order by 1",
-        "Each change of the primary empties them, and ends the sessions of their database.",
+        "A failover empties them, and they lengthen the pause of a switchover.",
         "alter table … set logged",
     ),
 ];

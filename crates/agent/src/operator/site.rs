@@ -206,6 +206,13 @@ fn demotion(_: &DisruptionPermit, state: &ClusterState, site: &Site) -> (Option<
 }
 
 async fn check_demotion(node: &Node, state: &ClusterState, site: &Site) -> Result<(), ApiError> {
+    if let Some(primary) = state.primary() {
+        let checked =
+            node.peers.call(primary, "engine/check-switchover", &None::<()>, Duration::from_secs(10));
+        if let Ok(super::switchover::SwitchoverObstacles { work: Some(why), .. }) = checked.await {
+            return Err(ApiError::not_safe(why));
+        }
+    }
     let (Chain { store, .. }, newest) = newest_claim(node, site).await?;
     let failed = |error: StoreError| ApiError::failed(error_chain(&error));
     let tail = LogTail::open(&store).await.map_err(failed)?;

@@ -45,7 +45,11 @@ impl RetryContext {
     pub(super) fn of(node: &Node) -> Self {
         let state = node.state();
         let engine = &node.config().engine;
-        let settings = DatabaseSettings { parameters: engine.parameters.clone(), hba: engine.hba.clone() };
+        let settings = DatabaseSettings {
+            parameters: engine.parameters.clone(),
+            hba: engine.hba.clone(),
+            disposable: Vec::new(),
+        };
         Self {
             settings,
             term: state.site().map(|site| site.term),

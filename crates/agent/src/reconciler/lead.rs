@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use trine_engine_core::EngineError;
-use trine_protocol::{Change, Epoch, NodeName, OperatorRequest, Position, SyncRule, SyncSetting};
+use trine_protocol::{
+    Change, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Position, SyncRule, SyncSetting,
+};
 
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
@@ -190,11 +192,15 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
     let started = Instant::now();
     let (ready, reached) = tokio::join!(wait_drained(node, epoch), reach_successor(node));
     let drained = started.elapsed();
-    let ready = match ready.and(reached) {
-        Ok(()) => wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await,
-        stays => stays,
+    let ready = async {
+        ready.and(reached)?;
+        let state = node.state();
+        if state.switchover_spares_work() && !state.is_slow(node.me()) {
+            keep_unlogged(node).await.map_err(|why| format!("the switchover was given up: {why}"))?;
+        }
+        wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await
     };
-    if let Err(why) = ready {
+    if let Err(why) = ready.await {
         // Nothing has been stopped yet: the held transactions continue on this node.
         if let Some((number, OperatorRequest::Switchover { .. })) = node.state().request {
             let _ = node.propose(Change::EndRequest { number, outcome: Err(why) }).await;
@@ -211,14 +217,14 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
 /// Ends the database for a successor, releases the lease, and reports that the epoch is over. Can be started
 /// again if an earlier run was dropped.
 pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
-    if !node.state().hands_over_without_checkpoint() {
-        if node.inspection.borrow().standbys.is_empty() {
-            return step_down_cleanly(node, epoch).await;
-        }
-        if !node.fencing.is_stop_slow() {
-            return end_epoch(node, epoch, sleep(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
-                .await;
-        }
+    let may_checkpoint = !node.state().hands_over_without_checkpoint();
+    if may_checkpoint && node.inspection.borrow().standbys.is_empty() {
+        return step_down_cleanly(node, epoch).await;
+    }
+    keep_or_report_unlogged(node, epoch).await;
+    if may_checkpoint && !node.fencing.is_stop_slow() {
+        return end_epoch(node, epoch, sleep(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
+            .await;
     }
     tracing::info!(%epoch, "handing over without a checkpoint: clients would wait long for it");
     let send_last_log = async {
@@ -232,8 +238,24 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
 
 /// Like [`step_down`], with a clean stop however long it takes.
 pub(super) async fn step_down_cleanly(node: &Arc<Node>, epoch: Epoch) {
+    keep_or_report_unlogged(node, epoch).await;
     end_epoch(node, epoch, node.fencing.stalled(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
         .await;
+}
+
+async fn keep_unlogged(node: &Node) -> Result<(), String> {
+    let kept = timeout(node.clock.patient(STOP_TIMEOUT), node.fencing.keep_unlogged()).await;
+    kept.unwrap_or(Err(EngineError::Timeout("keep the rows of its unlogged tables"))).map_err(|e| e.chain())
+}
+
+/// For a stop that can't be refused any more.
+async fn keep_or_report_unlogged(node: &Arc<Node>, epoch: Epoch) {
+    if node.reconciler.borrow().stepped_down != Some(epoch)
+        && let Err(why) = keep_unlogged(node).await
+    {
+        tracing::warn!(why, "the next primary may lack the rows of unlogged tables");
+        node.spawn_record_event(EventKind::Notification, format!("{}: {why}", node.me()), Evidence::new());
+    }
 }
 
 async fn end_epoch(

@@ -106,7 +106,8 @@ pub(crate) async fn run_loader(
 }
 
 fn database_settings(config: &Config) -> DatabaseSettings {
-    DatabaseSettings { parameters: config.engine.parameters.clone(), hba: config.engine.hba.clone() }
+    let engine = config.engine.clone();
+    DatabaseSettings { parameters: engine.parameters, hba: engine.hba, disposable: engine.disposable_tables }
 }
 
 impl Loader {

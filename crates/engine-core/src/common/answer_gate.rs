@@ -37,6 +37,11 @@ pub trait WaitWitness: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// Nothing is proven. After [`EngineError::BarrierCancelled`], the gate calls again.
     async fn settle(&self) -> Result<(), EngineError>;
+
+    /// Why clients get no answers while a round lasts.
+    fn reason(&self) -> &'static str {
+        "all answers wait until the standbys have a commit whose wait was cancelled"
+    }
 }
 
 /// The gate for the answers of one primary.
@@ -62,7 +67,7 @@ impl AnswerGate {
 
     /// Says why clients get no answers, if this has lasted for a while.
     pub fn alarm(&self) -> Option<String> {
-        let text = "all answers wait until the standbys have a commit whose wait was cancelled";
+        let text = self.witness.reason();
         self.round().1.filter(|began| began.elapsed() >= ALARM_AFTER).map(|_| text.to_owned())
     }
 
@@ -70,9 +75,9 @@ impl AnswerGate {
         self.round.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs [`Self::pass`] in a task. A session stops reading while it moves, and its place in the queue of
-    /// the lock would hold up all others.
-    fn queue(self: &Arc<Self>) -> BoxFuture<'static, io::Result<()>> {
+    /// Waits for a round in a task. A session stops reading while it moves, and its place in the queue of the
+    /// lock would hold up all others.
+    pub fn queue(self: &Arc<Self>) -> BoxFuture<'static, io::Result<()>> {
         let mut task = tokio::task::JoinSet::new();
         task.spawn(Arc::clone(self).pass());
         Box::pin(async move { task.join_next().await.ok_or(io::ErrorKind::Interrupted)?? })

@@ -27,9 +27,10 @@ use crate::standby_names::REPLICATION_ROLE;
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The end of the log, in one row for each standby, or in a single row.
+/// The end of the flushed WAL and of all WAL, in one row for each standby, or in a single row.
 const PROGRESS: &str = "select (pg_current_wal_flush_lsn() - '0/0')::bigint, (flush_lsn - '0/0')::bigint, \
-    application_name from (select) x left join pg_stat_replication on usename = $1 and state = 'streaming'";
+    application_name, (pg_current_wal_insert_lsn() - '0/0')::bigint \
+    from (select) x left join pg_stat_replication on usename = $1 and state = 'streaming'";
 
 #[derive(Debug)]
 pub(super) struct GateSession {
@@ -68,17 +69,7 @@ impl Postgres {
         let end = rows.first().and_then(|row| offset(row, 0)).ok_or(EngineError::NotRunning)?;
         let mut pause = FIRST_POLL_INTERVAL;
         loop {
-            let complete = rows.iter().filter(|row| offset(row, 1) >= Some(end));
-            let names: BTreeSet<String> =
-                complete.filter_map(|row| row.get::<_, Option<String>>(2)).collect();
-            let is_met = match self.live().sync {
-                SyncSetting::Alone => true,
-                SyncSetting::Wait => false,
-                SyncSetting::Any { acks, standbys } => {
-                    standbys.iter().filter(|s| names.contains(&self.name_suffix.name(s))).count()
-                        >= acks.max(1)
-                }
-            };
+            let is_met = self.is_rule_met(&rows, end);
             if self.database_pid()? != database {
                 return Err(EngineError::NotRunning);
             }
@@ -88,6 +79,27 @@ impl Postgres {
             sleep(pause).await;
             pause = MAX_POLL_INTERVAL.min(pause * 2);
             rows = self.standby_progress(database).await?;
+        }
+    }
+
+    /// Whether the sync rule has all WAL of the primary `database`, even what this has not flushed.
+    pub(crate) async fn is_replicated(&self, database: u32) -> Result<bool, EngineError> {
+        let rows = self.standby_progress(database).await?;
+        let end = rows.first().and_then(|row| offset(row, 3)).ok_or(EngineError::NotRunning)?;
+        // Without standbys, an asynchronous commit must at least reach the primary's own disk.
+        let is_flushed = rows.first().and_then(|row| offset(row, 0)) >= Some(end);
+        Ok(is_flushed && self.is_rule_met(&rows, end) && self.database_pid()? == database)
+    }
+
+    fn is_rule_met(&self, rows: &[Row], end: u64) -> bool {
+        let complete = rows.iter().filter(|row| offset(row, 1) >= Some(end));
+        let names: BTreeSet<String> = complete.filter_map(|row| row.get::<_, Option<String>>(2)).collect();
+        match self.live().sync {
+            SyncSetting::Alone => true,
+            SyncSetting::Wait => false,
+            SyncSetting::Any { acks, standbys } => {
+                standbys.iter().filter(|s| names.contains(&self.name_suffix.name(s))).count() >= acks.max(1)
+            }
         }
     }
 

@@ -64,12 +64,6 @@ const SHORT_LOG: &str = "select format('max_slot_wal_keep_size = %s, max_wal_siz
     from current_setting('max_slot_wal_keep_size') kept, current_setting('max_wal_size') written \
     where pg_size_bytes(kept) < 2 * pg_size_bytes(written)";
 
-const DATABASES: &str =
-    "select datname::text from pg_database where datallowconn and not datistemplate order by 1";
-
-const UNLOGGED: &str = "select n.nspname || '.' || c.relname from pg_class c join pg_namespace n on \
-    n.oid = c.relnamespace where c.relpersistence = 'u' and c.relkind = 'r' order by 1";
-
 impl Postgres {
     pub(crate) async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
         timeout(DIAGNOSIS_TIMEOUT, self.diagnose_now())
@@ -114,7 +108,7 @@ impl Postgres {
             found.extend(self.logical_slot_finding(&session).await?);
             found.extend(prepared_findings(texts(&session, OLD_PREPARED).await?));
             found.extend(self.role_findings(&session).await?);
-            found.extend(unlogged_findings(self.unlogged(&session).await?));
+            found.extend(self.unlogged_finding().await?);
         } else {
             found.extend(commit_findings(&by));
             let (slots, copies) = (query(&session, USER_SLOTS).await?, self.copied_slots()?);
@@ -145,17 +139,6 @@ impl Postgres {
             )
             .await?;
         Ok(session)
-    }
-
-    async fn unlogged(&self, session: &PgSession) -> Result<Vec<String>, EngineError> {
-        let mut all = Vec::new();
-        for database in texts(session, DATABASES).await? {
-            let inside = self.limited_session(&database).await?;
-            all.extend(
-                texts(&inside, UNLOGGED).await?.into_iter().map(|table| format!("{database}.{table}")),
-            );
-        }
-        Ok(all)
     }
 }
 
@@ -249,20 +232,19 @@ fn commit_findings(by: &[(String, String)]) -> Vec<Finding> {
         those.map(|(scope, value)| format!("{scope} (synchronous_commit = {value})")).collect()
     };
     let remedy = "alter role … reset synchronous_commit; likewise alter database, alter system";
-    let unless = Finding::warning(
+    let off = Finding::warning(
         "commits that wait for no standby",
-        at(&["off", "local", "false", "no", "0"]),
-        "Acknowledged commits of these sessions can be lost with the primary.",
+        at(&["off", "false", "no", "0"]),
+        "These sessions can lose their commits of the last 0.6 s, and all others wait for the standbys.",
         remedy,
     );
-    let memory = Finding::note(
-        "commits that wait for a standby's memory only",
-        at(&["remote_write"]),
-        "Acknowledged commits of these sessions can be lost when the primary and a standby lose power at the \
-         same time.",
+    let lowered = Finding::note(
+        "commits whose wait slows all sessions",
+        at(&["local", "remote_write"]),
+        "While these sessions work, each answer of the primary waits for the standbys.",
         remedy,
     );
-    unless.into_iter().chain(memory).collect()
+    off.into_iter().chain(lowered).collect()
 }
 
 fn slot_findings(slots: Vec<String>) -> Option<Finding> {
@@ -323,15 +305,6 @@ fn prepared_findings(transactions: Vec<String>) -> Option<Finding> {
     )
 }
 
-fn unlogged_findings(tables: Vec<String>) -> Option<Finding> {
-    Finding::note(
-        "unlogged tables",
-        tables,
-        "Standbys do not have their content: they are empty after a failover or switchover.",
-        "alter table … set logged; or keep in them only data that you can lose at any time.",
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -343,8 +316,8 @@ mod tests {
         let found = commit_findings(&by);
         let places: Vec<Vec<String>> = found.iter().map(|f| f.places.clone()).collect();
         let expected = [
-            vec!["role app (synchronous_commit = off)", "database d (synchronous_commit = local)"],
-            vec!["role r (synchronous_commit = remote_write)"],
+            vec!["role app (synchronous_commit = off)"],
+            vec!["database d (synchronous_commit = local)", "role r (synchronous_commit = remote_write)"],
         ];
         assert_eq!(places, expected);
         assert!(commit_findings(&by[3..]).is_empty());

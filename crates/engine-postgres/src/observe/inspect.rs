@@ -219,6 +219,7 @@ impl Postgres {
             seen.standbys = self.standbys(client, &standbys).await;
             let stalled = self.stalled_commit(client, offset(1).unwrap_or(0), &seen.standbys).await;
             let held = self.gate.of(database).and_then(|gate| gate.alarm());
+            let held = held.or_else(|| self.commit_watch(database)?.gate.alarm());
             seen.alarm = senders::alarm(&self.unauthorized_receivers()).or(held).or(stalled);
             if state.get(13) {
                 tokio::spawn(Arc::clone(self).protect_subscriptions());

@@ -17,3 +17,4 @@ pub(super) mod slots;
 mod spare_files;
 pub(super) mod subscriptions;
 pub(super) mod sync;
+pub(super) mod unlogged;

@@ -68,7 +68,9 @@ impl Postgres {
         last_loss: Option<Epoch>,
     ) -> Result<(), EngineError> {
         let _lock = this.operation_lock.lock().await;
-        let mut session = match this.session_unless_closed().await? {
+        let session = this.session_unless_closed().await?;
+        let was_closed = session.is_none();
+        let mut session = match session {
             Some(session) => session,
             None => {
                 this.prepare_promotion(epoch).await?;
@@ -76,7 +78,9 @@ impl Postgres {
             }
         };
         this.release_slots(&session, epoch, last_loss).await?;
-        let identity = if let Some(primary) = this.primary_state(&session).await? {
+        let before = this.primary_state(&session).await?;
+        let has_served = before.is_some() && !was_closed;
+        let identity = if let Some(primary) = before {
             this.check_timeline(epoch, &primary)?;
             this.update_slots(&session, members).await?;
             primary.identity
@@ -103,6 +107,8 @@ impl Postgres {
         };
         this.paths.identity.remember(identity);
         this.watch_waits(epoch).await?;
+        this.watch_commits(&session, epoch, has_served).await?;
+        this.release_unlogged(&session).await?;
         // The roles are corrected before the standbys connect, because the standbys log in with one of these
         // roles.
         if let Err(e) = this.repair_roles(&session).await {

@@ -181,7 +181,7 @@ impl Postgres {
         this.barriers.pass(epoch, database, commit).await
     }
 
-    pub(super) async fn pass_barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+    pub(crate) async fn pass_barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
         let session = self.session().await?;
         let primary = self.must_be_primary(&session, "pass a barrier").await?;
         if primary.timeline != epoch.0 {

@@ -27,6 +27,7 @@ impl Postgres {
         let new = PgBinaries::newer(self.config.bin_dir.as_deref(), self.binaries()?.major, to)?;
         let session = self.new_session().await?;
         let mut obstacles = texts(&session, OBSTACLES).await?;
+        obstacles.extend(self.unlogged_obstacle().await?);
         for database in texts(&session, DATABASES).await? {
             let lists = texts(&self.new_session_in(&database).await?, LIBRARIES).await?;
             let missing = lists.iter().flat_map(|list| new.missing_libraries(list));

@@ -137,7 +137,7 @@ fn postgres() {
         ensure!(found.examined.len() == 3, "not every node was asked: {found:?}");
         let (primary, standby) = (s.cluster.primary()?, status.standbys()[0].clone());
         let sql = s.cluster.sql(&primary, "app")?;
-        sql.rows("create unlogged table public.scratch (a int)")?;
+        sql.rows("create unlogged table public.scratch as select 1")?;
         sql.rows("alter role app set synchronous_commit = off")?;
         sql.rows("select pg_create_physical_replication_slot('tool')")?;
         s.cluster.sql(&standby, "postgres")?.rows("alter system set wal_receiver_status_interval = '2s'")?;

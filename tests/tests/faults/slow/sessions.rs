@@ -183,8 +183,8 @@ fn idle_sessions_move_and_a_lock_does_not(cluster: &Cluster) -> Result<()> {
 /// A plain server would still have the rows.
 fn no_session_finds_its_unlogged_table_empty(cluster: &Cluster) -> Result<()> {
     let mut job = Session::open(cluster, "n1", WRITER)?;
-    job.run("create unlogged table staged as select generate_series(1, 1000) n")?;
-    switch_over(cluster)?;
+    job.run("create unlogged table staged as select repeat('x', 1000) from generate_series(1, 70000)")?;
+    cluster.trine_ok(&["switchover", "--force"])?;
     job.expect_end("unlogged")?;
     Session::open(cluster, "n1", WRITER)?.run("drop table staged").map(drop)
 }

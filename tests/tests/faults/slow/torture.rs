@@ -126,8 +126,12 @@ fn what_is_lost_is_found() {
     scenario("torture-teeth", &Options::network(), |s| {
         let status = s.cluster.wait_healthy()?;
         let primary = status.primary.clone().expect("a healthy cluster has a primary");
-        s.cluster.sql(&primary, "app")?.rows("alter role app set synchronous_commit = local")?;
         let workload = Workload::start(&s.cluster, TestedEngine::Postgres)?;
+        workload.wait_acknowledged(100)?;
+        // The agent asks a session for this setting only at its login, and when the client may have set it.
+        let superuser = s.cluster.sql(&primary, "app")?;
+        superuser.rows("alter system set synchronous_commit = local")?;
+        superuser.rows("select pg_reload_conf()")?;
         let fault = PlannedFault { kind: FaultKind::CutFromNodes, salt: 0 };
         let step = TortureStep {
             on: FaultTarget::Primary,
@@ -143,7 +147,7 @@ fn what_is_lost_is_found() {
         // Clients of the old primary's endpoint write until the old primary is fenced. No other node has
         // these writes.
         s.cluster.query_only(&[&affected.others[0], &affected.others[1]]);
-        let next = s.cluster.wait_new_primary(status.epoch)?.primary.expect("a primary");
+        s.cluster.wait_new_primary(status.epoch)?;
         s.cluster.query_only(&[]);
         repair(&s.cluster, &damage)?;
         s.cluster.wait_healthy()?;
@@ -154,7 +158,7 @@ fn what_is_lost_is_found() {
         println!("{} faults, the first: {:?}", faults.len(), faults.first());
         anyhow::ensure!(faults.iter().any(|f| f.contains("is lost")), "nothing was found: {faults:?}");
         anyhow::ensure!(faults.iter().any(|f| f.contains("register")), "no register shows it: {faults:?}");
-        s.cluster.sql(&next, "app")?.rows("alter role app reset synchronous_commit").map(drop)
+        Ok(())
     });
 }
 

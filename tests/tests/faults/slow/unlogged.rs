@@ -1,1 +1,53 @@
 //! PostgreSQL's unlogged tables in planned work.
+
+use anyhow::ensure;
+use rustix::process::Signal;
+use trine_tests::process::Process;
+use trine_tests::{Options, scenario, wait_until};
+
+use super::sessions::client::{LONG, Session, WRITER};
+use super::sessions::{in_turn, switch_over};
+
+/// The rows, the next number, and how many relations are unlogged.
+const STATE: &str = "select concat_ws(' ', (select count(*) from cache join uses using (id)), \
+    (select last_value from cache_id_seq), \
+    (select count(*) from pg_class where relpersistence = 'u' and relkind = 'r'))";
+
+#[test]
+fn planned_work_keeps_unlogged_rows_or_is_refused() {
+    scenario("unlogged", &Options::local(), |s| {
+        let (cluster, [_, _, last]) = (&s.cluster, in_turn(&s.cluster)?);
+        let mut session = Session::open(cluster, last, WRITER)?;
+        session.run(
+            "create unlogged table cache (id serial primary key); create unlogged table empty (); \
+             create unlogged table uses (id int references cache); \
+             insert into cache select from generate_series(1, 1000); insert into uses table cache",
+        )?;
+        let before = session.run(STATE)?;
+        ensure!(before == "1000 1000 3", "{before}");
+        cluster.trine_ok(&["set", "engine.parameters.max_connections=90", "--yes"])?;
+        ensure!(session.run(STATE)? == before, "after a change of settings");
+
+        let primary = cluster.wait_healthy()?.primary.unwrap();
+        let (agent, mut session) =
+            (cluster.agent(&primary)?, Session::open(cluster, in_turn(cluster)?[2], WRITER)?);
+        cluster.signal(agent, Signal::TERM)?;
+        wait_until("the agent to end", LONG, || Ok(!Process::alive(agent)))?;
+        ensure!(session.run(STATE)? == before, "after the stop of an agent");
+        cluster.start_node(&primary)?;
+
+        session.run(
+            "create unlogged table large (a text); alter table large alter a set storage external; \
+             insert into large select repeat('x', 1000000) from generate_series(1, 70)",
+        )?;
+        cluster.wait_healthy()?;
+        let refused = cluster.trine(&["switchover"])?;
+        let said = String::from_utf8_lossy(&refused.stderr);
+        ensure!(!refused.status.success() && said.contains("app.public.large"), "{said}");
+        cluster.trine_ok(&["set", "engine.disposable_tables=[\"app.*.large\"]", "--yes"])?;
+        switch_over(cluster)?;
+        ensure!(session.run("select count(*) from large")? == "0");
+        ensure!(session.run(STATE)? == "1000 1000 4", "beside a disposable table");
+        Ok(())
+    });
+}

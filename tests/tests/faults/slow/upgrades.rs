@@ -211,6 +211,7 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
         ensure!(files.iter().all(|(before, node)| *before == inode(node).ok()), "a table was copied");
         let large = "select convert_from(data, 'utf8') from pg_largeobject";
         ensure!(cluster.sql(&stays, "app")?.value(large)? == "large");
+        ensure!(sql("select a, relpersistence from u, pg_class where relname = 'u'")? == [["1", "u"]]);
         ensure!(
             sql("select count(*) from pg_replication_origin_status where remote_lsn = '0/1000'")? == [["12"]]
         );
@@ -412,4 +413,27 @@ mod soak {
         });
         Ok(())
     }
+}
+
+#[test]
+fn the_latest_release_is_upgraded_by_the_steps_that_the_command_names() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let installed = folder.path().join("trine");
+    symlink(super::versions::release(super::versions::LATEST)?, &installed)?;
+    scenario("new-defaults", &Options { version: Some(installed.clone()), ..Options::network() }, |s| {
+        // These clients are on another machine, and use no TLS.
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        wait_event(cluster, &["feature level 4:"], WITHIN)?;
+        cluster.trine_ok(&["set", "endpoint.tls=offer", "--yes"])?;
+        let before = starts(cluster);
+        fs::remove_file(&installed)?;
+        symlink(trine_binary()?, &installed)?;
+        let named = || anyhow::Ok(String::from_utf8(cluster.trine(&["upgrade", "--dry-run"])?.stderr)?);
+        let said = named()?;
+        ensure!(said.contains("trine set endpoint.tls=offer") && starts(cluster) == before, "{said}");
+        cluster.trine_ok(&["upgrade", "--yes"])?;
+        ensure!(starts(cluster) == before.map(|count| count + 1) && !named()?.contains("New defaults"));
+        writer.wait_acked(20)
+    });
+    Ok(())
 }

@@ -98,7 +98,7 @@ pub(super) async fn try_values(config: &Config, engine: &Observation, values: Va
         }
     }
     if (&parameters, &hba) != (&config.engine.parameters, &config.engine.hba) {
-        match engine.judge_settings(&DatabaseSettings { parameters, hba }).await {
+        match engine.judge_settings(&DatabaseSettings { parameters, hba, disposable: Vec::new() }).await {
             Ok(names) => verdict.restarts_for.extend(names.iter().map(|name| format!("{PARAMETERS}{name}"))),
             Err(error @ EngineError::Config { .. }) => verdict.rejected = Some(error.chain()),
             Err(error) => verdict.untried = Some(error.chain()),

@@ -42,7 +42,7 @@ const STATEFUL_LANGUAGES: &[&str] = &["plperl", "plpython", "pltcl", "plv8", "pl
 /// regard to case does not use vector instructions.
 static KEYWORDS: LazyLock<Option<AhoCorasick>> = LazyLock::new(|| {
     let mut patterns = BTreeSet::<Vec<u8>>::new();
-    for start in ["set", "load", "lang", "prep", "unlo", "u&\""] {
+    for start in ["set", "load", "lang", "prep", "u&\""] {
         for capitals in 0..16_u8 {
             let spell =
                 |(at, b): (usize, u8)| if capitals >> at & 1 == 1 { b.to_ascii_uppercase() } else { b };
@@ -61,7 +61,6 @@ pub(super) struct Hints {
     pub(super) reads: BTreeSet<String>,
     pub(super) obstacle: Option<Unmovable>,
     pub(super) uses_last_value: bool,
-    pub(super) names_unlogged: bool,
     pub(super) exports_snapshot: bool,
     /// Hashes of the words before parentheses. A full set stands for all words.
     calls: BTreeSet<u32>,
@@ -211,8 +210,6 @@ impl Hints {
         }
         if is_one_of(word, &["set"]) {
             self.on_set(before, is_reset, lexer, found);
-        } else if is_one_of(word, &["unlogged"]) {
-            self.names_unlogged = true;
         } else if is_one_of(word, &["prepare"]) {
             found.prepares = true;
         } else if is_one_of(word, &["load"]) && starts_statement(before) {

@@ -86,13 +86,31 @@ impl HeardLogin {
     }
 }
 
-/// The session's user, if it may still log in to this database.
+const LOGIN_TRIGGERS: &str =
+    "SELECT evtname FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'";
+
+pub(super) async fn read_triggers(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
+    read_names(server, LOGIN_TRIGGERS).await
+}
+
+/// The session's user, if a new login to this database would succeed, and do nothing else.
 pub(super) async fn read_admission(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
-    let sql = "SELECT rolname FROM pg_roles r, pg_database d \
-        WHERE rolname = session_user AND datname = current_database() \
-        AND rolcanlogin AND datallowconn AND has_database_privilege(r.oid, d.oid, 'CONNECT')";
+    let sql = format!(
+        "SELECT rolname FROM pg_roles r, pg_database d \
+         WHERE rolname = session_user AND datname = current_database() \
+         AND rolcanlogin AND datallowconn AND has_database_privilege(r.oid, d.oid, 'CONNECT') \
+         AND (rolconnlimit < 0 \
+         OR rolconnlimit >= (SELECT count(*) FROM pg_stat_activity WHERE usesysid = r.oid)) \
+         AND (datconnlimit < 0 \
+         OR datconnlimit >= (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid)) \
+         AND NOT EXISTS ({LOGIN_TRIGGERS})"
+    );
+    read_names(server, &sql).await
+}
+
+async fn read_names(server: &mut Exchange<'_>, sql: &str) -> Result<Vec<String>, MoveError> {
     let (answer, step) = server.ask_catalog(sql).await?;
-    Ok(answer.rows(step)?.iter().map(columns).map(|[user]| user.escape_ascii().to_string()).collect())
+    Ok(answer.rows(step)?.iter().map(columns).map(|[name]| name.escape_ascii().to_string()).collect())
 }
 
 /// Logs in. Returns the body of the server's `BackendKeyData`.

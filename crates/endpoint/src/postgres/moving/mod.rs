@@ -59,6 +59,8 @@ pub(super) struct FollowedSession {
     pub(super) recorder: Recorder,
     captured: Option<(Snapshot, Credential)>,
     pub(super) early: Option<Box<EarlyLogin>>,
+    /// Such a trigger would run on a standby, where it can't do its work.
+    has_login_trigger: bool,
     /// What `lastval` gave at the last capture.
     last_value: Option<i64>,
     /// The client's next message has been intercepted already.
@@ -74,7 +76,14 @@ impl fmt::Debug for FollowedSession {
 
 impl FollowedSession {
     pub(super) fn new() -> Self {
-        Self { recorder: Recorder::new(), captured: None, early: None, last_value: None, is_replaced: false }
+        Self {
+            recorder: Recorder::new(),
+            captured: None,
+            early: None,
+            has_login_trigger: false,
+            last_value: None,
+            is_replaced: false,
+        }
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
@@ -119,17 +128,16 @@ impl FollowedSession {
         context: &MoveContext<'_>,
     ) -> Result<Snapshot, MoveError> {
         let identity = self.recorder.identity();
-        // Any statement may have filled such a table, through a trigger or a function.
         if !context.is_reader {
-            let ask = stored_code::read_unlogged(server);
-            let found = if self.recorder.hints.names_unlogged {
-                ask.await?.into()
-            } else {
-                context.shared("unlogged", &identity.database, ask).await?
+            // Any statement may have filled such a table, through a trigger or a function.
+            let ask = async {
+                context.dialer.hidden_state(context.target).await.or(Err(Unmovable::Inspection.into()))
             };
-            if !found.is_empty() {
+            if context.shared("unlogged", "", ask).await?.contains(&identity.database) {
                 return Err(Unmovable::Unlogged.into());
             }
+            let triggers = context.shared("login", &identity.database, login::read_triggers(server)).await?;
+            self.has_login_trigger = !triggers.is_empty();
         }
         let findings = context.shared("code", &identity.database, stored_code::read_findings(server)).await?;
         let mut names = stored_code::setting_names(&findings, &self.recorder.hints)?;
@@ -153,7 +161,7 @@ impl FollowedSession {
     }
 
     pub(super) fn login_plan(&self) -> Option<LoginPlan> {
-        let (snapshot, credential) = self.captured.as_ref()?;
+        let (snapshot, credential) = self.captured.as_ref().filter(|_| !self.has_login_trigger)?;
         let (startup, names) = (self.recorder.startup.clone(), snapshot.settings.unlisted_names());
         Some(LoginPlan { startup, credential: credential.clone(), names })
     }

@@ -68,13 +68,6 @@ pub(super) async fn read_account_names(
     Ok(names)
 }
 
-/// The name of an unlogged table or sequence of the database, if it has one.
-pub(super) async fn read_unlogged(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
-    let (answer, step) =
-        server.ask_catalog("SELECT relname FROM pg_class WHERE relpersistence = 'u' LIMIT 1").await?;
-    Ok(answer.rows(step)?.iter().map(columns).map(|[name]| name.escape_ascii().to_string()).collect())
-}
-
 pub(super) async fn read_findings(server: &mut Exchange<'_>) -> Result<Vec<String>, MoveError> {
     let body = if server.major_version() >= 14 {
         format!("CASE WHEN prosqlbody{CHANGES_STATE} THEN pg_get_function_sqlbody(p.oid) ELSE prosrc END")

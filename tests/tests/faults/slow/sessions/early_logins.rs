@@ -58,10 +58,10 @@ fn idle_sessions_leave_early_and_do_not_outlast_the_right_to_log_in() {
     scenario("early-locked", &Options::network(), |s| {
         let stored = "select rolpassword from pg_authid where rolname = 'app'";
         let hash = s.cluster.sql(&s.cluster.primary()?, "app")?.value(stored)?;
-        for lock in ["nologin", "password 'another'"] {
+        for lock in ["nologin", "password 'another'", "connection limit 0"] {
             let left = sessions_left_after(&s.cluster, &format!("alter role app {lock}"))?;
             let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
-            superuser.rows(&format!("alter role app login password '{hash}'"))?;
+            superuser.rows(&format!("alter role app login connection limit -1 password '{hash}'"))?;
             ensure!(left == 0, "{left} sessions have reached the new primary despite {lock}");
             s.cluster.wait_healthy()?;
         }

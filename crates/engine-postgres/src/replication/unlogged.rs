@@ -1,0 +1,219 @@
+//! Takes the rows of unlogged tables through a planned stop of the primary.
+//!
+//! Standbys do not have these rows, and each promotion empties such tables. So the primary makes them logged
+//! when no client works any more, and the next primary makes them unlogged again before it opens. A rewrite
+//! beside clients would show an empty table to older snapshots.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use trine_engine_core::guard::blocking;
+use trine_engine_core::{EngineError, Finding};
+
+use crate::Postgres;
+use crate::session::{PgSession, literal};
+
+/// Clients wait for both rewrites, so there is a limit for all tables with their indexes.
+const MAX_MIB: i64 = 64;
+const ACTION: &str = "keep the rows of its unlogged tables";
+
+/// The unlogged tables and sequences that no pattern names, if they have content or a table refers to them.
+/// The sizes come from the files, because `pg_relation_size` waits for locks.
+const UNLOGGED: &str = "with files as (select oid, coalesce((pg_stat_file(pg_relation_filepath(oid), true))\
+        .size, 0) as size from pg_class where relpersistence = 'u') \
+    select c.oid::regclass::text, name, (select sum(size) from files f where f.oid in (c.oid, reltoastrelid) \
+        or f.oid in (select indexrelid from pg_index where indrelid = c.oid))::bigint \
+    from pg_class c join files using (oid) join pg_namespace n on n.oid = relnamespace, \
+        concat_ws('.', current_database(), nspname, relname) name \
+    where relkind in ('r', 'S') and not name like any ($1) \
+    and (size > 0 or exists (select from pg_constraint where confrelid = c.oid)) order by name";
+
+/// The next primary finds the tables in a setting of the agent's role, which needs no login to each database.
+/// A dump has this setting too, so each table is there with its OID and its name.
+const KEPT: &str = "select datname::text from pg_db_role_setting join pg_database d on d.oid = setdatabase \
+    where setrole = to_regrole('trine') and datallowconn \
+    and exists (select from unnest(setconfig) line where line like 'trine.unlogged=%')";
+const LISTED: &str =
+    "oid || ' ' || relname = any (nullif(current_setting('trine.unlogged', true), '')::text[])";
+
+/// The agent's changes wait for no standby: the stop sends them, or the barrier follows them.
+const BEGIN: &str = "begin; set local synchronous_commit = local; set local lock_timeout = '2s'; \
+    set local session_replication_role = replica";
+
+/// The unlogged tables of one database that are to be kept.
+pub(crate) struct UnloggedTables {
+    pub(crate) database: String,
+    session: PgSession,
+    /// As SQL needs them, and as `engine.disposable_tables` does.
+    tables: Vec<String>,
+    names: Vec<String>,
+    bytes: i64,
+}
+
+impl Postgres {
+    async fn unlogged_tables(&self) -> Result<Vec<UnloggedTables>, EngineError> {
+        let data = self.paths.data.clone();
+        let ids = blocking(move || databases_with_init_forks(&data)).await;
+        let ids: Vec<u32> = ids.map_err(EngineError::io("read", &self.paths.data))?.into_iter().collect();
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let as_like = |name: &String| name.replace(['\\'], "\\\\").replace('%', "\\%").replace('_', "\\_");
+        let patterns: Vec<String> =
+            self.tuning().settings.disposable.iter().map(|name| as_like(name).replace('*', "%")).collect();
+        let (session, mut all) = (self.session().await?, Vec::new());
+        let asked = "select datname::text from pg_database where oid = any ($1) and datallowconn \
+            and not pg_is_in_recovery() order by 1";
+        let databases = session.client.query(asked, &[&ids]).await.map_err(EngineError::sql(ACTION))?;
+        self.return_session(session);
+        for database in databases.iter().map(|row| row.get::<_, String>(0)) {
+            let session = self.new_session_in(&database).await?;
+            let rows =
+                session.client.query(UNLOGGED, &[&patterns]).await.map_err(EngineError::sql(ACTION))?;
+            let column = |index: usize| rows.iter().map(|row| row.get(index)).collect();
+            let (tables, names) = (column(0), column(1));
+            let bytes = rows.iter().map(|row| row.get::<_, i64>(2)).sum();
+            all.extend((!rows.is_empty()).then_some(UnloggedTables {
+                database,
+                session,
+                tables,
+                names,
+                bytes,
+            }));
+        }
+        Ok(all)
+    }
+
+    /// The tables that a planned stop would empty, because they are too large to be kept.
+    pub(crate) async fn oversized_tables(&self) -> Result<Vec<UnloggedTables>, EngineError> {
+        let all = self.unlogged_tables().await?;
+        Ok(if are_oversized(&all) { all } else { Vec::new() })
+    }
+
+    /// Why planned work would lose rows.
+    pub(crate) async fn unlogged_obstacle(&self) -> Result<Option<String>, EngineError> {
+        let all = self.oversized_tables().await?;
+        Ok((!all.is_empty()).then(|| describe(&all, &format!("have more than {MAX_MIB} MiB"))))
+    }
+
+    pub(crate) async fn unlogged_finding(&self) -> Result<Option<Finding>, EngineError> {
+        let all = self.unlogged_tables().await?;
+        let remedy = "alter table … set logged; or name them in engine.disposable_tables.";
+        let names = all.iter().flat_map(|one| one.names.clone()).collect();
+        Ok(if are_oversized(&all) {
+            let why = "They are too large to be kept: switchovers are refused, and a stop of the primary's \
+                agent empties them.";
+            Finding::warning("unlogged tables", names, why, remedy)
+        } else {
+            Finding::note("unlogged tables", names, "A failover empties them, as a crash does.", remedy)
+        })
+    }
+
+    pub(crate) async fn keep_unlogged(&self) -> Result<(), EngineError> {
+        let all = self.unlogged_tables().await?;
+        if are_oversized(&all) {
+            return Err(EngineError::Config(describe(&all, &format!("have more than {MAX_MIB} MiB"))));
+        }
+        for one in &all {
+            let tables: Vec<String> = one.tables.iter().map(|table| literal(table)).collect();
+            let note = format!(
+                "select format('alter role trine in database %I set trine.unlogged = %L', \
+                 current_database(), array_agg(oid || ' ' || relname)) from pg_class \
+                 where {LISTED} or oid::regclass::text in ({})",
+                tables.join(", ")
+            );
+            if let Err(error) = convert(&one.session, one.tables.clone(), "logged", &note).await {
+                let why = format!("can't be made logged ({})", error.chain());
+                return Err(EngineError::Config(describe(std::slice::from_ref(one), &why)));
+            }
+        }
+        Ok(())
+    }
+
+    /// On a new primary. A table that can't be changed stays logged, until the next promotion tries again.
+    pub(super) async fn release_unlogged(&self, session: &PgSession) -> Result<(), EngineError> {
+        let listed = format!("select oid::regclass::text from pg_class where {LISTED}");
+        let note =
+            "select format('alter role trine in database %I reset trine.unlogged', current_database())";
+        for row in session.client.query_typed(KEPT, &[]).await.map_err(EngineError::sql(ACTION))? {
+            let release = async {
+                let session = self.new_session_in(row.get(0)).await?;
+                let rows = session.client.query(&listed, &[]).await.map_err(EngineError::sql(ACTION))?;
+                convert(&session, rows.iter().map(|row| row.get(0)).collect(), "unlogged", note).await
+            };
+            if let Err(error) = release.await {
+                let database: &str = row.get(0);
+                self.notice(format!("unlogged tables of {database} stay logged: {}", error.chain()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Changes all tables in one transaction, together with the statement that the query `note` returns.
+async fn convert(
+    session: &PgSession,
+    mut left: Vec<String>,
+    to: &str,
+    note: &str,
+) -> Result<(), EngineError> {
+    session.run(ACTION, BEGIN).await?;
+    // Foreign keys demand an order, so a table that is refused gets its turn again after the others.
+    while !left.is_empty() {
+        let (count, mut error) = (left.len(), None);
+        for table in std::mem::take(&mut left) {
+            let change = format!("savepoint s; alter table {table} set {to}; release s");
+            match session.client.batch_execute(&change).await {
+                Err(e) if e.code() == Some(&tokio_postgres::error::SqlState::INVALID_TABLE_DEFINITION) => {
+                    session.run(ACTION, "rollback to s").await?;
+                    left.push(table);
+                    error = Some(e);
+                }
+                done => done.map_err(EngineError::sql(ACTION))?,
+            }
+        }
+        if let Some(error) = error.filter(|_| left.len() == count) {
+            return Err(EngineError::sql(ACTION)(error));
+        }
+    }
+    let row = session.client.query_one(note, &[]).await.map_err(EngineError::sql(ACTION))?;
+    session.run(ACTION, &format!("{}; commit", row.get::<_, &str>(0))).await
+}
+
+fn are_oversized(all: &[UnloggedTables]) -> bool {
+    all.iter().map(|one| one.bytes).sum::<i64>() > MAX_MIB << 20
+}
+
+fn describe(all: &[UnloggedTables], why: &str) -> String {
+    let names: Vec<&str> = all.iter().flat_map(|one| &one.names).map(String::as_str).collect();
+    let (shown, more) = names.split_at(names.len().min(5));
+    format!(
+        "the unlogged tables {}{} would be emptied, because they {why}. Run `alter table … set logged`, or \
+         name them in engine.disposable_tables",
+        shown.join(", "),
+        if more.is_empty() { "" } else { ", …" }
+    )
+}
+
+/// Each unlogged relation has an init fork. To look for these spares a login to each database.
+fn databases_with_init_forks(data: &Path) -> std::io::Result<BTreeSet<u32>> {
+    let entries = |folder: PathBuf| -> std::io::Result<Vec<PathBuf>> {
+        // A database may be dropped meanwhile.
+        let entries = trine_platform::if_found(std::fs::read_dir(folder))?;
+        entries.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
+    };
+    let (mut spaces, mut found) = (vec![data.join("base")], BTreeSet::new());
+    for link in entries(data.join(crate::tablespaces::LINKS))? {
+        spaces.extend(entries(link)?.into_iter().filter(|version| version.is_dir()));
+    }
+    for space in spaces {
+        for folder in entries(space)? {
+            if let Some(id) = folder.file_name().and_then(|name| name.to_str()?.parse().ok())
+                && entries(folder)?.iter().any(|file| file.as_os_str().as_encoded_bytes().ends_with(b"_init"))
+            {
+                found.insert(id);
+            }
+        }
+    }
+    Ok(found)
+}
